@@ -12,7 +12,7 @@ from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs.board import is_quiet, is_unaudited
 from solvent.runtime.pallets.proofs.storage import ACCEPTED, SEALED, WINDOW
 from solvent.runtime.pallets.tasks.storage import AUDITING, POOLED, PROVED
-from solvent.runtime.renewal import WINDOW_BLOCKS
+from solvent.runtime.parameter_migration import WINDOW_BLOCKS
 from solvent.runtime.state import State
 
 

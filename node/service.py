@@ -27,8 +27,8 @@ from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED
 from solvent.runtime.pallets.proofs.storage import WINDOW
+from solvent.runtime.parameter_migration import WINDOW_BLOCKS
 from solvent.runtime.releases.versions import describe_version
-from solvent.runtime.renewal import WINDOW_BLOCKS
 
 __all__ = ["BlockReport", "Node", "run_node"]
 

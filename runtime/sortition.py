@@ -16,9 +16,9 @@ from itertools import islice
 
 from solvent.runtime.codec import U32, U63, AccountId, Record
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallet import Context, InvariantBroken, Pallet
 from solvent.runtime.pallets import system
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.state import Map, State, Value
 from solvent.runtime.weights import CALLS
 

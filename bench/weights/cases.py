@@ -36,8 +36,8 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.executive import apply_extrinsic
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, timestamp, workers
-from solvent.runtime.pallets.disputes.lines import join
-from solvent.runtime.pallets.proofs.losses import MAXIMUM_WINNERS
+from solvent.runtime.pallets.disputes.open_disputes import join
+from solvent.runtime.pallets.proofs.lost_disputes import MAXIMUM_WINNERS
 from solvent.runtime.pallets.tasks.locations import MAXIMUM_LOCATIONS, MAXIMUM_URL
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.programs import CACHE

@@ -27,7 +27,7 @@ from solvent.runtime.dispute.records import Game, Verdict
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.disputes.calls import weigh_play
-from solvent.runtime.pallets.disputes.lines import join
+from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.disputes.storage import TIMEOUTS, Timeout
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State

@@ -11,7 +11,7 @@ from solvent.runtime.pallets import balances, council, democracy, governance, pa
 from solvent.runtime.pallets.council.elections import hold_election, reduce_ballots
 from solvent.runtime.pallets.council.motions import close_motions
 from solvent.runtime.pallets.council.storage import MAXIMUM_CANDIDATES, MAXIMUM_MOTIONS, MAXIMUM_NAMES, Ballot, Motion
-from solvent.runtime.pallets.democracy.flow import launch, process_dues
+from solvent.runtime.pallets.democracy.hooks import launch, process_dues
 from solvent.runtime.pallets.democracy.storage import (
     MAXIMUM_BACKERS,
     MAXIMUM_OF_COUNCIL,

@@ -35,7 +35,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, profiles, proofs, tasks, workers
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
 from solvent.runtime.pallets.profiles.storage import APPOINTMENTS, Appointment
-from solvent.runtime.pallets.proofs.losses import MAXIMUM_WINNERS, Loss
+from solvent.runtime.pallets.proofs.lost_disputes import MAXIMUM_WINNERS, Loss
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.vm.tolerance import Judgement

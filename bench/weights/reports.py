@@ -11,8 +11,8 @@ from solvent.bench.weights.weighing import FINALIZED, Action, Case, World, call,
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, magnitudes, proofs, reports, tasks
-from solvent.runtime.pallets.disputes.lines import join
-from solvent.runtime.pallets.tasks.stacking import check_start
+from solvent.runtime.pallets.disputes.open_disputes import join
+from solvent.runtime.pallets.tasks.start_states import check_start
 from solvent.runtime.pallets.tasks.storage import STARTS
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State

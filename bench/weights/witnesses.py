@@ -19,7 +19,7 @@ from solvent.bench.weights.weighing import (
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import jackpot, proofs, treasury
-from solvent.runtime.pallets.disputes.lines import join
+from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.jackpot.storage import EMPTY, MAXIMUM_COMMITMENTS
 from solvent.runtime.pallets.proofs.witness import INNER_STEPS
 from solvent.runtime.parameters import TOKEN

@@ -28,11 +28,11 @@ from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.task_inputs import TaskInputs
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime.codec import replace
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.pallets.tasks.storage import SETTLED
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import PADDING, hash_tagged
 from solvent.runtime.vm.instructions import Address
 from solvent.runtime.vm.job import Job

@@ -1,8 +1,8 @@
 """Demanded states of private tasks: encrypted for holders, and decrypted by readers.
 
 The format of `solvent.ml.privacy.encryption` is for parties that trust each other. This one lets a reader prove to the
-chain that a blob holds the wrong content (`solvent.runtime.sealed_tensors`). It costs 0.5 ms per 4 KiB, and few states
-need it.
+chain that a blob holds the wrong content (`solvent.runtime.encrypted_tensors`). It costs 0.5 ms per 4 KiB, and few
+states need it.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from __future__ import annotations
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime import vrf
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_tree
+from solvent.runtime.encrypted_tensors import cover_part, find_above, hash_part, name_of, part_counts, part_input
 from solvent.runtime.pallets.disputes import Part
-from solvent.runtime.sealed_tensors import cover_part, find_above, hash_part, name_of, part_counts, part_input
 
 
 class OtherTensor(ArtifactError):

@@ -25,7 +25,7 @@ from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.pallets.tasks.required_version import BROUGHT
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.gas import gas_units, step_time

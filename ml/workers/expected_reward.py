@@ -16,7 +16,7 @@ from solvent.ml.workers.common.session import Chain
 from solvent.runtime.pallets import balances, workers
 from solvent.runtime.pallets.proofs.rewards import spoils_share
 from solvent.runtime.pallets.tasks import TOLERANT, Task, replayed_gas
-from solvent.runtime.pallets.tasks.money import escrow_reason
+from solvent.runtime.pallets.tasks.accounting import escrow_reason
 from solvent.runtime.pallets.tasks.storage import SETTLED, TASKS
 
 # The prior: before anything was seen, one claim in twenty is assumed to be false.

@@ -26,7 +26,6 @@ from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.registration import report_end
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
@@ -36,6 +35,7 @@ from solvent.runtime.pallets.proofs.storage import PASSED, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
 from solvent.runtime.pallets.tasks.speed import speed_in_gas
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import hash_tagged
 
 

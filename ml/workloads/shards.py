@@ -43,7 +43,7 @@ from solvent.ml.workloads.storage import EndStateFolder, delete_samples
 from solvent.moved import forward
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.pallets.tasks.required_version import BROUGHT
 from solvent.runtime.weights import CALLS
 
 __getattr__ = forward(__name__)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from solvent.amounts import format_amount, show_amount
 from solvent.runtime.pallets import balances, caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
-from solvent.runtime.pallets.tasks.needs import needs_slashable_solver
+from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private
 from solvent.runtime.pallets.workers.storage import Chunk, Worker

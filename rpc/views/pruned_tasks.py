@@ -1,7 +1,7 @@
 """Recovery of a pruned task's details from the node's index.
 
 Some time after a task ends, the chain prunes most of its record, or all of it if the task did not settle
-(`solvent.runtime.pallets.tasks.forgetting`). What was paid and what its solver reported is in the blocks.
+(`solvent.runtime.pallets.tasks.pruning`). What was paid and what its solver reported is in the blocks.
 """
 
 from __future__ import annotations

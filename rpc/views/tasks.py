@@ -37,8 +37,8 @@ from solvent.runtime.pallets import groups, profiles, proofs, reports, system, t
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.draw import find_largest, find_standstill
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count, segment_steps
-from solvent.runtime.pallets.tasks.needs import needs_slashable_solver
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram

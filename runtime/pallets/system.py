@@ -13,8 +13,8 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode, rep
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, EventRecord, InvariantBroken, Pallet
+from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import DEV, PARTS, Parameters
-from solvent.runtime.renewal import renew
 from solvent.runtime.state import Map, State, Value
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS

@@ -6,11 +6,11 @@ from collections.abc import Collection
 
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
-from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
-from solvent.runtime.pallets.tasks.needs import compute_rules, list_programs
 from solvent.runtime.pallets.tasks.pool import estimate_pool
+from solvent.runtime.pallets.tasks.private import CLOSED_SINCE
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.required_version import compute_rules, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters

@@ -18,7 +18,29 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 SEALED_NAMES: dict[int, dict[str, str]] = {
-    5: {},
+    5: {
+        "encrypted_tensors": "sealed_tensors",
+        "pallets.democracy.hooks": "pallets.democracy.flow",
+        "pallets.democracy.pruning": "pallets.democracy.forgetting",
+        "pallets.democracy.referenda": "pallets.democracy.running",
+        "pallets.disputes.encrypted_states": "pallets.disputes.sealed",
+        "pallets.disputes.open_disputes": "pallets.disputes.lines",
+        "pallets.disputes.pruning": "pallets.disputes.forgetting",
+        "pallets.profiles.lifecycle": "pallets.profiles.flow",
+        "pallets.proofs.lost_disputes": "pallets.proofs.losses",
+        "pallets.proofs.verdicts": "pallets.proofs.endings",
+        "pallets.reports.pruning": "pallets.reports.forgetting",
+        "pallets.tasks.accounting": "pallets.tasks.money",
+        "pallets.tasks.lifecycle": "pallets.tasks.flow",
+        "pallets.tasks.minimum_prices": "pallets.tasks.wages",
+        "pallets.tasks.private": "pallets.tasks.closed",
+        "pallets.tasks.pruning": "pallets.tasks.forgetting",
+        "pallets.tasks.required_version": "pallets.tasks.needs",
+        "pallets.tasks.size_limits": "pallets.tasks.keeping",
+        "pallets.tasks.start_states": "pallets.tasks.stacking",
+        "parameter_migration": "renewal",
+        "random_draws": "drawing",
+    },
 }
 """The last version that was sealed before a rename -> today's name -> the name in the archives up to that version.
 

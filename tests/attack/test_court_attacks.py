@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from solvent.runtime.pallets import disputes
-from solvent.runtime.pallets.disputes import lines
+from solvent.runtime.pallets.disputes import open_disputes
 from solvent.runtime.state import Map, MemoryBackend, State
 from tests.runtime.dispute.test_pallet import ALICE, HONEST, SALT, DisputeMarket
 from tests.runtime.market.market import SOLVERS, VERIFIERS
@@ -47,8 +47,8 @@ def test_the_bookkeeping_of_a_crowd_of_disputes_is_as_small_as_that_of_one() -> 
 def test_disputes_leave_a_line_from_its_start_its_middle_and_its_end() -> None:
     state, task = State(MemoryBackend()), bytes(32)
     for number in range(6):
-        lines.join(state, task, number)
+        open_disputes.join(state, task, number)
     for number, left in ((0, [1, 2, 3, 4, 5]), (3, [1, 2, 4, 5]), (5, [1, 2, 4]), (2, [1, 4]), (4, [1]), (1, [])):
-        lines.leave(state, task, number)
-        assert list(lines.walk(disputes.LINES.get(state, task), partial(disputes.LINKS.get, state))) == left
+        open_disputes.leave(state, task, number)
+        assert list(open_disputes.walk(disputes.LINES.get(state, task), partial(disputes.LINKS.get, state))) == left
     assert not list(disputes.LINKS.items(state))

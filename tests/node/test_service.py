@@ -29,7 +29,7 @@ from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.known_answers import WrongLibrary
 from solvent.runtime.pallets import balances, system
-from solvent.runtime.renewal import WINDOW_BLOCKS
+from solvent.runtime.parameter_migration import WINDOW_BLOCKS
 from tests.runtime.market.market import SUBMITTER, Market, submission, with_salt
 from tests.support.node import ROOT, dev_process, poll_head, running_node
 from tests.support.validators import network_genesis

@@ -9,7 +9,7 @@ import pytest
 
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.runtime.pallets import system, tasks, workers
-from solvent.runtime.pallets.tasks import needs
+from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.state import Map, Value
 from solvent.runtime.vm.operator_base import Part
@@ -35,8 +35,8 @@ def pretend(market: Market, monkeypatch: pytest.MonkeyPatch, said: Value[Any] | 
 
 
 def test_a_task_of_newer_rules_passes_by_a_released_worker(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
-    form = needs.Form(Part(NOW, "a test"), lambda spec: True)
-    monkeypatch.setattr(needs, "FORMS", (form,))
+    form = required_version.Form(Part(NOW, "a test"), lambda spec: True)
+    monkeypatch.setattr(required_version, "FORMS", (form,))
     market.chain.chain.submit(RELEASED, workers.Register("solver", 5 * BOND, 1, 4))  # says nothing, and never accepts
     market.chain.chain.submit("//Verifier2", workers.Register("verifier", 5 * BOND, 1, 4))
     solver, verifier = market.solver("//Solver1"), market.verifier("//Verifier1")

@@ -8,7 +8,7 @@ from pathlib import Path
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import system, tasks, transaction_payment
-from solvent.runtime.pallets.tasks.wages import least_limit
+from solvent.runtime.pallets.tasks.minimum_prices import least_limit
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task

@@ -5,8 +5,8 @@ from __future__ import annotations
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import staking
+from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import MAINNET, TOKEN
-from solvent.runtime.renewal import renew
 
 TASKS_PER_DAY = (10, 100, 1_000)
 TASK_FEE = 1_000 * TOKEN

@@ -27,10 +27,10 @@ from solvent.runtime.dispute.bounds import replay_overhead, replay_time
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
+from solvent.runtime.encrypted_tensors import sealed_tensor_bytes
 from solvent.runtime.pallets import blobs, disputes, groups, proofs, reports, tasks, workers
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import PROGRAMS, RECOMPUTATION
-from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import gas_units

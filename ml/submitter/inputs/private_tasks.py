@@ -21,7 +21,7 @@ from solvent.moved import forward
 from solvent.proxies import find_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import groups, system, workers
-from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
+from solvent.runtime.pallets.tasks.private import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.text_files import UnreadableFile, read_text_file
 

@@ -15,9 +15,9 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
-from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.pallets.tasks.minimum_prices import least_limit
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.wages import least_limit
+from solvent.runtime.pallets.tasks.required_version import BROUGHT
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
 from solvent.runtime.vm.operators_int8 import INT8_SINCE

@@ -16,10 +16,10 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options, TaskSpec
-from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import Reservation
+from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
 

@@ -12,10 +12,10 @@ from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import State
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.runtime.codec import U32, Hash, Record, decode, encode
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallets import magnitudes
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
 

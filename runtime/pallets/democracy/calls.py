@@ -7,7 +7,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, governance
 from solvent.runtime.pallets.democracy.decisions import Decision
 from solvent.runtime.pallets.democracy.effects import require_possible
-from solvent.runtime.pallets.democracy.flow import end_proposal, money_behind, proposal_reason, ranked_proposals
+from solvent.runtime.pallets.democracy.hooks import end_proposal, money_behind, proposal_reason, ranked_proposals
 from solvent.runtime.pallets.democracy.storage import (
     MAXIMUM_BACKERS,
     MAXIMUM_PROPOSALS,

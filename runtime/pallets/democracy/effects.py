@@ -12,7 +12,7 @@ from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import governance, payments, system, tasks
 from solvent.runtime.pallets.democracy.decisions import CancelReferendum, Decision, ScheduleRules, SetParameters
-from solvent.runtime.pallets.democracy.running import end_referendum
+from solvent.runtime.pallets.democracy.referenda import end_referendum
 from solvent.runtime.pallets.democracy.storage import (
     CANCELLED,
     PASSED,

@@ -119,7 +119,7 @@ NEXT_LAUNCH = PALLET.value("next_launch", U63, 0)
 """The clock height at which the next public proposal is put to the vote."""
 REFERENDUM_COUNT = PALLET.value("referendum_count", U63, 0)
 REFERENDA: Map[int, Referendum] = PALLET.map("referenda", U63, Referendum)
-"""Referenda that are not pruned yet (`forgetting`): at least those of the last year."""
+"""Referenda that are not pruned yet (`pruning`): at least those of the last year."""
 RUNNING: Value[tuple[int, ...]] = PALLET.value("running", tuple[U63, ...], ())
 """Numbers of the referenda that can be voted in."""
 VOTERS: Map[bytes, Voter] = PALLET.map("voters", AccountId, Voter)

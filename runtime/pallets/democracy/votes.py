@@ -8,7 +8,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import governance
-from solvent.runtime.pallets.democracy.running import count_stakes, require_running
+from solvent.runtime.pallets.democracy.referenda import count_stakes, require_running
 from solvent.runtime.pallets.democracy.storage import (
     CANCELLED,
     CARRIED,

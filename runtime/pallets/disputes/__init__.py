@@ -8,27 +8,28 @@ the segment.
 
 A *demand* makes a solver place a withheld state with holders, or go unpaid.
 
-`storage` has the records, and `lines` lists the open disputes. `opening` starts a dispute, `calls` plays it, `clocks`
-keeps time, and `outcome` ends it. `demands` handles withheld states, `sealed` those of private tasks, `forgetting`
-prunes, and `migration` takes over the disputes of runtime version 5.
+`storage` has the records, and `open_disputes` lists the open disputes. `opening` starts a dispute, `calls` plays it,
+`clocks` keeps time, and `outcome` ends it. `demands` handles withheld states, `encrypted_states` those of private
+tasks, `pruning` prunes, and `migration` takes over the disputes of runtime version 5.
 """
 
 # Every import is a re-export.
 # mypy: implicit-reexport
 # fmt: off
 from solvent.runtime.pallets.disputes.calls import Play, is_turn_of
+# Hooks run in the order of their import: those of `pruning` before those of `opening` and `demands`.
+from solvent.runtime.pallets.disputes.pruning import forget_disputes
 from solvent.runtime.pallets.disputes.demands import (
     DemandState, PlaceState, allows_demands, compute_delivery_price, demand_reason, process_demands,
 )
-from solvent.runtime.pallets.disputes.forgetting import forget_disputes
-from solvent.runtime.pallets.disputes.lines import walk
+from solvent.runtime.pallets.disputes.open_disputes import walk
 from solvent.runtime.pallets.disputes.migration import reschedule_disputes
 from solvent.runtime.pallets.disputes.opening import (
     HEARINGS, Commit, Open, Reveal, commitment_of, compute_bond, end_commitment, hold_commitment, may_reveal,
     process_commitments, require_commitment, start,
 )
 from solvent.runtime.pallets.disputes.outcome import OWNERS, process_timeouts, require_open
-from solvent.runtime.pallets.disputes.sealed import Part, PlaceSealed, RejectState
+from solvent.runtime.pallets.disputes.encrypted_states import Part, PlaceSealed, RejectState
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY, CHALLENGER_WON, COMMITMENTS, DEFENDER_WON, DEMANDS, DEMANDS_SINCE, DISPUTES, GAMES, LINES, LINKS,
     MAGNITUDE, MOVES, NEXT, NEXT_COMMITMENT, OLDEST, OPEN, PALLET, PROFILE, PROOF, REPORT, SEALED, VERDICTS, WITNESS,

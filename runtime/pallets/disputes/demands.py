@@ -20,7 +20,7 @@ the state is placed, the window stays open for as long as a committee had to fet
 or reject a wrong ciphertext.
 
 In a private task only its readers can demand, and holders get encrypted states
-(`solvent.runtime.pallets.disputes.sealed`).
+(`solvent.runtime.pallets.disputes.encrypted_states`).
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from typing import Any
 from solvent.runtime.blob_parameters import NO_AVAILABILITY
 from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
+from solvent.runtime.encrypted_tensors import sealed_tensor_bytes
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import (
@@ -45,8 +46,8 @@ from solvent.runtime.pallets import (
     workers,
 )
 from solvent.runtime.pallets.disputes.fees import ROOT_BYTES, compute_receipt_fees
-from solvent.runtime.pallets.disputes.forgetting import forget_demand, forget_later
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
+from solvent.runtime.pallets.disputes.pruning import forget_demand, forget_later
 from solvent.runtime.pallets.disputes.storage import (
     APPEALS,
     DEMAND_DUES,
@@ -69,14 +70,13 @@ from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.proofs.demands import compute_queue_wait
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.pallets.tasks import Task, TaskSpec
+from solvent.runtime.pallets.tasks.accounting import hold_of_bond, is_short
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
-from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.tasks.reserves import reserves_of
 from solvent.runtime.pallets.workers.bonds import can_owe, owe, spendable_at_work
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import Parameters
-from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS

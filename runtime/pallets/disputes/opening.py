@@ -17,7 +17,7 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes.clocks import due_gas, put_waiting, start_clock
 from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
-from solvent.runtime.pallets.disputes.lines import join
+from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY,
@@ -43,7 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
 )
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.storage import FAILED
-from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
+from solvent.runtime.pallets.tasks.accounting import hold_of_bond, is_short
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Claim

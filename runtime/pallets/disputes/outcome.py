@@ -12,7 +12,7 @@ from solvent.runtime.dispute.records import Evidence, Game, Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, proofs, treasury
 from solvent.runtime.pallets.disputes.clocks import forget_replays, stop_clock
-from solvent.runtime.pallets.disputes.lines import leave, walk
+from solvent.runtime.pallets.disputes.open_disputes import leave, walk
 from solvent.runtime.pallets.disputes.storage import (
     CHALLENGER_WON,
     DEFENDER_WON,

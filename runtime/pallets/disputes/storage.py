@@ -121,7 +121,7 @@ class Line(Record):
 
 
 class Link(Record):
-    """A dispute's neighbours in the list of open disputes. `lines.END` stands for none."""
+    """A dispute's neighbours in the list of open disputes. `open_disputes.END` stands for none."""
 
     before: U63
     after: U63
@@ -183,7 +183,7 @@ NEXT_COMMITMENT = PALLET.value("next_commitment", U63, 0)
 COMMITMENTS: Map[int, Commitment] = PALLET.map("commitments", U63, Commitment)
 REVELATIONS: DeadlineQueue[NotRevealed] = DeadlineQueue(PALLET, "revelations", NotRevealed)
 LINES: Map[bytes, Line] = PALLET.map("lines", Hash, Line)
-"""Task -> the line of open disputes about the proof that stands, in the order of their opening (see `lines`)."""
+"""Task -> the line of open disputes about the proof that stands, in the order of their opening (`open_disputes`)."""
 LINKS: Map[int, Link] = PALLET.map("links", U63, Link)
 """Dispute -> its neighbours, while it is open."""
 TIMEOUTS: DeadlineQueue[Timeout] = DeadlineQueue(PALLET, "timeouts", Timeout)

@@ -67,7 +67,7 @@ class Readers(Record):
 
     If ``group`` is set, only its current members are drawn. ``start`` lists the encrypted blobs of the start state, if
     any. ``publics`` has the public key for each of the task's keys, newest last; holders keep states encrypted with the
-    matching secret (`solvent.runtime.sealed_tensors`).
+    matching secret (`solvent.runtime.encrypted_tensors`).
     """
 
     submitter: AccountId

@@ -9,7 +9,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, disputes, tasks, workers
 from solvent.runtime.pallets.profiles.claims import SEGMENT, challenge_of, claims_of
-from solvent.runtime.pallets.profiles.flow import is_heard, put_profile
+from solvent.runtime.pallets.profiles.lifecycle import is_heard, put_profile
 from solvent.runtime.pallets.profiles.storage import (
     ACCEPTED,
     DRAWN,

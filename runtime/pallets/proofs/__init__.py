@@ -2,8 +2,8 @@
 
 A proof is registered, verifiers are drawn, each commits to a secret, and the secret and the next beacon select its
 segments. `draw` and `witness` are pure functions, `calls` has the extrinsics, `appointments` the hook, and `board` the
-audits' state machine. `challenges` and `demands` track open disputes, `losses` their losers, and `endings` slashes and
-pays. `lineage` records which tasks another one starts from. `shares` and `sampling` are for full audits.
+audits' state machine. `challenges` and `demands` track open disputes, `lost_disputes` their losers, and `verdicts`
+slashes and pays. `lineage` records which tasks another one starts from. `shares` and `sampling` are for full audits.
 `pools` records who could have been drawn, and makes a draw wait for enough of them.
 """
 
@@ -32,7 +32,7 @@ from solvent.runtime.pallets.proofs.events import (
 from solvent.runtime.pallets.proofs.lineage import (
     ORIGINS, Footing, Origin, Shared, StartTraced, TraceStart, WrongOrigin, find_end, find_footing,
 )
-from solvent.runtime.pallets.proofs.losses import LOSSES, Loss, LossKey, share_of
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, share_of
 from solvent.runtime.pallets.proofs.pools import MILESTONES, POOLS, SHORTAGES, DrawnPool, Shortage
 from solvent.runtime.pallets.proofs.sampling import OpenSample, SegmentWitness, TakeShare, is_share_offered
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares, list_shares

@@ -24,7 +24,6 @@ from solvent.runtime.pallets.proofs.board import (
     search_blocks,
 )
 from solvent.runtime.pallets.proofs.draw import draw_segments
-from solvent.runtime.pallets.proofs.endings import conclude
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
 from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot
@@ -51,6 +50,7 @@ from solvent.runtime.pallets.proofs.storage import (
     Audit,
     Board,
 )
+from solvent.runtime.pallets.proofs.verdicts import conclude
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_SAMPLE, OPEN_WITNESS, REPLAY
 from solvent.runtime.pallets.tasks.pool import draw_budget

@@ -11,7 +11,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, VerifierReplaced, WindowOpened
 from solvent.runtime.pallets.proofs.lineage import note_footing
-from solvent.runtime.pallets.proofs.losses import LOSSES, LossKey
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.pools import note_replaced
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.settlements import note_settlement
@@ -239,7 +239,7 @@ def is_awaited(board: Board) -> bool:
 
 
 def reconsider(ctx: Context, name: bytes, board: Board) -> None:
-    """Schedule a board whose disputes and commitments have all ended (`endings`)."""
+    """Schedule a board whose disputes and commitments have all ended (`verdicts`)."""
     if is_quiet(board):
         APPOINTMENTS.schedule(
             ctx.state, ctx.number, Appointment(task=name, attempt=board.attempt, place=0, status=QUIET)

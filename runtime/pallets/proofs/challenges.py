@@ -2,10 +2,10 @@
 
 A challenger commits while the window is open, and reveals the segment in the *hearing*, when nobody can commit any
 more. So nobody can copy a challenge, and an accomplice cannot shut others out by being first: all winners share
-(`losses`). Verifiers need no commitment, since their verdicts precede the window.
+(`lost_disputes`). Verifiers need no commitment, since their verdicts precede the window.
 
 Once its solver has lost a dispute, a proof is *doomed*: nothing new can begin, and it is voided when the open disputes
-and audits have ended (`endings`).
+and audits have ended (`verdicts`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from solvent.runtime.pallets.proofs.board import (
     with_audit,
 )
 from solvent.runtime.pallets.proofs.events import ClaimDisputed, ClaimRefuted, DisputeClosed
-from solvent.runtime.pallets.proofs.losses import LOSSES, NOTHING, LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey, convict
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,

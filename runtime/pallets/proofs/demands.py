@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.board import (
 from solvent.runtime.pallets.proofs.challenges import on_state_withheld
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment
 from solvent.runtime.pallets.proofs.events import ClaimDisputed
-from solvent.runtime.pallets.proofs.losses import LOSSES, NOTHING, LossKey
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
@@ -222,7 +222,7 @@ def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> 
 
 def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
     """Doom a proof for a failed demand that earns its demander nothing. The solver loses its stake only if the failure
-    ``is_fault`` of its own (`endings`)."""
+    ``is_fault`` of its own (`verdicts`)."""
     task = tasks.require_task(ctx.state, name)
     key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
     before = LOSSES.get(ctx.state, key) or NOTHING

@@ -18,9 +18,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallets.proofs.storage import Audit, Proof
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec, first_segment, segment_count, task_id
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import hash_tagged
 
 

@@ -2,13 +2,12 @@
 
 A report that passes its segment is noted, and a verdict needs one for every segment drawn. A report that does not is an
 accusation, and the audit waits until it has stood or was refuted. A verifier whose report is refuted loses its whole
-lock when all disputes have ended (`endings`).
+lock when all disputes have ended (`verdicts`).
 """
 
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.board import (
@@ -22,9 +21,10 @@ from solvent.runtime.pallets.proofs.board import (
     with_audit,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment
-from solvent.runtime.pallets.proofs.losses import LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LossKey, convict
 from solvent.runtime.pallets.proofs.storage import ACCUSING, AUDITS, OPENED, Audit, Proof, UnknownSegment, WrongSecret
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.state import State
 
 

@@ -16,7 +16,7 @@ from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs.storage import PALLET, Audit
 from solvent.runtime.pallets.tasks import Task, options_of, task_id
-from solvent.runtime.pallets.tasks.money import pot_budget, predates_upgrade, spoils_share
+from solvent.runtime.pallets.tasks.accounting import pot_budget, predates_upgrade, spoils_share
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.state import State

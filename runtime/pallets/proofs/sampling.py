@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.storage import (
     WrongSeal,
 )
 from solvent.runtime.pallets.proofs.witness import witness_seal, witnessed_steps
-from solvent.runtime.pallets.tasks.money import pot_budget
+from solvent.runtime.pallets.tasks.accounting import pot_budget
 from solvent.runtime.state import State
 from solvent.runtime.trees import Tree, verify_path
 from solvent.runtime.weights import CALLS

@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.codec import replace
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallets.tasks.pricing import Estimate, replayed_gas
 from solvent.runtime.pallets.tasks.spec import TaskSpec, claim_of, segment_steps
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import Tree, hash_tagged
 from solvent.runtime.vm.job import Claim
 

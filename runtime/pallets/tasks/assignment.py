@@ -10,10 +10,11 @@ from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, transaction_payment, workers
+from solvent.runtime.pallets.tasks.accounting import end_silent
 from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
-from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
-from solvent.runtime.pallets.tasks.money import end_silent
+from solvent.runtime.pallets.tasks.lifecycle import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
+from solvent.runtime.pallets.tasks.minimum_prices import least_solver_price
 from solvent.runtime.pallets.tasks.pool import count_towards_floor, draw_budget
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
 from solvent.runtime.pallets.tasks.spec import task_id
@@ -40,7 +41,6 @@ from solvent.runtime.pallets.tasks.storage import (
     Turn,
     requirements_of,
 )
-from solvent.runtime.pallets.tasks.wages import least_solver_price
 from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS

@@ -10,9 +10,10 @@ from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, blobs, groups, system, workers
+from solvent.runtime.pallets.tasks.accounting import escrow_reason, fee_of, pay
 from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_room, weigh_lot
 from solvent.runtime.pallets.tasks.duties import TRAIN
-from solvent.runtime.pallets.tasks.flow import (
+from solvent.runtime.pallets.tasks.lifecycle import (
     enter_pool,
     finish,
     pass_on,
@@ -21,13 +22,12 @@ from solvent.runtime.pallets.tasks.flow import (
     require_task,
     seek_profile,
 )
-from solvent.runtime.pallets.tasks.forgetting import use_programs
-from solvent.runtime.pallets.tasks.keeping import require_keepable
-from solvent.runtime.pallets.tasks.money import escrow_reason, fee_of, pay
-from solvent.runtime.pallets.tasks.needs import newest_part, note_needs, require_rules
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
+from solvent.runtime.pallets.tasks.pruning import use_programs
+from solvent.runtime.pallets.tasks.required_version import newest_part, note_needs, require_rules
 from solvent.runtime.pallets.tasks.reserves import note_reserves
+from solvent.runtime.pallets.tasks.size_limits import require_keepable
 from solvent.runtime.pallets.tasks.spec import (
     NO_OPTIONS,
     TOLERANT,
@@ -38,7 +38,7 @@ from solvent.runtime.pallets.tasks.spec import (
     validate_options,
     validate_programs,
 )
-from solvent.runtime.pallets.tasks.stacking import check_start
+from solvent.runtime.pallets.tasks.start_states import check_start
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     AUDIT_PROGRAMS,

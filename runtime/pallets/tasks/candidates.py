@@ -7,11 +7,11 @@ from collections.abc import Collection, Iterator
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, workers
+from solvent.runtime.pallets.tasks.accounting import predates_upgrade
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
-from solvent.runtime.pallets.tasks.money import predates_upgrade
-from solvent.runtime.pallets.tasks.needs import needed_rules, needs_slashable_solver
 from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, sample_stakes
+from solvent.runtime.pallets.tasks.required_version import needed_rules, needs_slashable_solver
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import Task, options_of

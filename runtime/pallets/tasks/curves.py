@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Hash, Record
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets.tasks.calls import require_solver
-from solvent.runtime.pallets.tasks.flow import require_status, require_task
+from solvent.runtime.pallets.tasks.lifecycle import require_status, require_task
 from solvent.runtime.pallets.tasks.storage import CURVES as CURVES
 from solvent.runtime.pallets.tasks.storage import PALLET, TRAINING
 from solvent.runtime.weights import CALLS

@@ -1,8 +1,8 @@
 """Deadlines of every role, and the penalty for missing each.
 
 **An unchallenged worker loses at most the fee of the job whose deadline it missed**, since an outage only delays
-others. A worker that a bonded party has challenged must defend its claim, or loses its whole stake. `money` applies the
-penalties.
+others. A worker that a bonded party has challenged must defend its claim, or loses its whole stake. `accounting`
+applies the penalties.
 """
 
 from __future__ import annotations

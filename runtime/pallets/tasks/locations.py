@@ -9,7 +9,7 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Hash, Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.flow import require_status, require_task
+from solvent.runtime.pallets.tasks.lifecycle import require_status, require_task
 from solvent.runtime.pallets.tasks.storage import (
     LIVE,
     LOCATIONS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Hash, Record
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.flow import require_task
+from solvent.runtime.pallets.tasks.lifecycle import require_task
 from solvent.runtime.pallets.tasks.storage import PALLET, NotTheSubmitter
 from solvent.runtime.state import Map
 from solvent.runtime.weights import CALLS

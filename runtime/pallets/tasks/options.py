@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Record
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, weigh_counted
-from solvent.runtime.pallets.tasks.closed import SubmitFor, enter_private, weigh_private
+from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weigh_private
 from solvent.runtime.pallets.tasks.programs import weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, Requirements

@@ -2,7 +2,7 @@
 
 The *stake* backs the worker's claims (`stakes`). The *reserve* covers the costs of its duties: the bond of a dispute
 that it must open, and the holders' pay for demanded states. It pays these if the worker lacks free tokens
-(`money.hold_of_bond`). It is never slashed.
+(`accounting.hold_of_bond`). It is never slashed.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import NamedTuple
 from solvent.runtime.codec import U63, Hash, Record
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import blobs, system, workers
-from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, Estimate, count_audited, replayed_gas
+from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec, segment_count, task_id
 from solvent.runtime.pallets.tasks.storage import PALLET, InvalidSpec, Task, options_of
 from solvent.runtime.parameters import Parameters

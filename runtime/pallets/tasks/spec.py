@@ -89,7 +89,7 @@ class Options(Record):
     """What a submitter may ask for besides the spec (`tasks.options`). They are not part of the task's id.
 
     ``value`` is what the submitter loses if the proof is refuted, such as the tasks that have started from it. The
-    solver's stake grows to cover it, and a slashed solver pays it (`money.end_refuted`). It comes from that stake
+    solver's stake grows to cover it, and a slashed solver pays it (`accounting.end_refuted`). It comes from that stake
     alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed
     (`proofs.shares`), and the stake is raised until tampering that is worth ``deterred`` loses on average (`stakes`).
     ``challenge_blocks`` is a longer challenge window, and ``minimum_speed`` shortens deadlines (`speed`).

@@ -195,7 +195,7 @@ RETRIES: DeadlineQueue[Look] = DeadlineQueue(PALLET, "retries", Look)
 USES: Map[bytes, int] = PALLET.map("uses", Hash, U32)
 """Program hash -> tasks that name the program, or for which it was derived."""
 ENDED: DeadlineQueue[Turn] = DeadlineQueue(PALLET, "ended", Turn)
-"""Tasks that are over, to be pruned (`forgetting`)."""
+"""Tasks that are over, to be pruned (`pruning`)."""
 RETENTION = 300_000
 """Blocks of the clock from their end until then: a week on a live network."""
 SWEPT = 16

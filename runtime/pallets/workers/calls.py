@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Record, replace
-from solvent.runtime.drawing import derive_number
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
@@ -44,6 +43,7 @@ from solvent.runtime.pallets.workers.storage import (
     bond_reason,
     parameters,
 )
+from solvent.runtime.random_draws import derive_number
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 

@@ -7,8 +7,9 @@ the terms of every candidate (`tasks.eligibility`):
 - It states the longest challenge window that a submitter may ask for, since it must stay online that long.
 - It states the speed that it can keep up, since a task with a minimum speed has shorter deadlines.
 - A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks, and
-  is not fined before it has accepted one (`tasks.money`).
-- A missed acceptance pauses the ask (`tasks.money`), so an outage costs only the jobs assigned before it is noticed.
+  is not fined before it has accepted one (`tasks.accounting`).
+- A missed acceptance pauses the ask (`tasks.accounting`), so an outage costs only the jobs assigned before it is
+  noticed.
 
 Releases before runtime version 4 can neither opt in nor resume, so their workers are drawn as before and never paused.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.codec import U63, AccountId, Record
-from solvent.runtime.drawing import derive_number, draw_several, find_ticket
+from solvent.runtime.random_draws import derive_number, draw_several, find_ticket
 from solvent.runtime.trees import hash_tagged
 
 ELIGIBLE = 5

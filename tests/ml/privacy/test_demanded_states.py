@@ -7,7 +7,7 @@ import pytest
 from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_count, chunk_leaf, tensor_root
 from solvent.runtime.crypto import public_key
-from solvent.runtime.sealed_tensors import (
+from solvent.runtime.encrypted_tensors import (
     NAMED,
     find_above,
     hash_part,

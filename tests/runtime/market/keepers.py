@@ -9,9 +9,9 @@ from solvent.runtime import vrf
 from solvent.runtime.codec import Record
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import public_key
+from solvent.runtime.encrypted_tensors import part_input
 from solvent.runtime.pallets import blobs, disputes, groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.sealed_tensors import part_input
 from tests.runtime.market.crowd import HONEST, NAMES, SECRET, SUBMITTER, WATCHMAN, Act, Crowd
 from tests.runtime.market.market import secret_of
 

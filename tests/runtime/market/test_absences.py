@@ -21,8 +21,8 @@ from solvent.runtime.pallets.tasks.duties import (
     TRAIN,
 )
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, data_blocks
+from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
-from solvent.runtime.renewal import renew
 from tests.runtime.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
 from tests.runtime.market.test_takeover import take_over
 from tests.runtime.market.tolerant import TOLERANT, Tolerant

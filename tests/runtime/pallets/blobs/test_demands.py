@@ -15,8 +15,8 @@ from solvent.runtime.pallets.blobs.placements import process_releases
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
 from solvent.runtime.pallets.tasks.reserves import RESERVES, reserves_of
+from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import MAINNET
-from solvent.runtime.renewal import renew
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS, secret_of
 from tests.runtime.pallets.blobs.holder_market import HolderMarket

@@ -15,7 +15,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, council, democracy, governance, staking, system, tasks, workers
 from solvent.runtime.pallets.blobs import holders
-from solvent.runtime.pallets.tasks.money import hold_of_bond
+from solvent.runtime.pallets.tasks.accounting import hold_of_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain, quicken

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from solvent.runtime.pallets import democracy, payments
-from solvent.runtime.pallets.democracy import forgetting
+from solvent.runtime.pallets.democracy import pruning
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
@@ -16,7 +16,7 @@ KEPT = 40
 
 @pytest.fixture
 def chain(monkeypatch: pytest.MonkeyPatch) -> GovernanceChain:
-    for module in (forgetting, payments):
+    for module in (pruning, payments):
         monkeypatch.setattr(module, "KEPT", KEPT)
     return GovernanceChain()
 
@@ -26,7 +26,7 @@ def test_a_referendum_is_forgotten_when_nobody_needs_it_any_more(chain: Governan
     chain.vote("//Bob", 10, conviction=1, number=number)
     ended = chain.until(democracy.storage.ReferendumEnacted)
     assert ended.referendum == number
-    over = forgetting.kept_until(chain.referendum(number))
+    over = pruning.kept_until(chain.referendum(number))
     chain.skip(over - chain.clock - 1)
     assert chain.referendum(number).status == "enacted"
     chain.skip(2)

@@ -6,7 +6,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from solvent.runtime.codec import replace
-from solvent.runtime.drawing import derive_number, find_ticket
 from solvent.runtime.pallets.proofs.draw import draw_commitment, draw_segments
 from solvent.runtime.pallets.workers.draws import (
     ELIGIBLE,
@@ -15,6 +14,7 @@ from solvent.runtime.pallets.workers.draws import (
     choose_verifiers,
     rank_asks,
 )
+from solvent.runtime.random_draws import derive_number, find_ticket
 
 randomness = st.binary(min_size=32, max_size=32)
 offers = st.lists(st.tuples(st.integers(1, 20), st.integers(1, 10**18)), max_size=20).map(

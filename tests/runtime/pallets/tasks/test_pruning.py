@@ -8,7 +8,7 @@ from solvent.ml.workers.expected_reward import read_records
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, tasks
 from solvent.runtime.pallets.disputes.storage import StateDelivered
-from solvent.runtime.pallets.tasks import forgetting, storage
+from solvent.runtime.pallets.tasks import pruning, storage
 from solvent.runtime.pallets.tasks.storage import PROGRAMS, USES
 from solvent.runtime.state import Map, State
 from tests.runtime.dispute.test_pallet import DisputeMarket
@@ -176,7 +176,7 @@ def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None
 
 
 def test_tasks_of_version_1_are_taken_over_a_few_in_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forgetting, "SWEPT", 2)
+    monkeypatch.setattr(pruning, "SWEPT", 2)
     market = Market(solvers=0, verifiers=0)
     for number in range(5):
         market.submit(SUBMITTER, submission(with_salt(number + 1)))

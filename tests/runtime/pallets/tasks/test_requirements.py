@@ -10,7 +10,7 @@ import pytest
 
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import system, tasks, workers
-from solvent.runtime.pallets.tasks import needs
+from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.operator_base import Part
 from solvent.runtime.vm.operators import OPERATORS
@@ -168,11 +168,11 @@ def test_a_task_that_needs_newer_rules_than_the_chain_has_is_refused_in_words() 
 
 def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch: pytest.MonkeyPatch) -> None:
     train, init = check_program(training_program()), check_program(init_program())
-    assert needs.newest_part(SPEC, train, init).since == 1
-    form = needs.Form(Part(3, "a checkpoint every 300 steps"), lambda spec: spec.checkpoint_interval == 300)
-    monkeypatch.setattr(needs, "FORMS", (form,))
-    assert needs.newest_part(SPEC, train, init) == form.part
-    assert needs.newest_part(replace(SPEC, checkpoint_interval=100), train, init).since == 1
+    assert required_version.newest_part(SPEC, train, init).since == 1
+    form = required_version.Form(Part(3, "a checkpoint every 300 steps"), lambda spec: spec.checkpoint_interval == 300)
+    monkeypatch.setattr(required_version, "FORMS", (form,))
+    assert required_version.newest_part(SPEC, train, init) == form.part
+    assert required_version.newest_part(replace(SPEC, checkpoint_interval=100), train, init).since == 1
 
 
 def test_needs_are_not_kept_for_tasks_that_everybody_can_do() -> None:

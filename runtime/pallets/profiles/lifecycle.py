@@ -38,7 +38,7 @@ from solvent.runtime.pallets.profiles.storage import (
     ProfilerReplaced,
     ProfileStood,
 )
-from solvent.runtime.pallets.proofs.losses import LOSSES, Loss, LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, convict
 from solvent.runtime.pallets.tasks import Duty, Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, PROFILE
 from solvent.runtime.pallets.tasks.reserves import Reservation

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.blob_parameters import BlobParameters
+from solvent.runtime.encrypted_tensors import sealed_tensor_bytes
 from solvent.runtime.pallets.tasks.pricing import field_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import InvalidSpec
-from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.vm.check import CheckedProgram
 
 

@@ -1,7 +1,8 @@
 """Task state machine: into the pool, to a solver, back, and to the end.
 
 Each function takes the task as it is, stores the next one and returns it. Whatever
-ends a task refunds what is left of its escrow (`money`), so that the escrow of a task that is over is always empty.
+ends a task refunds what is left of its escrow (`accounting`), so that the escrow of a task that is over is always
+empty.
 """
 
 from __future__ import annotations
@@ -13,8 +14,15 @@ from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, treasury, workers
+from solvent.runtime.pallets.tasks.accounting import (
+    end_silent,
+    escrow_reason,
+    note_payment,
+    note_slash,
+    pay,
+    pot_budget,
+)
 from solvent.runtime.pallets.tasks.duties import Duty
-from solvent.runtime.pallets.tasks.money import end_silent, escrow_reason, note_payment, note_slash, pay, pot_budget
 from solvent.runtime.pallets.tasks.pricing import carried_bytes, data_blocks
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (

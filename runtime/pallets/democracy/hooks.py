@@ -7,7 +7,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, governance, system
 from solvent.runtime.pallets.democracy.effects import enact
-from solvent.runtime.pallets.democracy.running import begin_referendum, end_referendum
+from solvent.runtime.pallets.democracy.referenda import begin_referendum, end_referendum
 from solvent.runtime.pallets.democracy.storage import (
     DUES,
     ENACTED,

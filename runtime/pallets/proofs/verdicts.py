@@ -34,7 +34,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.draw import required_segments
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
-from solvent.runtime.pallets.proofs.losses import LOSSES, MAXIMUM_WINNERS, Loss, LossKey
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
@@ -52,7 +52,7 @@ from solvent.runtime.pallets.proofs.storage import (
     Result,
 )
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.pallets.tasks.money import Spoils
+from solvent.runtime.pallets.tasks.accounting import Spoils
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 

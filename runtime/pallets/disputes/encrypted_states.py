@@ -2,14 +2,15 @@
 
 As for any demand, the solver names the state's tensors, so that the chain knows the expected content, and the blobs
 that holders must store. While the proof is at stake, any reader can reject those blobs
-(`solvent.runtime.sealed_tensors`), and the solver then loses as if it had placed nothing. So an accomplice that demands
-a state early and ignores it hides nothing from later verifiers.
+(`solvent.runtime.encrypted_tensors`), and the solver then loses as if it had placed nothing. So an accomplice that
+demands a state early and ignores it hides nothing from later verifiers.
 """
 
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
 from solvent.runtime.commitments import chunk_count, chunk_leaf, tensor_bytes
+from solvent.runtime.encrypted_tensors import find_above, hash_part, name_of, open_part, part_counts, part_input
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, proofs, tasks
 from solvent.runtime.pallets.disputes.demands import answer, may_place, weigh_answer, weigh_state
@@ -24,7 +25,6 @@ from solvent.runtime.pallets.disputes.storage import (
     StateRejected,
     WrongPart,
 )
-from solvent.runtime.sealed_tensors import find_above, hash_part, name_of, open_part, part_counts, part_input
 from solvent.runtime.state import State
 from solvent.runtime.trees import verify_path
 from solvent.runtime.weights import CALLS

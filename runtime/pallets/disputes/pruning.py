@@ -22,7 +22,7 @@ from solvent.runtime.pallets.disputes.storage import (
     DemandDue,
     DemandKey,
 )
-from solvent.runtime.pallets.tasks.forgetting import count_demands_to_check
+from solvent.runtime.pallets.tasks.pruning import count_demands_to_check
 from solvent.runtime.state import State
 from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
