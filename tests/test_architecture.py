@@ -160,7 +160,7 @@ def imported_names(tree: ast.Module) -> list[tuple[int, str]]:
 
 
 @pytest.mark.parametrize("package", sorted(ARROWS))
-def test_a_package_imports_only_what_its_arrows_allow(package: str) -> None:
+def test_a_package_imports_only_its_allowed_dependencies(package: str) -> None:
     allowed = ARROWS[package] | {package}
     wrong = [
         f"{path}:{line} imports {module}"
@@ -192,7 +192,7 @@ def test_only_the_sdk_formats_amounts_with_the_runtime() -> None:
 
 
 @pytest.mark.parametrize("package", ROOMS)
-def test_a_room_imports_only_rooms_before_it(package: str) -> None:
+def test_a_subpackage_imports_only_subpackages_before_it(package: str) -> None:
     order = ROOMS[package]
     assert set(order) == {path.parent.name for path in (ROOT / package).glob("*/__init__.py")}
     wrong = []
@@ -204,7 +204,7 @@ def test_a_room_imports_only_rooms_before_it(package: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_no_imports_go_in_a_circle() -> None:
+def test_there_are_no_import_cycles() -> None:
     files = (found for package in (*ARROWS, "bench") for found in sources(package))
     trees = {path.removesuffix(".py").removesuffix("/__init__").replace("/", "."): tree for path, tree in files}
     imports = {
@@ -214,7 +214,7 @@ def test_no_imports_go_in_a_circle() -> None:
     TopologicalSorter(imports).prepare()  # names the modules of a circle as it raises
 
 
-def test_every_third_party_library_stays_in_its_home() -> None:
+def test_every_third_party_library_is_imported_only_where_allowed() -> None:
     wrong = []
     for package in ARROWS:
         for path, tree in sources(package):
@@ -264,7 +264,7 @@ def test_the_runtime_holds_no_floating_point() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_the_runtime_never_walks_a_set() -> None:
+def test_the_runtime_never_iterates_over_a_set() -> None:
     """Iterating a set follows hash order, which differs between processes."""
     wrong = []
     for path, tree in consensus_sources():
@@ -279,7 +279,7 @@ def test_the_runtime_never_walks_a_set() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() -> None:
+def test_commands_and_workers_send_calls_only_after_a_dry_run() -> None:
     wrong, exempt = (
         [],
         ("cli/demo/", "ml/submitter/engine/budget.py"),

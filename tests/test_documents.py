@@ -26,7 +26,7 @@ def walk_steps() -> list[str]:
     return re.findall(r"^\d+\. `([\w.]+:[\w.]+)`", section, flags=re.MULTILINE)
 
 
-def test_the_walk_lists_the_whole_way() -> None:
+def test_the_code_walkthrough_runs_from_the_demo_to_the_vm() -> None:
     steps = walk_steps()
     assert len(steps) >= 15
     assert steps[0].startswith("solvent.cli.demo.main")
@@ -34,7 +34,7 @@ def test_the_walk_lists_the_whole_way() -> None:
 
 
 @pytest.mark.parametrize("step", walk_steps())
-def test_each_function_of_the_walk_exists(step: str) -> None:
+def test_each_function_of_the_walkthrough_exists(step: str) -> None:
     module, _, path = step.partition(":")
     value = importlib.import_module(module)
     for name in path.split("."):
@@ -60,14 +60,14 @@ def test_every_pallet_has_its_row() -> None:
     assert first_cells("Pallets") == [pallet.name for pallet in registry.PALLETS]
 
 
-def test_all_say_one_version() -> None:
+def test_all_version_numbers_agree() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     assert project["version"] == VERSION
     newest = re.findall(r"^## (\d+\.\d+\.)", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
     assert VERSION.startswith(newest[0])
 
 
-def test_the_readme_leads_to_every_page() -> None:
+def test_the_readme_links_to_every_page() -> None:
     text = (ROOT / "README.md").read_text(encoding="utf-8")
     assert not [page.name for page in PAGES if page.name != "README.md" and f"({page.relative_to(ROOT)})" not in text]
 
@@ -87,7 +87,7 @@ def anchors(page: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
-def test_links_between_documents_lead_somewhere(page: Path) -> None:
+def test_links_between_documents_resolve(page: Path) -> None:
     for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", page.read_text(encoding="utf-8")):
         there = page.parent / target if target else page
         assert there.exists(), f"links to {target}"
@@ -117,7 +117,7 @@ def find_old_versions(text: str) -> list[str]:
     return re.findall(rf"(?:{release}|{runtime})(?!\.?\d)", text, flags=re.IGNORECASE)
 
 
-def test_old_versions_are_told_from_other_numbers() -> None:
+def test_old_versions_are_distinguished_from_other_numbers() -> None:
     old = "Since 0.2.0. From runtime version\n4 on, with --runtime 2. Versions 1 and 2."
     assert find_old_versions(old) == ["0.2.0", "version\n4", "runtime 2", "Versions 1"]
     others = f"10.0.1.5, 0.1.0.7, version 2.13, format version 1, 0.25, runtime version {system.RULES_VERSION}"

@@ -64,7 +64,7 @@ def run(tmp_path: Path) -> Run:
     return run
 
 
-def test_with_leave_it_installs_what_is_missing_and_goes_on(run: Run) -> None:
+def test_with_consent_run_installs_what_is_missing_and_continues(run: Run) -> None:
     code, said = run("demo", "--yes", lacks="make gcc")
     assert code == 0, said
     assert "install -y --no-install-recommends make gcc libc6-dev libgmp-dev\n" in said
@@ -77,7 +77,7 @@ def test_an_ordinary_user_installs_with_sudo(run: Run) -> None:
     assert said.endswith("make demo with python3\n")
 
 
-def test_the_second_time_it_starts_at_once(run: Run, tmp_path: Path) -> None:
+def test_the_second_time_run_starts_at_once(run: Run, tmp_path: Path) -> None:
     (tmp_path / "clone" / ".venv").mkdir()
     (tmp_path / "clone" / ".venv" / ".installed").touch()
     assert run("demo") == (0, "make demo with \n")
@@ -95,7 +95,7 @@ def test_the_tools_are_installed_after_the_demo_and_only_after_asking(run: Run, 
 
 
 @pytest.mark.parametrize("minor", range(10, 16))
-def test_it_accepts_exactly_the_pythons_that_the_package_admits(run: Run, minor: int) -> None:
+def test_run_accepts_exactly_the_pythons_that_the_package_admits(run: Run, minor: int) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     is_admitted = f"3.{minor}" in SpecifierSet(project["requires-python"])
     code, said = run("demo", "--yes", PYTHON="python3", PYTHON3_MINOR=str(minor))
@@ -121,7 +121,7 @@ def test_the_python_of_an_existing_environment_suffices(run: Run, tmp_path: Path
     assert (code, "apt-get" in said) == (0, False), said
 
 
-def test_it_lists_the_targets_for_users_apart_from_the_rest(run: Run) -> None:
+def test_run_lists_the_targets_for_users_apart_from_the_rest(run: Run) -> None:
     code, said = run()
     for_users, for_developers = (re.findall(r"^  \./run (\S+) +\S", part, re.MULTILINE) for part in said.split("\n\n"))
     assert (code, for_users) == (0, ["demo", "testnet", "install", "docs", "test", "clean"])
@@ -129,7 +129,7 @@ def test_it_lists_the_targets_for_users_apart_from_the_rest(run: Run) -> None:
     assert sorted(for_users + for_developers) == sorted(targets)
 
 
-def test_on_macos_it_points_to_docker(run: Run) -> None:
+def test_on_macos_run_points_to_docker(run: Run) -> None:
     code, said = run("demo", "--yes", lacks="gcc apt-get", SYSTEM="Darwin")
     assert (code, "docker compose up" in said, "Debian" in said) == (1, True, False), said
 
@@ -146,7 +146,7 @@ def test_on_macos_it_points_to_docker(run: Run) -> None:
         ("", {"NO_WHEELS": "1", "NO_LEVELDB": "1"}, "into this system: g++ libleveldb-dev\n"),
     ],
 )
-def test_without_leave_it_installs_nothing_and_says_what_to_type(
+def test_without_consent_run_installs_nothing_and_prints_the_command(
     run: Run, tmp_path: Path, lacks: str, settings: dict[str, str], words: str
 ) -> None:
     code, said = run("demo", lacks=lacks, **settings)
@@ -154,7 +154,7 @@ def test_without_leave_it_installs_nothing_and_says_what_to_type(
     assert {path.name for path in (tmp_path / "packages").iterdir()} == set(lacks.split())
 
 
-def test_a_clone_without_links_is_told_so(run: Run, tmp_path: Path) -> None:
+def test_a_clone_without_symlinks_is_reported(run: Run, tmp_path: Path) -> None:
     (tmp_path / "clone" / "solvent" / "ml").rmdir()
     (tmp_path / "clone" / "solvent" / "ml").write_text("../ml")
     code, said = run("demo", "--yes")

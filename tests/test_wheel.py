@@ -93,7 +93,7 @@ def run(site: Path, folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
-def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
+def test_the_wheel_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
         held = {name.partition(".data/purelib/")[2] or name for name in files.namelist()}
     expected = {f"solvent/{name}" for name in tracked_files() if name.split("/")[0] in PACKAGES}
@@ -106,7 +106,7 @@ def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> 
     }
 
 
-def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
+def test_the_wheel_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
     project = tmp_path / "project"
     sources = {
         "ml/__init__.py": "",
@@ -126,7 +126,7 @@ def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tm
 
 
 @pytest.mark.thorough
-def test_it_copies_the_examples_and_runs_the_demo_in_an_empty_folder(site: Path, tmp_path: Path) -> None:
+def test_the_wheel_copies_the_examples_and_runs_the_demo_in_an_empty_folder(site: Path, tmp_path: Path) -> None:
     copied = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "examples", "--json"))["files"]
     assert len(copied) == len([name for name in tracked_files() if name.startswith("examples/")])
     assert all((tmp_path / file["path"]).read_bytes() == (ROOT / file["path"]).read_bytes() for file in copied)

@@ -46,7 +46,7 @@ def test_a_copied_commitment_opens_nothing_and_costs_its_bond() -> None:
     assert balances.free(market.state, treasury.ACCOUNT) == pot + made.bond
 
 
-def test_nobody_can_join_a_challenge_that_he_sees() -> None:
+def test_an_observer_cannot_join_a_challenge_that_it_sees() -> None:
     """What is revealed comes after the last commitment, whatever fork wins."""
     market = DisputeMarket()
     market.submit(ALICE, market.commitment())
@@ -58,7 +58,7 @@ def test_nobody_can_join_a_challenge_that_he_sees() -> None:
     market.reject(BOB, market.commitment(BOB), "WindowClosed")
 
 
-def test_a_solver_that_loses_to_a_friend_at_once_pays_the_honest_challenger_all_the_same() -> None:
+def test_a_solver_that_loses_to_an_accomplice_at_once_still_pays_the_honest_challenger() -> None:
     market = DisputeMarket(clock_blocks=200)
     friend, honest = market.open_all((BOB, 2), (ALICE, 2))
     alice = market.owned(ALICE)
@@ -75,7 +75,7 @@ def test_a_solver_that_loses_to_a_friend_at_once_pays_the_honest_challenger_all_
     assert family == -3 * stake // 4
 
 
-def test_a_friend_that_wins_another_segment_by_silence_leaves_half_to_the_honest_challenger() -> None:
+def test_an_accomplice_that_wins_another_segment_by_silence_leaves_half_to_the_honest_challenger() -> None:
     market = DisputeMarket(clock_blocks=40)
     friend, honest = market.open_all((BOB, 1), (ALICE, 2))
     market.play(honest)
@@ -88,7 +88,7 @@ def test_a_friend_that_wins_another_segment_by_silence_leaves_half_to_the_honest
 
 
 @pytest.mark.extended
-def test_whoever_commits_to_a_segment_by_chance_pays_for_it_where_the_solver_answers() -> None:
+def test_committing_to_a_segment_at_random_loses_money_if_the_solver_answers() -> None:
     market = DisputeMarket(clock_blocks=200)
     lazy, honest = market.open_all((BOB, 1), (ALICE, 2))
     bob = market.owned(BOB)
@@ -107,7 +107,7 @@ def test_whoever_commits_to_a_segment_by_chance_pays_for_it_where_the_solver_ans
 
 
 @pytest.mark.parametrize("friends", range(10))
-def test_a_cheat_never_has_more_than_half_of_its_stake_back_and_only_a_quarter_beside_an_honest_challenger(
+def test_a_cheat_recovers_at_most_half_of_its_stake_and_only_a_quarter_with_an_honest_challenger(
     friends: int,
 ) -> None:
     stake = 10**12
@@ -116,7 +116,7 @@ def test_a_cheat_never_has_more_than_half_of_its_stake_back_and_only_a_quarter_b
     assert spoils_share(stake, friends + 1) > 0
 
 
-def test_more_winners_than_are_counted_leave_the_shares_as_they_are() -> None:
+def test_winners_beyond_the_counted_ones_do_not_change_the_shares() -> None:
     market = DisputeMarket(clock_blocks=30)
     roles = (market.solver, *market.auditors())
     people = (ALICE, BOB, *VERIFIERS, *(f"//Solver{number}" for number in range(8)))
@@ -130,7 +130,7 @@ def test_more_winners_than_are_counted_leave_the_shares_as_they_are() -> None:
     assert voided.share == market.record.estimate.solver_lock // 2 >> 7
 
 
-def test_whoever_loses_has_no_share() -> None:
+def test_a_losing_challenger_gets_no_share() -> None:
     market = DisputeMarket(clock_blocks=200)
     market.open_all((ALICE, 2), (BOB, 2))
     market.play(0, challenger=market.challenger(OTHER_FAULT))

@@ -14,7 +14,7 @@ from tests.runtime.market.market import SOLVERS, VERIFIERS
 from tests.support.chain import account
 
 
-def test_openings_about_proofs_that_are_settled_get_no_room_that_is_kept_for_disputes() -> None:
+def test_openings_about_settled_proofs_get_no_block_space_reserved_for_disputes() -> None:
     market = DisputeMarket(HONEST)
     opening = market.commitment()
     definition = disputes.PALLET.calls["commit"]
@@ -24,7 +24,7 @@ def test_openings_about_proofs_that_are_settled_get_no_room_that_is_kept_for_dis
 
 
 @pytest.mark.extended
-def test_the_bookkeeping_of_a_crowd_of_disputes_is_as_small_as_that_of_one() -> None:
+def test_the_bookkeeping_of_many_disputes_is_as_small_as_that_of_one() -> None:
     """Were they listed in one value, each opening would cost more than the one before, and in the end no node could
     decode the value, so that the hook that needs it would stop the chain."""
     market = DisputeMarket(clock_blocks=20)
@@ -44,7 +44,7 @@ def test_the_bookkeeping_of_a_crowd_of_disputes_is_as_small_as_that_of_one() -> 
     assert disputes.LINES.get(market.state, market.task) is None
 
 
-def test_disputes_leave_a_line_from_its_start_its_middle_and_its_end() -> None:
+def test_disputes_can_be_removed_from_the_start_middle_and_end_of_a_queue() -> None:
     state, task = State(MemoryBackend()), bytes(32)
     for number in range(6):
         open_disputes.join(state, task, number)

@@ -7,7 +7,7 @@ from tests.runtime.dispute.test_pallet import ALICE, DisputeMarket
 from tests.support.finality import finalized_by
 
 
-def test_a_leap_of_finality_over_the_whole_hearing_leaves_time_to_reveal() -> None:
+def test_a_jump_of_finality_over_the_whole_hearing_leaves_time_to_reveal() -> None:
     """Whoever can hold up finality for the length of a hearing would save a false proof, and take honest bonds."""
     market = DisputeMarket(reveal_blocks=6)
     market.submit(ALICE, market.commitment())

@@ -42,7 +42,7 @@ def test_filling_the_pool_with_tasks_that_nobody_takes_costs_a_fee_for_each(ends
         assert [(one.account, one.amount) for one in listing] == [(treasury.ACCOUNT, 10**9)]
 
 
-def test_a_task_that_settles_has_its_listing_fee_back_and_one_that_nobody_does_has_not() -> None:
+def test_the_listing_fee_is_refunded_for_a_settled_task_but_not_for_one_that_nobody_trains() -> None:
     """Whether a task can be done at all is known of settled ones alone; solvers that tried in vain lose more."""
     market = Market(listing_fee=10**9).to_settled()
     paid = sum(one.amount for one in market.record.payments if one.role not in ("refund", "challenger"))

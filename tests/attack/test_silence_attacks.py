@@ -26,7 +26,7 @@ def statuses(dispute_market: Market) -> set[str]:
     return {audit.status for audit in dispute_market.board.audits}
 
 
-def test_a_solver_that_falls_silent_about_a_true_claim_ruins_no_verifier() -> None:
+def test_a_solver_that_stops_responding_about_a_true_claim_ruins_no_verifier() -> None:
     dispute_market = DisputeMarket(HONEST)
     verifiers, lock = dispute_market.auditors(), dispute_market.record.estimate.solver_lock
     before = {suri: dispute_market.owned(suri) for suri in verifiers}

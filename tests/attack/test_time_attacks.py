@@ -71,7 +71,7 @@ def test_many_tiny_nodes_take_more_time_than_gas() -> None:
     assert estimate.challenge_blocks - DEV_MARKET.challenge_blocks > 500 * estimate.gas // DEV_MARKET.gas_per_block
 
 
-def test_a_task_whose_audit_would_take_for_ever_is_refused() -> None:
+def test_a_task_whose_audit_would_take_forever_is_refused() -> None:
     forever = {"steps": 2**31 - 1, "checkpoint_interval": 2**31 - 1, "scalar_rows": 2**31, "audits": 1}
     parameters = replace(DEV_MARKET, gas_per_block=1)
     program, init = idle(GIBIBYTE)
@@ -96,7 +96,7 @@ def test_a_root_takes_at_least_as_long_as_its_gas() -> None:
         assert replay_time(checked, game) >= replay_gas(checked, game)
 
 
-def test_a_deadline_that_no_solver_could_keep_is_refused() -> None:
+def test_a_deadline_that_no_solver_could_meet_is_refused() -> None:
     """Solvers accept what they are drawn for; one that cannot be done in time costs each of them a penalty."""
     program, init = idle(1 << 20)
     with pytest.raises(tasks.InvalidSpec, match="so much work needs at least"):

@@ -19,7 +19,7 @@ from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, REAL, DisputeM
 from tests.runtime.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
-def test_a_verdict_of_more_segments_than_were_drawn_is_refused_before_it_is_looked_through() -> None:
+def test_a_verdict_of_more_segments_than_were_drawn_is_refused_before_it_is_scanned() -> None:
     market = Market().to_opened()
     verifier = market.auditors("opened")[0]
     vast = proofs.SubmitVerdict(market.task, secret_of(verifier), tuple(range(100_000)), ())
@@ -65,7 +65,7 @@ def weight_of(program: Program) -> int:
     return tasks.check_weight(len(encode(program)), check_program(program).distinct_nodes)
 
 
-def test_whoever_makes_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> None:
+def test_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> None:
     """A node that has just started checks each program anew. Were that free, one cheap call could fill a block."""
     dispute_market = DisputeMarket(HONEST)
     train, init = map(weight_of, (training_program(), init_program()))

@@ -52,7 +52,7 @@ def test_exact_training_is_measured_with_one_thread_and_two(monkeypatch: pytest.
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_what_a_side_cannot_do_is_said_in_its_own_words() -> None:
+def test_a_side_that_cannot_run_is_reported_with_its_own_error() -> None:
     with SideProcess("eager", "no such model") as side, pytest.raises(SideError, match="StopIteration"):
         side.ask("use", 1)
 
@@ -78,7 +78,7 @@ def test_a_chain_is_imported_and_warped_to(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.extended
-def test_dispute_games_have_exactly_the_length_that_the_widths_say(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dispute_games_have_exactly_the_length_that_the_widths_predict(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.training.disputes, "SHAPES", solvent.bench.training.disputes.SHAPES[:1])
     monkeypatch.setattr(solvent.bench.training.disputes, "SEGMENT_STEPS", 3)
     figures = require_document(solvent.bench.training.disputes.run(played=1, places=5), "disputes")

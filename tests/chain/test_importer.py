@@ -89,7 +89,7 @@ def test_an_orphan_waits_for_its_parent_and_asks_for_it(importing: ImporterWithN
     assert not importing.importer.is_pending(third.hash)
 
 
-def test_parents_that_do_not_come_are_asked_for_again_one_at_a_time(importing: ImporterWithNetwork) -> None:
+def test_missing_parents_are_requested_again_one_at_a_time(importing: ImporterWithNetwork) -> None:
     first, _, third, _, fifth = importing.source.grow(5)
     importing.send(third.block)
     importing.send(fifth.block, "other")
@@ -111,7 +111,7 @@ def test_a_block_sent_twice_is_executed_once(importing: ImporterWithNetwork) -> 
     assert importing.send(layer.block) == []
 
 
-def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_blame(
+def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_a_penalty(
     importing: ImporterWithNetwork,
 ) -> None:
     [layer] = importing.source.grow(1)
@@ -153,7 +153,7 @@ def test_an_invalid_block_gets_its_sender_banned_and_is_remembered(importing: Im
     assert numbers(importing.send(layer.block)) == [1]
 
 
-def test_a_body_that_is_not_the_headers_does_not_taint_the_block(importing: ImporterWithNetwork) -> None:
+def test_a_body_that_does_not_match_the_header_does_not_taint_the_block(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     forged = Block(layer.block.header, layer.block.body[:-1])
     assert points(importing.send(forged, "liar")) == [("liar", 100)]
@@ -161,7 +161,7 @@ def test_a_body_that_is_not_the_headers_does_not_taint_the_block(importing: Impo
     assert numbers(importing.send(layer.block)) == [1]
 
 
-def test_what_descends_from_an_invalid_block_falls_with_it(importing: ImporterWithNetwork) -> None:
+def test_descendants_of_an_invalid_block_are_rejected_with_it(importing: ImporterWithNetwork) -> None:
     first, second = importing.source.grow(2)
     bad = lies(importing, first)["state root"]
     child = Block(importing.reseal(replace(second.header, parent=header_hash(bad.header))), second.block.body)
@@ -172,7 +172,9 @@ def test_what_descends_from_an_invalid_block_falls_with_it(importing: ImporterWi
     assert points(importing.send(grandchild, "late")) == [("late", 100)]
 
 
-def test_a_block_that_notes_too_much_as_final_is_held_until_it_is_or_is_old(importing: ImporterWithNetwork) -> None:
+def test_a_block_that_overstates_finality_is_held_until_that_is_true_or_the_block_is_old(
+    importing: ImporterWithNetwork,
+) -> None:
     source = importing.source
     first, second = source.grow(2)
     source.finalize(second.hash)
@@ -187,7 +189,7 @@ def test_a_block_that_notes_too_much_as_final_is_held_until_it_is_or_is_old(impo
     assert numbers(importing.drive(importing.importer.on_finalized(now), now)) == [3]
 
 
-def test_a_held_block_goes_on_when_it_is_old_or_below_a_promised_one(importing: ImporterWithNetwork) -> None:
+def test_a_held_block_is_imported_when_it_is_old_or_below_a_promised_one(importing: ImporterWithNetwork) -> None:
     source = importing.source
     source.finalize(source.grow(1)[0].hash)
     layers = source.grow(3, FIRST_SLOT + 1)

@@ -60,7 +60,7 @@ def test_replaying_the_blocks_on_a_second_database_gives_the_same_roots(tmp_path
         assert second.ledger.head == first.ledger.head
 
 
-def test_the_past_can_be_read_and_proved_inside_the_window_only(tmp_path: Path) -> None:
+def test_historical_state_can_be_read_and_proved_inside_the_window_only(tmp_path: Path) -> None:
     with DevChain(tmp_path, window=4) as chain:
         balances_then = {layer.hash: chain.free(BOB) for layer in [chain.seal()]}
         keys_then = {}
@@ -183,7 +183,7 @@ def test_a_database_of_another_chain_is_refused(tmp_path: Path) -> None:
         open_ledger(database, other)
 
 
-def test_damaged_records_are_called_corruption(tmp_path: Path) -> None:
+def test_damaged_records_are_reported_as_corruption(tmp_path: Path) -> None:
     with DevChain(tmp_path) as chain:
         chain.database.write({META + b"finalized": b"\xff\xff"})
     with Database(tmp_path) as database, pytest.raises(DatabaseCorrupt, match="finalized head"):

@@ -102,7 +102,7 @@ def test_the_same_nonce_is_replaced_by_a_higher_tip_only() -> None:
     assert order(pool) == [("a", 0), ("a", 1)]
 
 
-def test_the_same_extrinsic_is_not_taken_twice() -> None:
+def test_the_same_extrinsic_is_not_accepted_twice() -> None:
     world = World()
     pool = Pool(world.validate)
     pool.submit(extrinsic("a", 0), 0, 0.0)
@@ -157,7 +157,7 @@ def test_one_sender_cannot_fill_the_pool() -> None:
     assert len(pool) == 3
 
 
-def test_a_full_pool_gives_up_its_cheapest_for_a_better_one() -> None:
+def test_a_full_pool_evicts_its_cheapest_for_a_better_one() -> None:
     pool = Pool(World().validate, PoolLimits(count=2))
     pool.submit(extrinsic("a", 0, 3), 0, 0.0)
     cheap = pool.submit(extrinsic("b", 0, 1), 0, 0.0)
@@ -254,7 +254,7 @@ def test_mortal_extrinsics_leave_when_no_later_block_may_include_them() -> None:
     assert len(pool) == 0
 
 
-def test_after_a_reorganisation_everything_is_checked_afresh() -> None:
+def test_after_a_reorganisation_extrinsics_are_validated_again() -> None:
     world = World()
     pool = Pool(world.validate)
     pool.submit(extrinsic("a", 1), 0, 0.0)
@@ -324,7 +324,7 @@ def test_the_author_includes_by_tip_and_leaves_what_proves_invalid(tmp_path: Pat
         assert len(chain.pool) == 0
 
 
-def test_a_mortal_extrinsic_is_not_included_after_its_death(tmp_path: Path) -> None:
+def test_a_mortal_extrinsic_is_not_included_after_it_expires(tmp_path: Path) -> None:
     with DevChain(tmp_path) as chain:
         raw = chain.extrinsic(ALICE, public_key(BOB), 1, era=mortal_era(4, 0))
         chain.pool.submit(raw, chain.ledger.head_number, 0.0)

@@ -65,7 +65,7 @@ def test_another_node_reaches_the_same_states(chain: DevChain, tmp_path: Path) -
         assert other.ledger.head == chain.ledger.head
 
 
-def test_a_restart_remembers_the_upgrade_and_an_old_release_keeps_away(chain: DevChain) -> None:
+def test_a_restart_remembers_the_upgrade_and_the_database_has_the_newer_schema(chain: DevChain) -> None:
     store = Store(chain.database)
     assert store.upgrades() == {1: 0, 2: HEIGHT}
     assert Ledger(store).upgrades[2] == HEIGHT
@@ -82,7 +82,7 @@ def test_a_chain_without_an_upgrade_keeps_the_first_layout(tmp_path: Path) -> No
         assert found.schema == SCHEMA_VERSION
 
 
-def test_a_migration_that_fails_leaves_the_old_rules_running(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_migration_that_fails_leaves_the_old_runtime_running(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(state: State) -> None:
         balances.ISSUANCE.put(state, 0)
         raise KeyError("a mistake")
@@ -119,7 +119,7 @@ def test_blocks_of_the_first_release_are_executed_to_its_state_roots(tmp_path: P
     assert done.exit_code == 0, done.output
 
 
-def test_unknown_rules_are_named_with_what_to_do() -> None:
+def test_an_unknown_runtime_version_is_reported_with_a_remedy() -> None:
     state = build_genesis(development_genesis())
     system.RUNTIME_VERSION.put(state, 99)
     with pytest.raises(UnknownRules, match=rf"runtime version 99,.*up to {newest_sealed()}: install Solvent 0\.99\.0"):
@@ -135,7 +135,7 @@ def test_a_genesis_file_with_impossible_upgrades_is_refused(upgrades: dict[str, 
         parse_genesis(json.dumps(development_genesis() | {"upgrades": upgrades}))
 
 
-def test_the_author_of_a_development_chain_upgrades_it_and_says_so_in_the_block(tmp_path: Path) -> None:
+def test_the_author_of_a_development_chain_upgrades_it_and_notes_that_in_the_block(tmp_path: Path) -> None:
     newest = newest_sealed()
     with DevChain(tmp_path / "db", upgrades={}) as chain:
         chain.seal()
@@ -156,7 +156,7 @@ def test_the_author_of_a_development_chain_upgrades_it_and_says_so_in_the_block(
         assert Store(database).upgrades() == {1: 0, newest: 2}
 
 
-def test_a_decided_upgrade_is_to_come_and_stops_a_node_that_lacks_it(chain: DevChain) -> None:
+def test_a_decided_upgrade_is_pending_and_stops_a_node_that_lacks_it(chain: DevChain) -> None:
     state = chain.ledger.state()
     assert upgrades_to_come(state, 5, chain.ledger.upgrades) == []
     rules_of_block(state, 6, {system.REHEARSAL: 6})

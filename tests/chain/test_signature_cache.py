@@ -70,7 +70,7 @@ def test_a_transfer_that_was_never_in_the_pool_is_verified_at_import(
         assert of_account(verified, BOB) == [2]
 
 
-def test_the_same_call_with_another_signature_is_not_taken_for_verified(tmp_path: Path) -> None:
+def test_the_same_call_with_another_signature_is_not_treated_as_verified(tmp_path: Path) -> None:
     with DevChain(tmp_path) as chain:
         raw = chain.extrinsic(BOB, public_key(CHARLIE), 5)
         chain.ledger.validate(raw)
@@ -80,7 +80,7 @@ def test_the_same_call_with_another_signature_is_not_taken_for_verified(tmp_path
         assert not chain.ledger.verified.knows(forged, state, 1, head)
 
 
-def test_what_was_born_on_another_fork_is_not_taken_for_verified(tmp_path: Path) -> None:
+def test_an_extrinsic_signed_on_another_fork_is_not_treated_as_verified(tmp_path: Path) -> None:
     era = Era(4, 1)
     with DevChain(tmp_path / "one") as one, DevChain(tmp_path / "other") as other:
         for chain, seed in ((one, BOB), (other, CHARLIE)):
@@ -109,7 +109,7 @@ def test_a_block_with_a_forged_copy_of_a_known_extrinsic_is_invalid(tmp_path: Pa
             execution.step()
 
 
-def test_the_memory_is_bounded_and_forgets_the_oldest(tmp_path: Path) -> None:
+def test_the_cache_is_bounded_and_evicts_the_oldest(tmp_path: Path) -> None:
     with DevChain(tmp_path) as chain:
         memory, state, head = VerifiedSignatures(3), chain.ledger.state(), chain.ledger.head
         items = [chain.extrinsic(BOB, public_key(CHARLIE), amount) for amount in range(1, 6)]

@@ -54,7 +54,7 @@ def test_a_transfer_arrives(url: str) -> None:
 
 
 @pytest.mark.extended
-def test_people_get_one_calm_line(url: str) -> None:
+def test_transfers_and_queries_have_human_readable_output(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "2", "--url", url)
     assert done.returncode == 0
     assert done.stdout.startswith("Sent 2 SOLV to")
@@ -71,7 +71,7 @@ def test_people_get_one_calm_line(url: str) -> None:
 
 
 @pytest.mark.extended
-def test_a_transfer_that_fails_ends_with_1_and_the_reason(url: str) -> None:
+def test_a_transfer_that_fails_exits_with_1_and_the_reason(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "5000000", "--url", url)
     assert done.returncode == 1
     assert "balances.InsufficientBalance" in done.stderr
@@ -79,9 +79,7 @@ def test_a_transfer_that_fails_ends_with_1_and_the_reason(url: str) -> None:
 
 
 @pytest.mark.extended
-def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
-    url: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_shortfall_is_reported_in_tokens_even_without_a_dry_run(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def send(*arguments: str) -> str:
         done = CliRunner().invoke(tx.command, [*arguments, "--url", url])
         return f"{done.output}{done.exception}"
@@ -129,7 +127,7 @@ def test_ids_stay_whole_in_pipes_and_narrow_terminals(url: str) -> None:
 
 
 @pytest.mark.extended
-def test_a_terminal_without_unicode_is_no_reason_to_fail(url: str) -> None:
+def test_a_terminal_without_unicode_works(url: str) -> None:
     ascii_only = {**os.environ, "PYTHONIOENCODING": "ascii"}
     shown = solvent("query", "items", env=ascii_only)
     assert (shown.returncode, shown.stderr) == (0, "")
@@ -137,7 +135,7 @@ def test_a_terminal_without_unicode_is_no_reason_to_fail(url: str) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_no_node_is_said_clearly() -> None:
+def test_an_unreachable_node_is_reported() -> None:
     done = solvent("query", "block", "--url", f"http://127.0.0.1:{reserve_port()}")
     assert done.returncode == 1
     assert "solvent dev" in done.stderr
@@ -158,7 +156,7 @@ def test_ctrl_c_stops_a_node_cleanly(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> None:
+def test_a_node_that_cannot_start_names_the_cause_and_exits_with_1(tmp_path: Path) -> None:
     genesis = tmp_path / "genesis.json"
     with dev_process("--base-path", str(tmp_path / "a")) as (_, url):
         port = url.rpartition(":")[2]
@@ -178,7 +176,7 @@ def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> Non
 
 
 @pytest.mark.extended
-def test_a_port_held_by_another_program_is_said_so() -> None:
+def test_a_port_held_by_another_program_is_reported() -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -188,7 +186,7 @@ def test_a_port_held_by_another_program_is_said_so() -> None:
 
 
 @pytest.mark.extended
-def test_keys_are_made_inspected_and_kept(tmp_path: Path) -> None:
+def test_keys_are_generated_inspected_and_stored(tmp_path: Path) -> None:
     made = run_json("key", "generate")
     assert run_json("key", "inspect", made["seed"])["address"] == made["address"]
     assert run_json("key", "inspect", made["address"])["publicKey"] == made["publicKey"]
@@ -200,20 +198,20 @@ def test_keys_are_made_inspected_and_kept(tmp_path: Path) -> None:
     assert solvent("key", "inspect", "5nonsense").returncode == 1
 
 
-def test_help_lists_the_families_quickly() -> None:
+def test_help_lists_the_command_groups_quickly() -> None:
     done = solvent("--help")
     assert done.returncode == 0
     for family in ("dev", "tx", "query", "key"):
         assert family in done.stdout
 
 
-def test_a_misspelt_family_is_recognised() -> None:
+def test_a_misspelt_command_group_is_recognised() -> None:
     done = solvent("tsak", "list")
     assert (done.returncode, "No such command 'tsak'. Did you mean 'task'?" in done.stderr) == (2, True), done.stderr
 
 
 @pytest.mark.extended
-def test_what_is_not_there_to_be_found_is_said(url: str) -> None:
+def test_a_missing_item_is_reported(url: str) -> None:
     done = solvent("query", "search", "zz", "--url", url)
     assert (done.returncode, done.stdout.startswith("No match for zz")) == (0, True), done.stderr
     assert run_json("query", "search", "zz", "--url", url) == []

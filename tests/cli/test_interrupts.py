@@ -76,7 +76,7 @@ def test_ctrl_c_while_a_command_starts_shows_no_traceback(module: str, arguments
     assert "Secret" not in done.stdout
 
 
-def test_a_program_in_the_background_that_ignores_ctrl_c_goes_on_ignoring_it() -> None:
+def test_a_program_in_the_background_that_ignores_ctrl_c_continues_ignoring_it() -> None:
     done = interrupted("rich", "key", "inspect", "//Alice", handler="SIG_IGN")
     assert (done.returncode, "5FA9nQDVg267DEd8m1Zyp" in done.stdout) == (0, True), done.stderr
 

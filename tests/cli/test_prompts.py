@@ -21,11 +21,11 @@ def deciding() -> None:
 @pytest.mark.parametrize(
     ("typed", "said"), [("y\n", "agreed: True"), ("n\n", "agreed: False"), ("\n", "agreed: False")]
 )
-def test_an_answer_counts_wherever_it_comes_from(typed: str, said: str) -> None:
+def test_a_prompt_accepts_its_answer_from_any_input(typed: str, said: str) -> None:
     assert said in CliRunner().invoke(deciding, input=typed).output
 
 
-def test_a_question_without_an_answer_names_the_option_that_spares_it(tmp_path: Path) -> None:
+def test_an_unanswered_prompt_names_the_option_that_skips_it(tmp_path: Path) -> None:
     asked = CliRunner().invoke(deciding, input="")
     assert isinstance(asked.exception, prompts.Unanswered)
     assert str(asked.exception).endswith(": --yes does not ask")
@@ -36,7 +36,7 @@ def test_a_question_without_an_answer_names_the_option_that_spares_it(tmp_path: 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_who_breaks_off_is_told_nothing_more(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_prompt_only_aborts(monkeypatch: pytest.MonkeyPatch) -> None:
     def leave(*_: object, **__: object) -> None:
         raise click.Abort
 

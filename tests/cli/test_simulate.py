@@ -29,7 +29,7 @@ def test_a_seed_that_fails_names_the_command_that_replays_it(
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_seeds_run_and_are_summed_up() -> None:
+def test_seeds_run_and_are_summarized() -> None:
     result = CliRunner().invoke(command, ["--seeds", "2", "--slots", "20", "--jobs", "2"])
     assert result.exit_code == 0, result.output
     assert "2 of 2 seeds passed" in result.output

@@ -32,7 +32,7 @@ def solvent_without_ml(*arguments: str) -> subprocess.CompletedProcess[str]:
         ("bench", "exact", "--quick"),
     ],
 )
-def test_what_needs_pytorch_says_what_to_install(arguments: tuple[str, ...], tmp_path: Path) -> None:
+def test_a_command_that_needs_pytorch_prints_what_to_install(arguments: tuple[str, ...], tmp_path: Path) -> None:
     done = solvent_without_ml(*(word.format(folder=tmp_path) for word in arguments))
     assert done.returncode == 1
     assert "pip install '.[ml]'" in done.stderr
@@ -41,7 +41,7 @@ def test_what_needs_pytorch_says_what_to_install(arguments: tuple[str, ...], tmp
 
 
 @pytest.mark.extended
-def test_what_needs_the_development_tools_says_so() -> None:
+def test_a_command_that_needs_the_development_tools_reports_it() -> None:
     program = "import sys; sys.modules['pytest'] = None; from solvent.cli.main import main; main()"
     command = [sys.executable, "-c", program, "bench", "sanitize"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -57,7 +57,7 @@ def test_help_needs_no_pytorch(family: str) -> None:
 
 
 @pytest.mark.extended
-def test_the_demo_about_votes_needs_no_pytorch() -> None:
+def test_the_governance_demo_needs_no_pytorch() -> None:
     command = [sys.executable, "-c", HIDE + "import solvent.cli.demo.governance_scenario"]
     assert subprocess.run(command, cwd=ROOT, timeout=60, check=False).returncode == 0
 

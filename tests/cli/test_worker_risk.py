@@ -127,7 +127,7 @@ def test_a_bug_that_forfeits_dispute_bonds_costs_the_free_balance_unless_a_proxy
     assert 0.9 * risk.total.amount < loss <= risk.total.amount
 
 
-def test_each_option_that_is_named_lowers_its_figure() -> None:
+def test_each_suggested_option_lowers_its_risk() -> None:
     with open_market() as market:
         assert "reduce --bond" in assess(market).stakes.remedy
         assert assess(market, bond=BOND - 1).stakes.amount == BOND - 1

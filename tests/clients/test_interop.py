@@ -75,7 +75,7 @@ def test_jsonrpcclient_understands_the_same_over_a_websocket(client: Client) -> 
     assert answer.result == "0x" + client.genesis_hash().hex()
 
 
-def test_open_rpc_client_js_speaks_to_a_node_over_http_and_websocket(client: Client, tmp_path: Path) -> None:
+def test_open_rpc_client_js_connects_to_a_node_over_http_and_websocket(client: Client, tmp_path: Path) -> None:
     npm, node = shutil.which("npm"), shutil.which("node")
     if npm is None or node is None:
         pytest.fail("this test needs node and npm (and network for a few packages): install Node.js 20 or later")

@@ -87,7 +87,7 @@ def test_a_genesis_template_waits_for_its_founder(file: Path) -> None:
 
 
 @each("keystore")
-def test_a_kept_key_opens_with_its_password_and_no_other(file: Path) -> None:
+def test_a_stored_key_opens_with_its_password_and_no_other(file: Path) -> None:
     keystore = Keystore(file)
     (address,) = keystore.addresses()
     assert keystore.open(address, read_password(file.with_name("password"))).seed == derive_seed("//Alice//fixture")
@@ -96,7 +96,7 @@ def test_a_kept_key_opens_with_its_password_and_no_other(file: Path) -> None:
 
 
 @each("worker.toml")
-def test_a_workers_settings_are_taken(file: Path) -> None:
+def test_a_workers_settings_are_accepted(file: Path) -> None:
     settings = worker.commands["solver"].make_context("solver", ["--config", str(file)]).params
     assert (settings["threads"], settings["max_memory"]) == (1, 2**31)
 
@@ -109,7 +109,7 @@ def import_blocks(file: Path, genesis: Path, height: int, folder: Path) -> str:
 
 
 @each("*.blocks", "*.jsonl")
-def test_a_fresh_folder_takes_all_exported_blocks(file: Path, tmp_path: Path) -> None:
+def test_a_fresh_folder_imports_all_exported_blocks(file: Path, tmp_path: Path) -> None:
     known = expected(file)["blocks"][file.name]
     assert import_blocks(file, file.with_name(known["chain"]), known["height"], tmp_path) == known["hash"]
 
@@ -123,7 +123,7 @@ def test_a_chain_that_rehearsed_is_exported_and_executes_again_from_genesis(file
 
 
 @each("signed.json")
-def test_a_validator_remembers_what_it_signed(file: Path, tmp_path: Path) -> None:
+def test_a_validator_keeps_its_signing_history(file: Path, tmp_path: Path) -> None:
     chain, folder = ("--chain", file.with_name("genesis-net.json")), ("--base-path", tmp_path / "moved")
     solvent("validator", "import-memory", *chain, *folder, file)
     solvent("import-blocks", *chain, *folder, file.with_name("net.blocks"))
@@ -143,7 +143,7 @@ def test_the_blocks_of_a_folder_execute_again_to_the_same_results(file: Path, tm
 
 
 @each_chain
-def test_a_development_chain_resumes_and_goes_on(file: Path, tmp_path: Path) -> None:
+def test_a_stored_development_chain_resumes(file: Path, tmp_path: Path) -> None:
     folder = unpack(file, tmp_path)
     known = expected(file)[folder.name]
     block = bytes.fromhex(known["hash"])

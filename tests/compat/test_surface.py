@@ -145,7 +145,7 @@ ANSWERED = {"properties": {"status": {"type": "string"}, "at": {"type": "integer
         ("gives", {"type": "string"}, {"anyOf": [{"type": "string", "enum": ["ready"]}, {"type": "string"}]}),
     ],
 )
-def test_what_was_only_added_is_no_break(part: str, old: Any, new: Any) -> None:
+def test_an_addition_is_not_a_breaking_change(part: str, old: Any, new: Any) -> None:
     assert not list(find_breaks(surface(part, old), surface(part, new)))
 
 
@@ -173,11 +173,11 @@ def test_what_was_only_added_is_no_break(part: str, old: Any, new: Any) -> None:
         ("exact", ["method"], ["method", "is_error"], "it: was .*, is "),
     ],
 )
-def test_a_break_is_told_by_its_name_and_what_a_program_meets(part: str, old: Any, new: Any, said: str) -> None:
+def test_a_breaking_change_is_reported_with_its_name_and_effect(part: str, old: Any, new: Any, said: str) -> None:
     (found,) = find_breaks(surface(part, old), surface(part, new))
     assert re.match(said, ": ".join(found)), found
 
 
-def test_a_name_that_is_gone_is_a_break() -> None:
+def test_a_removed_name_is_a_breaking_change() -> None:
     (found,) = find_breaks(surface("exact", None, "record Old(a: int)"), surface("exact", None, "record Old(a: str)"))
     assert found == ("record Old(a: int)", "is gone")

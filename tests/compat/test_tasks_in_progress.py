@@ -173,12 +173,12 @@ def name_story(story: UpgradeScenario) -> str:
 
 @pytest.mark.parametrize("version", [4, 5])
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario, version: int) -> None:
+def test_a_task_ends_correctly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario, version: int) -> None:
     upgrade_at_each_stage(story, version, lambda stage: story.reaches in stage)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [4, 5])
 @pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_rightly_after_an_upgrade_in_any_stage(story: UpgradeScenario, version: int) -> None:
+def test_a_task_ends_correctly_after_an_upgrade_in_any_stage(story: UpgradeScenario, version: int) -> None:
     upgrade_at_each_stage(story, version, lambda stage: True)

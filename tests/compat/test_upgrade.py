@@ -196,7 +196,9 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("market", [2], indirect=True)
-def test_where_too_many_stay_behind_nothing_is_final_until_one_of_them_follows(market: MixedReleaseMarket) -> None:
+def test_if_too_many_validators_stay_behind_nothing_is_final_until_one_of_them_follows(
+    market: MixedReleaseMarket,
+) -> None:
     """Two of five validators run 0.1.0: the others have three fifths of the stake, and need two thirds."""
     ledger, (first, second) = market.machines[0].ledger, market.released
     market.run(lambda: market.machines[0].ledger.finalized_number >= 3)

@@ -128,7 +128,9 @@ def wait_for_workers(client: Client, release: str) -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 @pytest.mark.parametrize("release_name", COMMITS)
-def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, release_name: str, mode: str) -> None:
+def test_released_workers_train_and_audit_under_the_current_runtime(
+    tmp_path: Path, release_name: str, mode: str
+) -> None:
     train(tmp_path, [release_name], release_name, mode)
 
 
@@ -149,7 +151,9 @@ def test_workers_train_for_the_submitters_of_all_other_releases(tmp_path: Path, 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("release_name", COMMITS)
-def test_released_workers_play_a_dispute_to_its_end_under_todays_rules(tmp_path: Path, release_name: str) -> None:
+def test_released_workers_play_a_dispute_to_its_end_under_the_current_runtime(
+    tmp_path: Path, release_name: str
+) -> None:
     file = tmp_path / "task.py"
     file.write_text(TASK)
     with running_node(tmp_path / "chain") as (node, client):

@@ -80,7 +80,7 @@ def test_a_websocket_gets_subscriptions_and_safe_methods_only(public: Client) ->
         public.subscribe("system_peers")
 
 
-def test_a_large_blob_goes_up_and_comes_down(public: Client) -> None:
+def test_a_large_blob_is_uploaded_and_downloaded(public: Client) -> None:
     data = random.Random(1).randbytes(64 * 1024 * 1024)
     root = public.put_blob(data, derive_seed("//Alice"))
     assert public.get_blob(root) == data

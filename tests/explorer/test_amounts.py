@@ -121,7 +121,7 @@ def test_a_cost_whose_fees_are_unknown_is_not_called_a_total(recorded: RecordedN
     window.wait_for("+ fees")
 
 
-def test_each_payout_stands_once_and_the_parts_add_up(chain: Chain, window: Browser) -> None:
+def test_each_payout_appears_once_and_the_parts_add_up(chain: Chain, window: Browser) -> None:
     task = chain.result("tasks_get", chain.result("disputes_get", 0)["task"])
     window.open(f"task/{task['task']}")
     repaid = sum(units for units in assert_cost_adds_up(window, task) if units < 0)

@@ -123,7 +123,7 @@ SECRETS = {
 }
 
 
-def test_a_wrong_secret_is_explained_without_a_word_of_it(client: Client, window: Browser) -> None:
+def test_a_wrong_secret_is_explained_without_being_quoted(client: Client, window: Browser) -> None:
     found = run(
         window,
         f"""
@@ -170,7 +170,9 @@ def test_the_page_of_the_guide_sends_money(client: Client, window: Browser, page
 
 
 @pytest.mark.thorough
-def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(window: Browser, tmp_path: Path) -> None:
+def test_calls_and_subscriptions_resume_after_a_restart_and_report_what_was_missed(
+    window: Browser, tmp_path: Path
+) -> None:
     port = reserve_port()
     with running_node(tmp_path, seal_seconds=0.1, rpc_port=port) as (_, client):
         window.base = client.url

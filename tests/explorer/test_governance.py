@@ -38,7 +38,7 @@ def width(window: Browser, selector: str) -> float:
     return float(window.script(code, selector))
 
 
-def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(
+def test_a_referendum_shows_its_tally_threshold_and_remaining_time(
     assembly: ReferendumHistory, window: Browser
 ) -> None:
     vote = assembly.result("governance_referendum", 3)
@@ -52,7 +52,7 @@ def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_who_decides_next_is_listed_by_time(assembly: ReferendumHistory, window: Browser) -> None:
+def test_upcoming_decisions_are_listed_by_time(assembly: ReferendumHistory, window: Browser) -> None:
     window.open("governance")
     window.wait_for("Upcoming")
     assert [one.text for one in window.all("ol.agenda strong:first-child")] == [
@@ -76,7 +76,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(
     assert window.one(".purse .to-pay").get_attribute("d")
 
 
-def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(
+def test_a_referendum_has_a_page_that_shows_its_progress_and_threshold(
     assembly: ReferendumHistory, window: Browser
 ) -> None:
     window.open("governance")
@@ -97,7 +97,7 @@ def test_a_search_finds_a_referendum_by_its_number(assembly: ReferendumHistory, 
     assert window.one("h1").text == "#3"
 
 
-def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(
+def test_accounts_and_events_link_to_votes_and_show_when_tokens_unlock(
     assembly: ReferendumHistory, window: Browser
 ) -> None:
     window.open(f"account/{to_ss58(account('//Dave'))}")
@@ -121,7 +121,7 @@ def test_no_page_about_votes_is_wider_than_a_phone(assembly: ReferendumHistory, 
         assert window.script(MIXED_COMPONENTS) == [], path
 
 
-def test_what_people_write_about_payments_stays_text(recorded: RecordedNode, window: Browser) -> None:
+def test_user_text_about_payments_is_not_rendered_as_markup(recorded: RecordedNode, window: Browser) -> None:
     treasury, motions = recorded.answers["governance_treasury"], recorded.answers["governance_council"]["motions"]
     for one in treasury["payments"]:
         one["pay"].update(purpose=HOSTILE * 3, amount=U64_MAX)
@@ -152,7 +152,7 @@ def test_a_long_word_in_a_purpose_hides_no_column(recorded: RecordedNode, window
     assert max(window.script(hidden)) <= 1
 
 
-def test_a_chain_without_votes_or_a_node_without_an_index_says_so(recorded: RecordedNode, window: Browser) -> None:
+def test_missing_governance_or_a_missing_index_is_reported(recorded: RecordedNode, window: Browser) -> None:
     recorded.is_indexed = False
     window.open("governance")
     window.wait_for("This node has no index", "Open referenda", "Upcoming payments")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.timeout(600)
 NO_SOCKET = "WebSocket connection to"
 
 
-def test_a_task_shows_its_verifiers_witness_from_the_seal_to_the_jackpot(
+def test_a_task_shows_its_verifiers_witness_from_the_commitment_to_the_jackpot(
     guarded: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open(f"task/0x{guarded.first.hex()}")
@@ -42,7 +42,7 @@ def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_a_holder_leads_to_its_receipts_and_those_to_the_whole_committee(
+def test_a_holder_links_to_its_receipts_and_those_to_the_whole_committee(
     guarded: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open("holders")
@@ -55,9 +55,7 @@ def test_a_holder_leads_to_its_receipts_and_those_to_the_whole_committee(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
-    guarded: HolderAndJackpotChain, window: Browser
-) -> None:
+def test_the_jackpot_page_shows_open_bets_and_found_errors(guarded: HolderAndJackpotChain, window: Browser) -> None:
     window.open("jackpots")
     window.wait_for("Challenge fee", "open to challenges", "Results", "found the forced error")
     assert len(window.all("table tbody tr")) == 1
@@ -67,7 +65,7 @@ def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
 
 
 @pytest.mark.thorough
-def test_these_pages_fit_a_phone_too(guarded: HolderAndJackpotChain, window: Browser) -> None:
+def test_holder_and_jackpot_pages_fit_a_phone(guarded: HolderAndJackpotChain, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("holders", "jackpots", f"placement/0x{guarded.first.hex()}", f"task/0x{guarded.first.hex()}"):
         window.open(path)

@@ -29,7 +29,7 @@ def task(dispute: Any) -> str:
     return str(dispute["task"])
 
 
-def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) -> None:
+def test_the_overview_summarizes_the_chain(chain: Chain, window: Browser) -> None:
     window.open()
     window.wait_for("Solvent Development", "settled 2", "claim refuted", "//Verifier", "//Eve", "every block is final")
     assert len(window.all(".strip a")) > 10
@@ -85,7 +85,9 @@ def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) 
         ("events/unheard.Of", ("No such",)),
     ],
 )
-def test_a_page_shows_what_it_should(chain: Chain, window: Browser, path: str, expected: tuple[str, ...]) -> None:
+def test_each_page_shows_its_expected_content(
+    chain: Chain, window: Browser, path: str, expected: tuple[str, ...]
+) -> None:
     window.open(path)
     window.wait_for(*expected)
     assert window.errors() == []
@@ -93,7 +95,7 @@ def test_a_page_shows_what_it_should(chain: Chain, window: Browser, path: str, e
     assert "[object" not in window.text
 
 
-def test_a_block_shows_its_body_and_leads_to_its_neighbours(chain: Chain, window: Browser, dispute: Any) -> None:
+def test_a_block_shows_its_body_and_links_to_its_neighbours(chain: Chain, window: Browser, dispute: Any) -> None:
     number = int(dispute["ended"]["block"], 16)
     window.open(f"block/{number}")
     window.wait_for("disputes · play", "timestamp · set", "state root", "seal")
@@ -120,7 +122,7 @@ def test_a_failed_extrinsic_says_why(chain: Chain, window: Browser) -> None:
     window.wait_for("balances · transfer", "were reverted", "100\u202f000\u202f000\u202fSOLV", "//Bob")
 
 
-def test_a_task_is_told_as_a_story(chain: Chain, window: Browser, task: str) -> None:
+def test_a_task_page_shows_its_timeline(chain: Chain, window: Browser, task: str) -> None:
     window.open(f"task/{task}")
     window.wait_for(
         "//Submitter submitted the task",

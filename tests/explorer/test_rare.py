@@ -19,7 +19,7 @@ HOSTILE = '<img src=x onerror="document.title=1">"\'><script>document.title=2</s
 U64_MAX = str(2**63 - 1)
 
 
-def test_without_a_websocket_the_page_asks_over_http(recorded: RecordedNode, window: Browser) -> None:
+def test_without_a_websocket_the_page_polls_over_http(recorded: RecordedNode, window: Browser) -> None:
     window.open()
     window.wait(lambda: window.one(".connection-word").text == "polling")
     recorded.answers["explorer_statistics"]["best"] = {"number": "0x1869f", "hash": "0x" + "9f" * 32}
@@ -60,7 +60,7 @@ def test_a_verdict_by_silence_has_no_operation(recorded: RecordedNode, window: B
 
 @pytest.mark.thorough(except_cases=["8"])
 @pytest.mark.parametrize("moves", [0, 1, 2, 3, 8, 11, 12, 13])
-def test_an_open_dispute_is_drawn_as_far_as_it_came(recorded: RecordedNode, window: Browser, moves: int) -> None:
+def test_an_open_dispute_is_drawn_up_to_its_last_move(recorded: RecordedNode, window: Browser, moves: int) -> None:
     dispute = (
         as_silence(recorded.answers["disputes_get"], moves)
         if moves
@@ -80,7 +80,7 @@ def test_an_open_dispute_is_drawn_as_far_as_it_came(recorded: RecordedNode, wind
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_state_packed_wrongly_is_told_as_such(recorded: RecordedNode, window: Browser) -> None:
+def test_a_wrongly_packed_state_is_shown_as_such(recorded: RecordedNode, window: Browser) -> None:
     dispute = recorded.answers["disputes_get"]
     roots = {"claimed": "0x" + "aa" * 32, "computed": "0x" + "bb" * 32}
     dispute["leaf"].update(kind="pack", operator="pack", instructions=[], operands=[], register=None, **roots)
@@ -146,7 +146,7 @@ def test_a_node_without_an_index_shows_what_it_can(recorded: RecordedNode, windo
 
 
 @pytest.mark.thorough
-def test_an_empty_chain_invites(recorded: RecordedNode, window: Browser) -> None:
+def test_an_empty_chain_shows_how_to_get_started(recorded: RecordedNode, window: Browser) -> None:
     nothing = {"items": [], "next": None}
     recorded.answers.update(
         tasks_list=nothing,
@@ -262,7 +262,7 @@ def test_a_failing_node_is_quoted_and_can_be_asked_again(recorded: RecordedNode,
     window.wait_for("Development chain")
 
 
-def test_a_list_grows_by_pages(recorded: RecordedNode, window: Browser) -> None:
+def test_a_list_is_paginated(recorded: RecordedNode, window: Browser) -> None:
     template = recorded.answers["explorer_blocks"]["items"][0]
 
     def blocks(params: Any) -> Any:
@@ -280,7 +280,7 @@ def test_a_list_grows_by_pages(recorded: RecordedNode, window: Browser) -> None:
     assert not window.all(".more button")
 
 
-def test_a_tolerant_task_shows_how_far_off_each_segment_is(recorded: RecordedNode, window: Browser) -> None:
+def test_a_tolerant_task_shows_the_error_of_each_segment(recorded: RecordedNode, window: Browser) -> None:
     recorded.answers["tasks_get"]["spec"]["mode"] = "tolerant"
     verifier = recorded.answers["tasks_get"]["submitter"]
     recorded.answers["proofs_reports"] = [
@@ -306,7 +306,7 @@ def test_a_tolerant_task_shows_how_far_off_each_segment_is(recorded: RecordedNod
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_tolerant_proof_says_how_far_each_segment_moved_the_state_and_which_one_all_audit(
+def test_a_tolerant_proof_shows_each_segments_magnitude_and_which_one_all_verifiers_audit(
     recorded: RecordedNode, window: Browser
 ) -> None:
     segments = recorded.answers["tasks_get"]["proof"]["segments"]
@@ -320,7 +320,7 @@ def test_a_tolerant_proof_says_how_far_each_segment_moved_the_state_and_which_on
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_task_that_continues_another_links_its_forebears_and_successors(
+def test_a_task_that_continues_another_links_its_ancestors_and_successors(
     recorded: RecordedNode, window: Browser
 ) -> None:
     task = recorded.answers["tasks_get"]
@@ -337,7 +337,7 @@ def test_a_task_that_continues_another_links_its_forebears_and_successors(
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_task_whose_proof_is_forgotten_says_where_its_model_is(recorded: RecordedNode, window: Browser) -> None:
+def test_a_task_whose_proof_is_pruned_shows_where_its_model_is(recorded: RecordedNode, window: Browser) -> None:
     task = recorded.answers["tasks_get"]
     task.update(proof=None, program=None, profile=None)
     task["brought"] = {"task": "0x" + "cd" * 32, "root": "0x" + "12" * 32, "tensors": None, "bytes": None}
@@ -346,7 +346,7 @@ def test_a_task_whose_proof_is_forgotten_says_where_its_model_is(recorded: Recor
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_task_tells_which_weights_its_submitter_or_that_of_the_first_one_brought(
+def test_a_task_shows_the_weights_uploaded_for_it_or_for_its_first_ancestor(
     recorded: RecordedNode, window: Browser
 ) -> None:
     task = recorded.answers["tasks_get"]
@@ -361,7 +361,7 @@ def test_a_task_tells_which_weights_its_submitter_or_that_of_the_first_one_broug
     assert window.errors(*EXPECTED) == []
 
 
-def test_a_tasks_name_is_text_and_its_cost_is_told(recorded: RecordedNode, window: Browser) -> None:
+def test_a_tasks_name_is_text_and_its_cost_is_shown(recorded: RecordedNode, window: Browser) -> None:
     recorded.answers["tasks_get"]["name"] = "<b>digits</b>"
     window.open(f"task/{recorded.answers['tasks_get']['task']}")
     window.wait_for("<b>digits</b>", "in total, with fees", "transaction and storage fees", "refunded")

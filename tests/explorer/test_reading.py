@@ -58,7 +58,7 @@ def test_no_element_has_the_class_names_of_two_components(chain: Chain, window: 
         assert window.script(MIXED_COMPONENTS) == [], path
 
 
-def test_the_page_follows_the_system_into_the_dark_and_a_choice_is_remembered(chain: Chain, window: Browser) -> None:
+def test_the_page_follows_the_system_dark_mode_and_remembers_a_choice(chain: Chain, window: Browser) -> None:
     window.open()
     assert background(window) > 200
     window.prefer(prefers_color_scheme="dark")
@@ -96,7 +96,7 @@ return (Math.max(a, b) + 0.05) / (Math.min(a, b) + 0.05);
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_text_can_be_read(chain: Chain, window: Browser, scheme: str) -> None:
+def test_text_has_enough_contrast(chain: Chain, window: Browser, scheme: str) -> None:
     window.prefer(prefers_color_scheme=scheme)
     window.open("dispute/0")
     for selector in (
@@ -179,7 +179,7 @@ def test_every_control_and_drawing_has_a_name_and_every_page_a_heading(
         assert duplicates == [], path
 
 
-def test_nothing_moves_for_those_who_asked_for_no_motion(chain: Chain, window: Browser) -> None:
+def test_reduced_motion_disables_animations(chain: Chain, window: Browser) -> None:
     window.prefer(prefers_reduced_motion="reduce")
     window.open()
     assert window.script("return getComputedStyle(document.querySelector('tr')).animationName") == "none"

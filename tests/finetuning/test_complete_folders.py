@@ -113,7 +113,7 @@ def fix(model: Any, processor: Any, folder: str) -> ModelFormat:
     return model_format
 
 
-def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_stranger(notebook: Notebook) -> None:
+def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_party(notebook: Notebook) -> None:
     every_part = {"eval_strategy": "steps", "eval_steps": 4, "save_strategy": "steps", "save_steps": 4}
     options = {"max_steps": 8, "learning_rate": 0.002, "load_best_model_at_end": True, **every_part}
     with pytest.raises(InvalidRequest, match="saves its checkpoints in"):
@@ -208,7 +208,9 @@ def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(n
 
 @pytest.mark.thorough(except_cases=["dense"])
 @pytest.mark.parametrize("has_dense", [False, True], ids=["pooling", "dense"])
-def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_stranger(notebook: Notebook, has_dense: bool) -> None:
+def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_third_party(
+    notebook: Notebook, has_dense: bool
+) -> None:
     save_base(tiny.build_bert("BertModel"))
     model = SentenceTransformer("base", prompts={"query": "w7 "}, default_prompt_name="query")
     model.max_seq_length = 4

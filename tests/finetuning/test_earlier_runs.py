@@ -22,7 +22,7 @@ SHORT_LAST_BATCH: dict[str, Any] = {"per_device_train_batch_size": 6, "gradient_
 
 @pytest.mark.thorough(except_cases=["checkpoint"])
 @pytest.mark.parametrize("resumes", [True, None], ids=["checkpoint", "repeated"])
-def test_an_interrupted_run_continues_and_is_said_to_differ(
+def test_an_interrupted_run_continues_and_is_reported_to_differ(
     resumes: bool | None, notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def forward(net: Net, x: Tensor, labels: Tensor) -> dict[str, Tensor]:

@@ -47,14 +47,14 @@ def list_faults(lab: Lab, seeds: range) -> list[str]:
 
 @pytest.mark.thorough(except_cases=["both", "scored", "private"])
 @pytest.mark.parametrize("name", SAMPLED)
-def test_nothing_untrue_is_said_of_a_folder(lab: Lab, name: str) -> None:
+def test_nothing_untrue_is_reported_about_a_folder(lab: Lab, name: str) -> None:
     first = WORLDS.index(SAMPLED[name]) * SEEDS_PER_WORLD
     assert list_faults(lab, range(first, first + SEEDS_PER_WORLD)) == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, CYCLE, SLOW_SEEDS))
-def test_nothing_untrue_is_said_of_any_folder(lab: Lab, first: int) -> None:
+def test_nothing_untrue_is_reported_about_any_folder(lab: Lab, first: int) -> None:
     assert list_faults(lab, range(first, min(first + SLOW_SEEDS, CYCLE))) == []
 
 

@@ -107,7 +107,7 @@ def by_index(self: Any, batch: Any, batch_idx: int) -> Any:
         ({}, {"on_train_epoch_end": lambda self: self.freeze()}, "freezes or unfreezes layers.0.weight"),
     ],
 )
-def test_what_cannot_be_honoured_is_refused_by_name(options: Any, methods: Any, named: str) -> None:
+def test_an_unsupported_feature_is_refused_by_name(options: Any, methods: Any, named: str) -> None:
     with pytest.raises(UnsupportedTrainer, match=named):
         find_loop(build_trainer(**options), type("Other", (Classifier,), methods)(), LOADER).record()
 

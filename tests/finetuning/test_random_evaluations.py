@@ -13,7 +13,7 @@ GROUP = 100
 
 
 @pytest.mark.parametrize("seed", range(SAMPLE))
-def test_a_random_evaluation_is_not_wrong_in_silence(seed: int) -> None:
+def test_a_random_evaluation_is_not_silently_wrong(seed: int) -> None:
     case = build_case(seed)
     outcome = judge(case)
     assert outcome.kind in ACCEPTED, (case.recipe, outcome)
@@ -21,6 +21,6 @@ def test_a_random_evaluation_is_not_wrong_in_silence(seed: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 500, GROUP))
-def test_none_of_500_random_evaluations_is_wrong_in_silence(first: int) -> None:
+def test_none_of_500_random_evaluations_is_silently_wrong(first: int) -> None:
     outcomes = {seed: judge(build_case(seed)) for seed in range(first, first + GROUP)}
     assert {seed: outcome for seed, outcome in outcomes.items() if outcome.kind not in ACCEPTED} == {}

@@ -108,7 +108,7 @@ def test_an_adapter_that_would_lose_trained_weights_is_saved_whole_and_no_path_i
     assert (found.weights_file, found.saved) == ("model.safetensors", {})
 
 
-def test_llama_loads_from_a_strangers_file_and_folder(notebook: Notebook, tmp_path: Path) -> None:
+def test_llama_loads_from_the_file_and_folder_that_a_third_party_fetches(notebook: Notebook, tmp_path: Path) -> None:
     task = train(notebook, model := llama())
     notebook.move_to("elsewhere")
     trained = notebook.me.task(task).result()

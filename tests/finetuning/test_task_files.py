@@ -57,7 +57,7 @@ def capture(text: str, **options: Any) -> tuple[int, list[str]]:
     ],
     ids=["trainer", "other length", "pretrained", "parts", "parts and loader", "module", "module and trainer"],
 )
-def test_it_compiles_without_a_warning(text: str, options: dict[str, Any], updates: int) -> None:
+def test_a_task_file_compiles_without_a_warning(text: str, options: dict[str, Any], updates: int) -> None:
     assert capture(text, **options) == (updates, [])
 
 

@@ -219,7 +219,7 @@ class Adversarial(Trainer):
         ({"kind": Adversarial}, "Adversarial runs the model outside compute_loss"),
     ],
 )
-def test_what_cannot_be_honoured_is_refused_by_name(options: dict[str, Any], named: str) -> None:
+def test_an_unsupported_feature_is_refused_by_name(options: dict[str, Any], named: str) -> None:
     trainer = build_trainer(**options)
     before = dict(vars(trainer))
     with pytest.raises(UnsupportedTrainer, match=named):

@@ -37,7 +37,7 @@ def test_every_kernel_is_compared() -> None:
 
 
 @pytest.mark.thorough
-def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(
+def test_gpu_faults_are_reported_per_kernel_and_saved(
     gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(card, "CASE_SECONDS", 5.0)
@@ -70,7 +70,7 @@ def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(
     assert json.loads((tmp_path / "cuda-Stand-in.json").read_text()) == report.to_document()
 
 
-def test_a_product_is_measured_beside_cublas(gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_matmul_is_timed_against_cublas(gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     library = tmp_path / "libcublas.so"
     source = Path(__file__).with_name("cublas.c")
     subprocess.run(["gcc", "-O1", "-fPIC", "-shared", "-o", str(library), source, gpu.library], check=True, timeout=60)
@@ -104,12 +104,12 @@ def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatc
     assert found == {"torch_s": None, "difference": None}
 
 
-def test_nothing_is_asked_after_the_time() -> None:
+def test_no_request_is_sent_after_the_time_limit() -> None:
     with CardProcess(0) as process, pytest.raises(TimeUp, match="not tried"):
         process.describe()
 
 
-def test_a_machine_without_a_card_keeps_that_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_gpu_is_saved_in_the_report(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver, "LIBRARY", "libcuda-that-is-not-there.so.1")
     result = CliRunner().invoke(command, ["gpu", "--quick", "--keep", str(tmp_path)])
     assert result.exit_code == 1

@@ -183,7 +183,7 @@ def test_another_process_finds_the_driver_by_its_name_and_compiles(gpu: StandIn,
     assert subprocess.run([sys.executable, "-c", code], env=environment, check=False).returncode == 3
 
 
-def test_what_the_driver_reports_is_an_error_in_words(backend: CudaBackend) -> None:
+def test_a_driver_error_has_a_readable_message(backend: CudaBackend) -> None:
     with pytest.raises(CudaError, match="cuda:0 Stand-in sm_85: invalid argument"):
         backend.device.allocate(0)
     with pytest.raises(CudaError, match="solvent_nothing: named symbol not found"):
@@ -198,7 +198,7 @@ def test_what_the_driver_reports_is_an_error_in_words(backend: CudaBackend) -> N
         ((12, 4), r"unsupported toolchain.$"),
     ],
 )
-def test_a_driver_that_refuses_newer_ptx_is_named_with_what_helps(
+def test_a_driver_that_refuses_newer_ptx_is_named_with_a_remedy(
     release: tuple[int, int], advice: str, gpu: StandIn, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(driver, "version", lambda: release)

@@ -72,7 +72,7 @@ def win_a_dispute(market: Market) -> bytes:
     return name
 
 
-def test_with_room_for_all_a_false_accusation_is_refuted_on_the_gpu(market: Market, gpu: StandIn) -> None:
+def test_with_enough_memory_a_false_accusation_is_refuted_on_the_gpu(market: Market, gpu: StandIn) -> None:
     solver = join(market)
     name = win_a_dispute(market)
     assert market.run_until(name, "settled").solver == SOLVER
@@ -81,7 +81,7 @@ def test_with_room_for_all_a_false_accusation_is_refuted_on_the_gpu(market: Mark
     assert not said(solver, "gpu_failed")
 
 
-def test_with_room_only_to_train_a_false_accusation_is_refuted_on_the_cpu(market: Market, gpu: StandIn) -> None:
+def test_with_memory_only_to_train_a_false_accusation_is_refuted_on_the_cpu(market: Market, gpu: StandIn) -> None:
     gpu.set_memory(training_bytes())
     solver = join(market)
     name = win_a_dispute(market)

@@ -91,7 +91,7 @@ def test_a_new_promise_is_noticed(old: str, new: str) -> None:
     [
         "guarantees/test_worker.py::test_that_was_removed",
         "guarantees/test_removed.py::test_anything",
-        "runtime/pallets/proxy/test_theft.py::test_so_it_is_in_many_more_games",
+        "runtime/pallets/proxy/test_theft.py::test_a_thief_takes_at_most_the_cap_in_many_more_games",
     ],
 )
 def test_a_test_that_does_not_run_is_noticed(test: str) -> None:

@@ -102,7 +102,7 @@ def replace_solver(market: PalletMarket, declares: int) -> None:
 
 
 @pytest.mark.parametrize("declared", [0, 4], ids=["spared", "slashed"])
-def test_failed_solvers_and_demands_of_strangers_do_not_raise_the_price(version: int, declared: int) -> None:
+def test_failed_solvers_and_demands_of_third_parties_do_not_raise_the_price(version: int, declared: int) -> None:
     """The first solver lets a stranger's demand fail. The second asks the limit, and has every state demanded."""
     with playing("testnet", version) as market:
         replace_solver(market, declared)
@@ -190,7 +190,9 @@ def measure_penalty(plan: TaskPlan, false_segments: Collection[int]) -> tuple[in
 
 
 @pytest.mark.parametrize("value", [0, 1_000 * TOKEN])
-def test_tampering_worth_the_stated_value_loses_although_a_fifth_colludes_and_a_friend_challenges(value: int) -> None:
+def test_tampering_worth_the_stated_value_loses_although_a_fifth_colludes_and_an_accomplice_challenges(
+    value: int,
+) -> None:
     """tests/runtime/pallets/tasks/test_assurance.py compares the stated chance with the chain's draws."""
     plan = TaskPlan(fee=1_000 * TOKEN, deterred=value)
     penalty, assurance = measure_penalty(plan, [7])

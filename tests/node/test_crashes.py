@@ -148,17 +148,17 @@ def test_a_development_node_that_is_killed_often_loses_nothing_final(tmp_path: P
 
 @pytest.mark.story
 @pytest.mark.thorough
-def test_a_validator_that_is_killed_loses_nothing_final_and_never_contradicts_itself(tmp_path: Path) -> None:
+def test_a_validator_that_is_killed_loses_nothing_final_and_never_equivocates(tmp_path: Path) -> None:
     kill_validators(tmp_path, seed=4, kills=1)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_a_validator_that_is_killed_often_loses_nothing_final_and_never_contradicts_itself(tmp_path: Path) -> None:
+def test_a_validator_that_is_killed_often_loses_nothing_final_and_never_equivocates(tmp_path: Path) -> None:
     kill_validators(tmp_path, seed=5, kills=20)
 
 
-def test_the_witness_notices_a_lost_block(tmp_path: Path) -> None:
+def test_the_crash_checker_detects_a_lost_block(tmp_path: Path) -> None:
     """What these tests rest on: a node that went back is caught."""
     witness = ReportedChain(by_slot=False)
     witness.final = {5: b"\x05" * 32}

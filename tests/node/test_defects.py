@@ -37,7 +37,7 @@ def complaints(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     return [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-def test_a_node_logs_the_traceback_of_a_mistake_once_with_the_call_and_its_extrinsic(
+def test_a_node_logs_the_traceback_of_a_bug_once_with_the_call_and_its_extrinsic(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     with running_node(tmp_path, seal_seconds=3600.0) as (node, client):
@@ -56,7 +56,7 @@ def test_a_node_logs_the_traceback_of_a_mistake_once_with_the_call_and_its_extri
     assert 'raise KeyError("what nobody thought of")' in caplog.text
 
 
-def test_among_several_validators_each_node_reports_a_mistake_once_for_every_block_that_it_executes(
+def test_among_several_validators_each_node_reports_a_bug_once_for_every_block_that_it_executes(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     names = ("Alice", "Bob")

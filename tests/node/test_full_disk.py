@@ -109,7 +109,7 @@ def test_a_full_disk_stops_a_validator_and_loses_nothing_final(tmp_path: Path, d
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_full_disk_refuses_a_blob_and_the_node_goes_on(tmp_path: Path) -> None:
+def test_a_full_disk_refuses_a_blob_and_the_node_continues(tmp_path: Path) -> None:
     base = tmp_path / "data"
     data = bytes(range(256)) * 4096
     with small_disk(base / "blobs", 4) as disk:

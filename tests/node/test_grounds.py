@@ -111,7 +111,7 @@ def test_a_vote_that_only_one_node_knew_of_survives_its_crash(monkeypatch: pytes
     assert after >= before + 10
 
 
-def test_without_what_votes_rested_on_finality_would_stop_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_stored_supporting_votes_finality_would_stall_forever(monkeypatch: pytest.MonkeyPatch) -> None:
     recall = VoteMemory.recall
     monkeypatch.setattr(VoteMemory, "recall", lambda self: Memory(None, recall(self).signed))
     before, after = play(ScriptedDelivery(monkeypatch))

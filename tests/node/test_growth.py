@@ -72,7 +72,7 @@ def test_a_node_does_not_grow_with_the_chain() -> None:
 
 
 @pytest.mark.extended
-def test_a_node_does_not_grow_with_what_strangers_send() -> None:
+def test_a_node_does_not_grow_with_input_from_untrusted_peers() -> None:
     simulation = network()
     before = run(simulation, 30)
     chain = simulation.machines[0].chain
@@ -96,7 +96,7 @@ def test_a_node_does_not_grow_with_what_strangers_send() -> None:
 
 
 @pytest.mark.extended
-def test_every_memory_of_a_function_is_bounded() -> None:
+def test_every_function_cache_is_bounded() -> None:
     gc.unfreeze()  # `get_objects` leaves out what was frozen after collection, which is all that modules define
     gc.collect()
     memories = [item for item in gc.get_objects() if type(item) is functools._lru_cache_wrapper]

@@ -18,7 +18,7 @@ def keystore(folder: Path) -> Keystore:
     return Keystore(folder / "keys", operations=1, memory_bytes=8192)
 
 
-def test_a_key_comes_back_under_its_password(tmp_path: Path) -> None:
+def test_a_key_is_decrypted_with_its_password(tmp_path: Path) -> None:
     keys = keystore(tmp_path)
     address = keys.insert(ALICE, "correct horse")
     signer = keys.open(address, "correct horse")
@@ -37,7 +37,7 @@ def test_files_are_private_and_hold_no_seed_in_the_clear(tmp_path: Path) -> None
     assert list(keys.folder.iterdir()) == [path]
 
 
-def test_a_wrong_password_and_a_damaged_box_do_not_open(tmp_path: Path) -> None:
+def test_a_wrong_password_or_damaged_ciphertext_fails_to_decrypt(tmp_path: Path) -> None:
     keys = keystore(tmp_path)
     address = keys.insert(ALICE, "right")
     with pytest.raises(WrongPassword):

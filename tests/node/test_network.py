@@ -21,7 +21,7 @@ ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
 
 @pytest.mark.story
-def test_four_validators_finalize_what_a_full_node_was_given_and_one_comes_back_from_a_crash(tmp_path: Path) -> None:
+def test_four_validators_finalize_what_a_full_node_was_given_and_one_recovers_from_a_crash(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=4) as network:
         network.until(lambda: network.all_final(1), "the first block is final on every node")
         before = network.full.read(balances.ACCOUNTS, BOB)
@@ -66,7 +66,7 @@ def test_a_blob_stored_at_one_node_is_read_at_another(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_holders_fetch_a_tasks_data_from_another_node_sign_and_post_the_chunk_that_is_asked(tmp_path: Path) -> None:
+def test_holders_fetch_a_tasks_data_from_another_node_sign_and_post_the_challenged_chunk(tmp_path: Path) -> None:
     figures = {"receipts": 2, "minimum_bond": 10**9, "lock": 10**9, "challenge_blocks": 1000}
     with running_network(tmp_path, 2, {"blobs": figures}, holders=("//Alice", "//Bob")) as network:
         submitter, tiny = derive_seed("//Charlie"), tiny_task()
@@ -87,7 +87,7 @@ def test_holders_fetch_a_tasks_data_from_another_node_sign_and_post_the_chunk_th
 
 
 @pytest.mark.slow
-def test_a_node_that_is_told_to_stop_ends_well(tmp_path: Path) -> None:
+def test_a_node_shuts_down_cleanly_on_request(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=1) as network:
         network.until(lambda: network.all_final(1), "one validator finalizes alone")
         for child in network.family.children.values():

@@ -29,7 +29,7 @@ from solvent.runtime.pallets import session
 from tests.support.node import solvent
 
 
-def test_the_local_network_has_four_validators_whose_keys_everybody_knows() -> None:
+def test_the_local_network_has_four_validators_with_well_known_keys() -> None:
     members = session.authorities_of(session.MEMBERS.get(build_genesis(local_genesis())))
     assert {member.key for member in members} == {development_session(name).public for name in LOCAL_VALIDATORS}
     assert parse_genesis(canonical_json(local_genesis())) == local_genesis()
@@ -202,7 +202,7 @@ def test_a_network_is_found_again_also_where_its_folder_was_moved(tmp_path: Path
         read_network(tmp_path)
 
 
-def test_status_tells_who_does_not_answer() -> None:
+def test_status_reports_unreachable_nodes() -> None:
     assert describe({}) == "no node answers"
 
 
@@ -222,7 +222,7 @@ def test_wrong_usage_says_what_to_do(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_known_validators_take_the_file_of_their_network(tmp_path: Path) -> None:
+def test_development_validators_accept_a_genesis_file(tmp_path: Path) -> None:
     """It may name an upgrade, which a name cannot. The wrong address keeps the node from running."""
     (tmp_path / "genesis.json").write_text(canonical_json({**local_genesis(), "upgrades": {"2": 100}}))
     chain = str(tmp_path / "genesis.json")

@@ -21,7 +21,7 @@ def overloaded(work_seconds: float) -> Simulation:
 @pytest.mark.extended(except_cases=["4.0-2"])
 @pytest.mark.thorough(except_cases=["4.0-2"])
 @pytest.mark.parametrize(("work_seconds", "least"), [(1.0, 10), (2.0, 5), (4.0, 2)])
-def test_finality_goes_on_where_a_block_takes_longer_than_its_slot(work_seconds: float, least: int) -> None:
+def test_finality_continues_where_a_block_takes_longer_than_its_slot(work_seconds: float, least: int) -> None:
     simulation = overloaded(work_seconds)
     final = 0
     for stretch in range(1, 6):
@@ -35,7 +35,7 @@ def test_finality_goes_on_where_a_block_takes_longer_than_its_slot(work_seconds:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_swamped_node_leaves_extrinsics_to_later_and_takes_them_then() -> None:
+def test_an_overloaded_node_defers_extrinsics_and_accepts_them_later() -> None:
     simulation = overloaded(4.0)
     swamped = simulation.machines[0]
     moments = 0

@@ -42,7 +42,7 @@ def test_the_built_in_genesis_is_the_file() -> None:
     assert development_genesis() == json.loads((ROOT / "genesis.json").read_text())
 
 
-def test_empty_blocks_come_regardless(tmp_path: Path) -> None:
+def test_empty_blocks_are_authored_without_extrinsics(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=0.01) as (_, client):
         poll_head(client, 5)
 
@@ -56,7 +56,7 @@ def test_a_transaction_gets_its_block_at_once(tmp_path: Path) -> None:
             assert client.finalized_number() == number
 
 
-def test_a_restart_keeps_everything_and_clients_ride_it_out(tmp_path: Path) -> None:
+def test_a_restart_keeps_everything_and_clients_reconnect(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=3600.0) as (node, client):
         client.submit_and_wait(ALICE, "balances", balances.Transfer(BOB_ACCOUNT, 5))
         root = client.put_blob(b"kept", ALICE)
@@ -136,7 +136,7 @@ def test_a_big_block_does_not_keep_requests_waiting(tmp_path: Path) -> None:
         assert node.ledger.head_number >= 1
 
 
-def test_a_taken_port_a_held_database_and_another_chain_are_clear(tmp_path: Path) -> None:
+def test_a_port_in_use_a_locked_database_and_another_chain_give_clear_errors(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=3600.0) as (node, _):
         with pytest.raises(PortUnavailable, match="--rpc-port"):
             Node(NodeConfig(tmp_path / "other", rpc_port=node.rpc_port))
@@ -148,7 +148,9 @@ def test_a_taken_port_a_held_database_and_another_chain_are_clear(tmp_path: Path
         assert client.read(system.CHAIN_ID) == "dev"
 
 
-def test_no_node_starts_with_a_library_that_judges_otherwise(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_node_starts_with_a_library_that_verifies_signatures_differently(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     config = NodeConfig(tmp_path, rpc_port=0)
     network = NetworkConfig(NodeConfig(tmp_path / "network", network_genesis(("Alice", "Bob")), rpc_port=0))
     with monkeypatch.context() as changed:
@@ -160,7 +162,7 @@ def test_no_node_starts_with_a_library_that_judges_otherwise(tmp_path: Path, mon
         poll_head(client, 1)
 
 
-def test_whoever_sends_one_remark_after_the_other_does_not_make_time_race(tmp_path: Path) -> None:
+def test_a_stream_of_remarks_does_not_make_block_time_race(tmp_path: Path) -> None:
     """All deadlines count blocks, and none comes sooner after another than the pace allows."""
     with running_node(tmp_path, seal_seconds=3600.0, pace_seconds=0.2) as (node, client):
         began = time.monotonic()
@@ -170,9 +172,7 @@ def test_whoever_sends_one_remark_after_the_other_does_not_make_time_race(tmp_pa
         assert node.ledger.head_number == 8
 
 
-def test_the_last_blocks_of_a_window_for_challenges_come_quickly(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_last_blocks_of_a_challenge_window_come_quickly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """There are many, so that nobody can make the window short by sending one thing after the other."""
     market = Market().to_training()
     ledger = SimpleNamespace(state=lambda: market.state)
@@ -184,7 +184,7 @@ def test_the_last_blocks_of_a_window_for_challenges_come_quickly(
         poll_head(client, 2)
 
 
-def test_a_window_is_hurried_only_while_nobody_needs_the_time() -> None:
+def test_a_window_is_fast_forwarded_only_while_nobody_needs_the_time() -> None:
     def hurries(is_finished: bool = True) -> bool:
         return can_fast_forward(market.state, lambda name, task: is_finished)
 
@@ -202,7 +202,7 @@ def test_a_window_is_hurried_only_while_nobody_needs_the_time() -> None:
 
 
 @pytest.mark.parametrize("stage", ["to_pooled", "to_proved"])
-def test_only_the_first_draw_of_a_worker_is_hurried(stage: str) -> None:
+def test_only_the_first_draw_of_a_worker_is_fast_forwarded(stage: str) -> None:
     market = Market()
     assert not awaits_only_blocks(market.state, lambda task_id, task: False)
     getattr(market, stage)()
@@ -211,7 +211,7 @@ def test_only_the_first_draw_of_a_worker_is_hurried(stage: str) -> None:
     assert not awaits_only_blocks(market.state, lambda task_id, task: False)
 
 
-def test_the_draw_of_witnesses_is_hurried_but_no_deadline_of_a_verifier() -> None:
+def test_the_draw_of_witnesses_is_fast_forwarded_but_no_deadline_of_a_verifier() -> None:
     market = Market().to_opened()
     assert not awaits_only_blocks(market.state, lambda task_id, task: True)
     market.author(*[(verifier, market.verdict(verifier)) for verifier in market.auditors("opened")])

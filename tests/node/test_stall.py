@@ -35,7 +35,7 @@ def build_watch(upgrades: dict[str, int]) -> ScheduleWatch:
     return ScheduleWatch(open_ledger(MemoryDatabase("test"), genesis), genesis)
 
 
-def test_a_node_without_peers_says_so_at_a_steady_pace(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_without_peers_warns_at_regular_intervals(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with PassiveNetwork(tmp_path, (), network_genesis()) as network:
         network.add("Full")
         watch_for(network, "Full", 3 * STALL_SECONDS)

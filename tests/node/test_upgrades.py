@@ -38,7 +38,7 @@ def levels(caplog: pytest.LogCaptureFixture) -> list[int]:
 
 
 @pytest.mark.usefixtures("sealed_only")
-def test_whoever_starts_a_node_reads_when_and_who_is_ready(network: Authorities) -> None:
+def test_a_starting_node_logs_the_time_of_an_upgrade_and_who_is_ready(network: Authorities) -> None:
     network.ledger.upgrades[2] = 120_000
     to_come = "version 1; version 2 activates at block 120000, in 66.7 hours"
     assert describe_rules(network.ledger) == to_come
@@ -60,7 +60,7 @@ def test_a_new_chain_whose_first_runtime_this_release_lacks_asks_for_another_rel
     assert "this node stops at that block" in describe_rules(network.ledger)
 
 
-def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_log_is_loud(
+def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_node_warns(
     network: Authorities, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "solvent.node")
@@ -79,15 +79,15 @@ def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_log_is_loud(
     assert levels(caplog) == [logging.WARNING]
 
 
-def test_rules_that_this_release_lacks_are_always_loud(network: Authorities, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_runtime_that_this_release_lacks_always_gives_a_warning(
+    network: Authorities, caplog: pytest.LogCaptureFixture
+) -> None:
     network.ledger.upgrades[system.RULES_VERSION + 1] = 10 * DAY
     warn_of_upgrades(network.ledger)
     assert "install Solvent 0." in caplog.text
 
 
-def test_a_date_that_has_passed_without_the_upgrade_is_named_with_what_to_do(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_missed_upgrade_is_reported_with_a_remedy(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with DevChain(tmp_path / "db", upgrades={}) as chain:
         for _ in range(4):
             chain.seal()
@@ -97,7 +97,7 @@ def test_a_date_that_has_passed_without_the_upgrade_is_named_with_what_to_do(
         assert "for block 4, but the chain is already at block 4" in caplog.text
 
 
-def test_it_is_too_late_to_move_an_upgrade_that_is_final(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_finalized_upgrade_cannot_be_rescheduled(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with DevChain(tmp_path / "db", upgrades={"2": 2}) as chain:
         for _ in range(3):
             chain.seal()

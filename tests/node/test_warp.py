@@ -33,7 +33,7 @@ async def until(is_so: Callable[[], bool]) -> None:
 
 
 @pytest.mark.extended
-def test_a_node_takes_over_the_state_of_its_peers_on_real_sockets(
+def test_a_node_warps_to_the_state_of_its_peers_on_real_sockets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with PassiveNetwork(tmp_path / "grown", genesis=GENESIS) as network:

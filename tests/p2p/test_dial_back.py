@@ -12,7 +12,7 @@ from .conftest import connect, hosts
 
 
 @pytest.mark.trio
-async def test_a_peer_says_whether_somebody_who_speaks_libp2p_answers_at_a_port() -> None:
+async def test_a_peer_reports_whether_a_libp2p_node_answers_at_a_port() -> None:
     async with hosts("sockets") as make:
         asking, friend, other = await make(1), await make(2), await make(3)
         await connect(asking, friend)

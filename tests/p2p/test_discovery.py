@@ -74,7 +74,7 @@ async def test_names_are_resolved_when_they_are_dialled(kind: str) -> None:
 
 
 @pytest.mark.trio
-async def test_another_peer_than_the_expected_one_is_not_taken_for_it() -> None:
+async def test_a_peer_with_an_unexpected_id_is_rejected() -> None:
     async with hosts("socket") as make:
         first, second, third = [await make(number) for number in (1, 2, 3)]
         address = second.addresses()[0].replace(second.id, third.id)
@@ -84,7 +84,7 @@ async def test_another_peer_than_the_expected_one_is_not_taken_for_it() -> None:
 
 
 @pytest.mark.trio
-async def test_a_peer_is_told_addresses_now_and_then_only() -> None:
+async def test_address_requests_of_a_peer_are_rate_limited() -> None:
     async with hosts("socket") as make:
         first, second = await make(1), await make(2)
         await connect(first, second)
@@ -99,7 +99,7 @@ async def test_a_peer_is_told_addresses_now_and_then_only() -> None:
     "answer",
     [b"junk", encode(("/ip4/8.8.8.8/tcp/1/p2p/x",) * (MAX_ADDRESSES + 1)), encode(("x" * 300,)), encode((1, 2))],
 )
-async def test_an_answer_that_is_no_list_of_addresses_costs_points(answer: bytes) -> None:
+async def test_a_malformed_address_list_lowers_the_peer_score(answer: bytes) -> None:
     async def lie(peer: PeerId, question: bytes) -> bytes:
         return answer
 
@@ -114,7 +114,7 @@ async def test_an_answer_that_is_no_list_of_addresses_costs_points(answer: bytes
 
 @pytest.mark.extended
 @pytest.mark.trio
-async def test_a_liar_does_not_fill_the_address_book_nor_what_others_are_told() -> None:
+async def test_a_lying_peer_floods_neither_the_address_book_nor_the_shared_addresses() -> None:
     calls = 0
 
     async def invent(peer: PeerId, question: bytes) -> bytes:
@@ -139,7 +139,7 @@ async def test_a_liar_does_not_fill_the_address_book_nor_what_others_are_told() 
 
 
 @pytest.mark.trio
-async def test_a_node_of_another_chain_is_left_and_tells_its_owner(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_node_of_another_chain_is_disconnected_and_warns_its_operator(caplog: pytest.LogCaptureFixture) -> None:
     async with nodes() as make:
         boot = await make(1)
         stranger = await make(2, Contacts(boot.addresses()), "other")

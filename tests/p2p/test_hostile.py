@@ -106,7 +106,7 @@ async def test_garbage_instead_of_a_handshake(garbage: bytes) -> None:
 
 
 @pytest.mark.trio
-async def test_idle_sockets_make_room_for_newcomers() -> None:
+async def test_idle_sockets_are_evicted_for_new_connections() -> None:
     async with victim() as host, contextlib.AsyncExitStack() as stack:
         for number in range(120):
             stream = await raw(host, f"127.0.0.{1 + number % 6}")
@@ -138,7 +138,7 @@ async def test_a_handshake_byte_by_byte_is_cut_off(mock_clock: trio.testing.Mock
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.trio
-async def test_connections_over_a_lifetime_use_up_no_places() -> None:
+async def test_closed_connections_leak_no_slots() -> None:
     """Bug 3: the library never gave a place back."""
     async with victim(Limits(connections=8, inbound_connections=3, connections_per_address=3)) as host:
         for number in range(10):
@@ -150,7 +150,7 @@ async def test_connections_over_a_lifetime_use_up_no_places() -> None:
 
 
 @pytest.mark.trio
-async def test_connections_beyond_the_places_are_refused() -> None:
+async def test_connections_beyond_the_slot_limit_are_refused() -> None:
     stack = contextlib.AsyncExitStack()
     async with victim(Limits(connections=8, connections_per_address=3)) as host:
         for number in range(6):
@@ -258,7 +258,7 @@ async def test_a_bad_gossip_frame_is_contained(name: str) -> None:
 
 
 @pytest.mark.trio
-async def test_bad_gossip_is_held_against_its_sender() -> None:
+async def test_bad_gossip_penalizes_its_sender() -> None:
     async with victim() as host:
         for _ in range(2):
             with contextlib.suppress(Exception):
@@ -372,7 +372,7 @@ async def test_a_peer_that_sends_pings_and_reads_nothing_is_not_waited_for() -> 
 
 
 @pytest.mark.trio
-async def test_a_peer_without_signs_of_life_is_dropped() -> None:
+async def test_an_unresponsive_peer_is_dropped() -> None:
     """Bug 12: the library's own pings never drop a dead peer."""
     async with victim(Limits(ping_seconds=0.1)) as host, attacking(host) as attacker:
         attacker.host.remove_stream_handler("/ipfs/ping/1.0.0")  # type: ignore[arg-type]
@@ -393,7 +393,7 @@ async def test_streams_ended_in_every_odd_way_are_contained() -> None:
 
 
 @pytest.mark.trio
-async def test_a_cancelled_request_leaves_the_connection_whole() -> None:
+async def test_a_cancelled_request_leaves_the_connection_intact() -> None:
     """Bug 5: cancelling a write corrupted the encrypted session."""
     async with hosts("socket") as make:
         client, server = await make(1), await make(2)
@@ -408,7 +408,7 @@ async def test_a_cancelled_request_leaves_the_connection_whole() -> None:
 
 
 @pytest.mark.trio
-async def test_a_host_that_fails_as_a_whole_is_built_anew() -> None:
+async def test_a_host_that_fails_as_a_whole_is_rebuilt() -> None:
     async with hosts("socket") as make:
         client, server = await make(1), await make(2)
         assert isinstance(server, SocketHost)
@@ -452,7 +452,7 @@ async def test_nodes_find_their_boot_node_and_come_back_to_it() -> None:
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.trio
-async def test_of_peers_that_came_and_went_nothing_stays_but_what_is_bounded() -> None:
+async def test_peer_churn_leaves_only_bounded_state() -> None:
     """By count of all containers, the library's included. What is remembered of misdeeds has bounds of its own."""
     async with victim() as host:
         sizes = []

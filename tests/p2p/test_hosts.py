@@ -47,7 +47,7 @@ async def until_queued(host: Host, topic: str, data: bytes) -> None:
 
 
 @pytest.mark.trio
-async def test_two_nodes_meet_and_part(kind: str) -> None:
+async def test_two_nodes_connect_and_disconnect(kind: str) -> None:
     async with hosts(kind) as make:
         first, second = await make(1), await make(2)
         await connect(first, second)
@@ -82,7 +82,7 @@ async def test_a_dial_that_nobody_answers_fails_and_can_be_tried_again(kind: str
 
 @pytest.mark.trio
 @pytest.mark.parametrize("address", ["", "nonsense", "/ip4/127.0.0.1", "/ip4/300.0.0.1/tcp/1/p2p/x", "/memory/"])
-async def test_what_is_no_address_is_refused(kind: str, address: str) -> None:
+async def test_a_malformed_address_is_refused(kind: str, address: str) -> None:
     async with hosts(kind) as make:
         with pytest.raises(AddressInvalid):
             await (await make(1)).dial(address)
@@ -119,7 +119,7 @@ async def test_a_bad_enough_score_is_a_ban(kind: str) -> None:
 
 
 @pytest.mark.trio
-async def test_an_accepted_message_goes_on_and_others_do_not(kind: str) -> None:
+async def test_only_accepted_messages_are_relayed(kind: str) -> None:
     async with hosts(kind) as make:
         left, middle, right = await make(1), await make(2), await make(3)
         await meet(middle, [left, right])
@@ -154,7 +154,7 @@ async def test_the_same_bytes_are_delivered_once(kind: str) -> None:
 
 
 @pytest.mark.trio
-async def test_every_node_of_a_line_hears_and_topics_keep_their_order_of_precedence(kind: str) -> None:
+async def test_gossip_reaches_every_node_of_a_line_topology_and_topics_keep_their_priority(kind: str) -> None:
     async with hosts(kind) as make:
         line = [await make(number) for number in range(1, 5)]
         for first, second in pairwise(line):
@@ -180,7 +180,7 @@ async def test_every_node_of_a_line_hears_and_topics_keep_their_order_of_precede
 
 
 @pytest.mark.trio
-async def test_a_message_of_ones_own_over_the_limit_is_refused(kind: str) -> None:
+async def test_publishing_an_oversized_message_is_refused(kind: str) -> None:
     async with hosts(kind, Limits(message_bytes=1000)) as make:
         host = await make(1)
         with pytest.raises(MessageTooLarge):
@@ -278,7 +278,7 @@ async def test_leaving_a_stream_early_stops_it_and_harms_nothing(kind: str) -> N
 
 
 @pytest.mark.trio
-async def test_a_request_ends_when_its_peer_goes(kind: str) -> None:
+async def test_a_request_ends_when_its_peer_disconnects(kind: str) -> None:
     async with hosts(kind) as make:
         client, server = await make(1), await make(2)
         started = trio.Event()

@@ -75,7 +75,7 @@ def test_the_library_is_the_pinned_one() -> None:
 
 
 @pytest.mark.parametrize(("ours", "base", "names"), OVERRIDDEN, ids=lambda value: getattr(value, "__name__", None))
-def test_what_is_overridden_is_there_with_the_same_parameters(ours: type, base: type, names: tuple[str, ...]) -> None:
+def test_overridden_methods_exist_with_the_same_parameters(ours: type, base: type, names: tuple[str, ...]) -> None:
     for name in names:
         assert name in vars(ours), f"{ours.__name__}.{name} is gone"
         assert name in vars(base), f"{base.__name__}.{name} is gone: its override does nothing now"
@@ -101,13 +101,13 @@ def test_what_is_overridden_is_there_with_the_same_parameters(ours: type, base: 
         (RpcQueue.__init__, "PriorityQueue(max_size)", "the outgoing queue is where it was"),
     ],
 )
-def test_each_bug_is_still_there(function: object, text: str, bug: str) -> None:
+def test_each_upstream_bug_that_is_worked_around_still_exists(function: object, text: str, bug: str) -> None:
     """When one of these fails the library has changed: see whether the work-around can go."""
     assert text in inspect.getsource(function), bug  # type: ignore[arg-type]
 
 
 @pytest.mark.trio
-async def test_a_port_that_is_taken_is_said_so() -> None:
+async def test_a_port_in_use_is_reported() -> None:
     """Bug 4."""
     async with hosts("socket") as make:
         first = await make(1)
@@ -119,7 +119,7 @@ async def test_a_port_that_is_taken_is_said_so() -> None:
 
 
 @pytest.mark.trio
-async def test_connections_are_made_of_the_guarded_class() -> None:
+async def test_connections_use_the_guarded_class() -> None:
     """Bug 7."""
     async with hosts("socket") as make:
         host = await make(1)
@@ -132,7 +132,7 @@ async def test_connections_are_made_of_the_guarded_class() -> None:
 
 
 @pytest.mark.trio
-async def test_streams_give_their_places_back() -> None:
+async def test_streams_release_their_slots() -> None:
     """Bug 13."""
     async with hosts("socket") as make:
         client, server = await make(1), await make(2)

@@ -29,7 +29,7 @@ def play(network: MemoryNetwork, nodes: dict[str, MemoryNode], until: float) -> 
     return news
 
 
-def test_the_same_seed_is_the_same_history() -> None:
+def test_the_same_seed_gives_the_same_history() -> None:
     link = Link(loss=0.1, duplication=0.1, reordering=0.2)
 
     def history(seed: int) -> list[tuple[str, Delivery]]:
@@ -44,7 +44,7 @@ def test_the_same_seed_is_the_same_history() -> None:
     assert history(7) != history(8)
 
 
-def test_everybody_hears_a_message_once_after_the_time_it_takes() -> None:
+def test_every_node_receives_a_message_once_after_the_latency() -> None:
     network, nodes = build(1, Link(latency=0.1, jitter=0.0))
     play(network, nodes, 1.0)
     nodes["node0"].publish("votes", b"x", 1.0)
@@ -75,7 +75,7 @@ def test_reordering_and_duplication_happen_as_often_as_asked() -> None:
     assert numbers != sorted(numbers)
 
 
-def test_loss_loses_its_share() -> None:
+def test_packets_are_lost_at_the_configured_rate() -> None:
     network = MemoryNetwork(3, Link(loss=0.25))
     network.connect("a", "b", 0.0)
     network.pop_due(1.0)
@@ -86,7 +86,7 @@ def test_loss_loses_its_share() -> None:
     assert network.lost == 1000 - delivered
 
 
-def test_a_partition_parts_and_heals() -> None:
+def test_a_partition_separates_nodes_and_heals() -> None:
     network, nodes = build(1, Link(latency=0.1, jitter=0.0))
     play(network, nodes, 1.0)
     network.partition(NAMES[:3])
@@ -97,7 +97,7 @@ def test_a_partition_parts_and_heals() -> None:
     assert len(play(network, nodes, 10.0)) == 5
 
 
-def test_a_rejected_message_goes_nowhere() -> None:
+def test_a_rejected_message_is_not_relayed() -> None:
     network, nodes = build(1, Link(latency=0.1, jitter=0.0))
     play(network, nodes, 1.0)
     nodes["node0"].publish("votes", b"x", 1.0)
@@ -109,7 +109,7 @@ def test_a_rejected_message_goes_nowhere() -> None:
     assert network.pop_due(9.0) == []
 
 
-def test_a_question_finds_its_answer() -> None:
+def test_a_request_gets_its_response() -> None:
     network = MemoryNetwork(1)
     client, server = MemoryNode(network, "client", ()), MemoryNode(network, "server", ())
     network.connect("client", "server", 0.0)
@@ -123,7 +123,7 @@ def test_a_question_finds_its_answer() -> None:
     assert client.on_delivery(delivery) == [Answered("server", ticket, "chunk", b"block 7")]
 
 
-def test_packets_between_strangers_are_lost() -> None:
+def test_packets_between_unconnected_nodes_are_lost() -> None:
     network = MemoryNetwork(1)
     network.send("a", "b", Gossip("votes", b""), 0.0)
     network.connect("a", "b", 0.0)

@@ -25,7 +25,7 @@ from solvent.p2p.scoring import BAN_SCORE, BAN_TIME, HALF_LIFE, IDS_PER_ADDRESS,
 # Scores.
 
 
-def test_points_add_up_and_fade() -> None:
+def test_peer_scores_accumulate_and_decay() -> None:
     scores = Scores()
     assert not scores.report("a", "", -80, 0)
     assert scores.score("a", HALF_LIFE - 1) == -80
@@ -34,7 +34,7 @@ def test_points_add_up_and_fade() -> None:
     assert scores.score("stranger", 0) == 0
 
 
-def test_praise_does_not_buy_more_than_a_little_patience() -> None:
+def test_a_positive_score_is_capped() -> None:
     scores = Scores()
     for _ in range(1000):
         scores.report("a", "", 1, 0)
@@ -51,7 +51,7 @@ def test_a_ban_ends_and_the_next_is_longer() -> None:
     assert not scores.is_banned("a", 3 * BAN_TIME)
 
 
-def test_an_address_that_brings_many_banned_ids_is_banned_itself() -> None:
+def test_an_address_with_many_banned_ids_is_banned_itself() -> None:
     scores = Scores()
     for number in range(IDS_PER_ADDRESS - 1):
         scores.ban(f"id{number}", "192.0.2.1", 1000, 0)
@@ -78,7 +78,7 @@ def test_ids_that_cost_nothing_do_not_fill_the_memory() -> None:
     "text",
     ["/ip4/192.0.2.1/tcp/30333/p2p/12D3", "/ip6/2001:db8::1/tcp/1/p2p/12D3", "/dns/node.example/tcp/80/p2p/12D3"],
 )
-def test_an_address_is_read_and_written(text: str) -> None:
+def test_an_address_is_parsed_and_formatted(text: str) -> None:
     assert str(parse_address(text)) == text
 
 
@@ -99,7 +99,7 @@ def test_an_address_is_read_and_written(text: str) -> None:
         "/ip4/192.0.2.1/tcp/1/p2p/" + "a" * 200,
     ],
 )
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_a_malformed_address_is_refused(text: str) -> None:
     with pytest.raises(AddressInvalid):
         parse_address(text)
 
@@ -122,7 +122,7 @@ def test_a_peer_that_answered_is_saved_and_loaded() -> None:
     assert len(second) == 1
 
 
-def test_a_stranger_that_never_answers_is_tried_less_and_then_forgotten() -> None:
+def test_an_unknown_peer_that_never_answers_is_dialled_less_and_then_dropped() -> None:
     addresses = book()
     addresses.learn("/ip4/192.0.2.1/tcp/1/p2p/a")
     addresses.learn("/ip4/192.0.2.2/tcp/1/p2p/boot", trusted=True)
@@ -137,7 +137,7 @@ def test_a_stranger_that_never_answers_is_tried_less_and_then_forgotten() -> Non
 
 
 @pytest.mark.extended
-def test_one_owner_of_many_addresses_fills_only_a_part() -> None:
+def test_one_owner_of_many_addresses_fills_only_part_of_the_book() -> None:
     addresses = book()
     for number in range(200):
         addresses.learn(f"/ip4/192.0.{number}.1/tcp/1/p2p/id{number}")
@@ -149,7 +149,7 @@ def test_one_owner_of_many_addresses_fills_only_a_part() -> None:
     assert addresses.get("good") is not None
 
 
-def test_one_subnet_of_the_internet_holds_few_places_and_a_private_one_many() -> None:
+def test_a_public_subnet_gets_few_entries_and_a_private_one_many() -> None:
     addresses = book()
     for number in range(20):
         addresses.learn(f"/ip4/8.8.8.{number}/tcp/1/p2p/id{number}")
@@ -170,7 +170,7 @@ def test_peers_are_chosen_from_different_subnets() -> None:
     )
 
 
-def test_nobody_is_believed_or_told_about_addresses_that_only_mean_something_elsewhere() -> None:
+def test_addresses_that_are_local_to_another_network_are_neither_accepted_nor_shared() -> None:
     said = [
         "/ip4/127.0.0.1/tcp/22/p2p/here",
         "/ip4/10.0.0.1/tcp/22/p2p/home",
@@ -188,7 +188,7 @@ def test_nobody_is_believed_or_told_about_addresses_that_only_mean_something_els
         assert len(addresses.sample(9, address_scope("9.9.9.9"))) == 1
 
 
-def test_only_what_answered_in_this_run_is_told() -> None:
+def test_only_peers_that_answered_in_this_run_are_advertised() -> None:
     addresses = book()
     addresses.load(b'["/ip4/8.8.8.8/tcp/1/p2p/a", "/ip4/8.8.4.4/tcp/1/p2p/b"]')
     addresses.learn("/ip4/9.9.9.9/tcp/1/p2p/stranger")
@@ -211,7 +211,7 @@ def test_a_peer_that_moved_is_known_at_its_new_address_but_a_boot_node_keeps_its
 
 
 @pytest.mark.extended
-def test_who_only_dials_in_is_told_of_but_neither_kept_nor_able_to_push_out_who_answered() -> None:
+def test_an_inbound_only_peer_is_advertised_but_is_not_saved_and_evicts_no_verified_peer() -> None:
     saved: list[bytes] = []
     addresses = book(save=saved.append)
     friend = parse_address("/ip4/9.9.9.9/tcp/1/p2p/friend")
@@ -231,7 +231,7 @@ def test_who_only_dials_in_is_told_of_but_neither_kept_nor_able_to_push_out_who_
 
 
 @pytest.mark.extended
-def test_a_book_full_of_lost_peers_takes_new_ones() -> None:
+def test_a_book_full_of_unreachable_peers_takes_new_ones() -> None:
     addresses = book()
     for number in range(CAPACITY):
         where = parse_address(f"/ip4/{20 + number % 200}.{number // 200}.0.1/tcp/1/p2p/x{number}")
@@ -254,7 +254,7 @@ def test_addresses_of_this_node_or_of_nobody_are_not_kept() -> None:
 # Places.
 
 
-def test_the_oldest_handshake_makes_room() -> None:
+def test_the_oldest_handshake_is_evicted() -> None:
     places = ConnectionSlots(Limits(pending_handshakes=3, pending_per_address=2, connections_per_address=2))
     first, second, third = (places.admit(host) for host in ("10.0.0.1", "10.0.0.2", "10.0.0.3"))
     assert first is not None
@@ -268,7 +268,7 @@ def test_the_oldest_handshake_makes_room() -> None:
     assert len(places) == 3
 
 
-def test_one_subnet_of_the_internet_takes_only_some_places() -> None:
+def test_a_public_subnet_takes_only_some_connection_slots() -> None:
     places = ConnectionSlots(Limits(connections_per_subnet=3, inbound_connections=100, pending_handshakes=100))
     taken = [places.admit(f"8.8.8.{number}") for number in range(5)]
     assert [place is not None for place in taken] == [True] * 3 + [False] * 2
@@ -276,7 +276,7 @@ def test_one_subnet_of_the_internet_takes_only_some_places() -> None:
     assert all(places.admit(f"10.0.0.{number}") for number in range(5))
 
 
-def test_finished_handshakes_keep_their_places() -> None:
+def test_finished_handshakes_keep_their_slots() -> None:
     places = ConnectionSlots(Limits(inbound_connections=3, connections_per_address=2))
     here = [places.admit("10.0.0.1"), places.admit("10.0.0.1")]
     for place in here:
@@ -303,7 +303,7 @@ def message(number: int, topic: str = "blocks", source: str = "a", size: int = 1
 
 
 @pytest.mark.trio
-async def test_peers_come_first_then_topics_by_precedence() -> None:
+async def test_peer_events_come_first_then_topics_by_priority() -> None:
     inbox = Inbox(("votes", "blocks"), Limits())
     block, vote, peer = message(1), message(2, "votes"), PeerConnected(Peer("a", "", True))
     inbox.put(block, 0.0)
@@ -313,7 +313,7 @@ async def test_peers_come_first_then_topics_by_precedence() -> None:
 
 
 @pytest.mark.trio
-async def test_a_connection_that_nobody_saw_end_is_not_told_of() -> None:
+async def test_unread_connect_and_disconnect_events_cancel_out() -> None:
     inbox = Inbox((), Limits())
     connected, ended = PeerConnected(Peer("a", "", True)), PeerDisconnected("a")
     inbox.put_peer(connected)
@@ -354,7 +354,7 @@ async def test_a_message_without_a_verdict_is_overdue() -> None:
     assert (await inbox.get()) == message(2), "what was judged while it waited is not handed out"
 
 
-def test_who_answers_and_hangs_up_is_dialled_less_and_less() -> None:
+def test_a_peer_that_answers_and_hangs_up_is_dialled_with_backoff() -> None:
     addresses, now, dialled = book(), 0, 0
     where = parse_address("/ip4/8.8.8.8/tcp/1/p2p/a")
     addresses.learn(str(where))
@@ -369,7 +369,7 @@ def test_who_answers_and_hangs_up_is_dialled_less_and_less() -> None:
     assert addresses.candidates(1, (), 10**7), "who stays is welcome again at once"
 
 
-def test_what_the_owner_says_of_a_boot_node_counts_more_than_what_is_remembered() -> None:
+def test_a_configured_boot_node_overrides_its_saved_address() -> None:
     addresses = book()
     addresses.load(b'["/ip4/8.8.8.8/tcp/1/p2p/boot"]')
     addresses.learn("/ip4/9.9.9.9/tcp/2/p2p/boot", trusted=True)
@@ -377,7 +377,7 @@ def test_what_the_owner_says_of_a_boot_node_counts_more_than_what_is_remembered(
     assert addresses.is_trusted("boot")
 
 
-def test_a_peer_that_moved_is_tried_where_others_say_that_it_is() -> None:
+def test_a_peer_that_moved_is_dialled_at_its_advertised_address() -> None:
     addresses = book()
     addresses.on_answered("a", parse_address("/ip4/8.8.8.8/tcp/1/p2p/a"), 0)
     addresses.learn("/ip4/9.9.9.9/tcp/2/p2p/a")

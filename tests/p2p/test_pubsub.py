@@ -14,7 +14,7 @@ def names(start: int, count: int) -> list[bytes]:
 
 
 @pytest.mark.trio
-async def test_a_name_is_remembered_for_a_while_and_then_forgotten(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_message_id_is_cached_and_then_expires(autojump_clock: trio.testing.MockClock) -> None:
     seen = SeenCache()
     assert seen.add(b"name")
     assert not seen.add(b"name")
@@ -31,7 +31,7 @@ async def test_a_name_is_remembered_for_a_while_and_then_forgotten(autojump_cloc
 
 
 @pytest.mark.trio
-async def test_a_flood_of_names_is_forgotten_sooner_and_the_latest_are_known() -> None:
+async def test_a_flood_of_message_ids_expires_sooner_and_the_latest_are_kept() -> None:
     seen = SeenCache()
     flood = names(0, 5 * _SEEN_COUNT)
     for name in flood:

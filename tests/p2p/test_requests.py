@@ -36,14 +36,14 @@ class GonePeer(FrozenPeer):
 
 
 @pytest.mark.trio
-async def test_a_peer_that_has_gone_is_not_dialled_to_be_asked() -> None:
+async def test_a_disconnected_peer_is_not_dialled_for_a_request() -> None:
     with pytest.raises(RequestFailed, match="disconnected"):
         async with ask(cast(GuardedHost, GonePeer()), PEER, "/status/1", b"", 100, 5.0):
             pytest.fail("there is no answer")
 
 
 @pytest.mark.trio
-async def test_a_peer_that_opens_no_stream_costs_its_asker_only_that_question(autojump_clock: MockClock) -> None:
+async def test_a_peer_that_opens_no_stream_fails_only_that_request(autojump_clock: MockClock) -> None:
     host = cast(GuardedHost, FrozenPeer())
     with pytest.raises(RequestTimedOut, match="did not open a stream"):
         async with open_pipe(host, PEER, "/status/1"):

@@ -48,7 +48,7 @@ def open_wire(stream: FakeSocket) -> Wire:
 
 @pytest.mark.trio
 @pytest.mark.parametrize("seed", range(8))
-async def test_what_is_written_is_read_however_the_socket_divides_it(seed: int) -> None:
+async def test_data_round_trips_however_the_socket_splits_it(seed: int) -> None:
     random, wire = Random(seed), open_wire(FakeSocket(seed))
     messages = [random.randbytes(random.choice([0, 1, 12, 240, 65_519, 65_520, 200_000])) for _ in range(20)]
     for message in messages:

@@ -15,12 +15,12 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 @pytest.mark.parametrize("name", generated_files())
-def test_what_is_generated_from_the_methods_and_calls_is_current(name: str) -> None:
+def test_files_generated_from_methods_and_calls_are_up_to_date(name: str) -> None:
     written = (ROOT / name).read_text(encoding="utf-8")
     assert written == generated_files()[name], "run: solvent rpc document --write ."
 
 
-def test_every_method_stands_under_a_heading() -> None:
+def test_every_method_is_listed_under_a_heading() -> None:
     assert {group_of(name) for name in TABLE.methods} == set(GROUPS)
 
 

@@ -27,7 +27,7 @@ def test_every_file_has_a_name_that_the_node_serves() -> None:
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.relative_to(FOLDER).as_posix())
-def test_a_script_never_makes_markup_of_text(path: Path) -> None:
+def test_a_script_never_renders_text_as_markup(path: Path) -> None:
     code = re.sub(r"^\s*//.*$", "", path.read_text("utf-8"), flags=re.MULTILINE)
     for sink in MARKUP_SINKS:
         assert sink not in code, f"{path.name} uses {sink}"
@@ -45,7 +45,7 @@ def test_a_script_imports_only_files_of_the_explorer(path: Path) -> None:
         assert (path.parent / target).resolve().is_relative_to(home.resolve()), target
 
 
-def test_the_package_says_the_release_and_declares_all_that_it_offers() -> None:
+def test_the_package_has_the_release_version_and_declares_all_its_exports() -> None:
     package = FOLDER / "client"
     stated = json.loads((package / "package.json").read_text("utf-8"))["version"]
     assert stated == re.sub(r"\.dev(\d+)$", r"-dev.\1", VERSION)
@@ -74,7 +74,7 @@ def test_the_page_has_nothing_inline_and_nothing_from_another_host() -> None:
         assert all(one.startswith("http://www.w3.org/") for one in found), (path.name, found)
 
 
-def test_the_accounts_that_have_names_are_those_whose_keys_everybody_knows() -> None:
+def test_named_accounts_are_those_with_well_known_keys() -> None:
     expected = {to_ss58(development_signer(name).public): f"//{name}" for name in DEVELOPMENT_ACCOUNTS}
     text = (FOLDER / "lib/known_accounts.js").read_text("utf-8")
     assert dict(re.findall(r'\["(\w+)", "(//\w+)"\]', text)) == expected

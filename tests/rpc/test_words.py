@@ -83,7 +83,7 @@ def test_a_member_is_stored_shown_compared_and_looked_up_like_its_string(enum: t
 
 
 @each_enum
-def test_the_names_that_stand_beside_an_enum_are_its_members_as_strings(enum: type[StrEnum]) -> None:
+def test_the_constants_beside_an_enum_are_its_members_as_strings(enum: type[StrEnum]) -> None:
     """Released programs import them; `click` and others would take a member of an enum for something else."""
     for name, member in enum.__members__.items():
         beside = vars(ENUMS[enum]).get(name, member.value)
@@ -211,7 +211,7 @@ def places(
 @pytest.mark.parametrize(
     "enum", [enum for enum in ENUMS if ".pallets." in enum.__module__], ids=lambda enum: enum.__name__
 )
-def test_a_record_with_any_word_is_shown_even_with_one_of_a_later_release(
+def test_a_record_with_any_enum_value_is_shown_even_one_of_a_later_release(
     enum: type[StrEnum], story: DisputedTaskChain, guarded: HolderAndJackpotChain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found = places(story, guarded).get(enum)
@@ -261,7 +261,7 @@ def table_of(name: str) -> set[str]:
 
 
 @each_enum
-def test_the_explorer_has_words_for_every_member(enum: type[StrEnum]) -> None:
+def test_the_explorer_has_a_label_for_every_member(enum: type[StrEnum]) -> None:
     name = "Exclusion" if enum is tasks.Reason else enum.__name__  # disputes have a `Reason` too
     table = table_of(re.sub(r"(?!^)([A-Z])", r"_\1", name).upper())
     added = {word for _, _, mark in MARKS if mark.kind is enum for word in mark.others}

@@ -39,7 +39,7 @@ def raises(ctx: Context, kind: type[DispatchError], function: object, *arguments
     assert (ctx.state.changes(), len(ctx.events)) == (before, events)
 
 
-def test_a_transfer_moves_units_and_says_so(chain: TestChain) -> None:
+def test_a_transfer_moves_units_and_emits_an_event(chain: TestChain) -> None:
     before = balances.free(chain.state, BOB)
     receipt = chain.submit("//Zoe", balances.Transfer(BOB, 5000))
     assert balances.free(chain.state, BOB) == before + 5000
@@ -55,7 +55,7 @@ def test_transfers_that_cannot_be_made_leave_no_trace(chain: TestChain) -> None:
     chain.reject("//Zoe", balances.TransferKeepAlive(BOB, left), "KeepAlive")
 
 
-def test_what_is_left_below_the_deposit_is_burned_with_its_account(chain: TestChain) -> None:
+def test_dust_below_the_existential_deposit_is_burned_with_its_account(chain: TestChain) -> None:
     issuance = balances.ISSUANCE.get(chain.state)
     all_but_dust = balances.free(chain.state, ZOE) - 1_400_000
     receipt = chain.submit("//Zoe", balances.Transfer(BOB, all_but_dust))
@@ -81,7 +81,7 @@ def test_a_transfer_to_oneself_changes_nothing(ctx: Context) -> None:
     raises(ctx, balances.InsufficientBalance, balances.transfer, ZOE, ZOE, 10**9 + 1)
 
 
-def test_held_units_cannot_be_spent_but_move_as_told(ctx: Context) -> None:
+def test_held_units_cannot_be_spent_but_can_be_moved_by_the_runtime(ctx: Context) -> None:
     balances.hold(ctx, ZOE, b"bond", 10**9 - DEPOSIT)
     assert balances.account(ctx.state, ZOE) == Account(DEPOSIT, 10**9 - DEPOSIT)
     raises(ctx, balances.KeepAlive, balances.transfer, ZOE, BOB, 1)
@@ -95,7 +95,7 @@ def test_held_units_cannot_be_spent_but_move_as_told(ctx: Context) -> None:
     assert not balances.HOLDS.contains(ctx.state, (ZOE, b"bond"))
 
 
-def test_reasons_are_kept_apart(ctx: Context) -> None:
+def test_holds_are_tracked_per_reason(ctx: Context) -> None:
     balances.hold(ctx, ZOE, b"a", 10)
     balances.hold(ctx, ZOE, b"a", 5)
     balances.hold(ctx, ZOE, b"b", 7)
@@ -215,6 +215,6 @@ TestLedger = Ledger.TestCase
 TestLedger.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
 
 
-def test_nobody_without_an_account_can_do_anything(chain: TestChain) -> None:
+def test_a_signer_without_an_account_can_make_no_call(chain: TestChain) -> None:
     with pytest.raises(InvalidExtrinsic):
         chain.author(("//Nobody", system.Remark(b"")))

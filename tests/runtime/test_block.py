@@ -62,7 +62,7 @@ def test_substrates_own_examples_of_eras_hold() -> None:
     "era",
     [Era(0, 1), Era(1, 0), Era(2, 0), Era(3, 0), Era(6, 1), Era(4, 4), Era(131_072, 0), Era(65_536, 1), Era(8192, 1)],
 )
-def test_eras_that_nobody_writes_are_invalid(era: Era) -> None:
+def test_non_canonical_eras_are_invalid(era: Era) -> None:
     assert not era.is_valid()
 
 
@@ -90,12 +90,12 @@ def test_a_header_hash_covers_every_field_and_the_seal() -> None:
     assert len({seal_message(variant, genesis) for variant in variants}) == len(variants) - 1
 
 
-def test_a_seal_is_worth_nothing_on_another_chain() -> None:
+def test_a_seal_is_invalid_on_another_chain() -> None:
     header = Header(bytes(32), 1, bytes(32), bytes(32), (Slot(1, bytes(32)),))
     assert seal_message(header, bytes(32)) != seal_message(header, b"\x01" * 32)
 
 
-def test_what_execution_added_to_a_digest_lies_between_statement_and_seal() -> None:
+def test_digest_items_from_execution_come_between_the_slot_claim_and_the_seal() -> None:
     slot, output, seal = Slot(3, bytes(32)), BeaconOutput(bytes(64), bytes(80)), Seal(bytes(64))
     change = NextAuthorities(1, (Authority(bytes(32), 5),))
     assert logs_of((slot, output, change, seal)) == logs_of((slot, change)) == (change,)
@@ -127,12 +127,12 @@ def test_a_block_survives_encoding() -> None:
 
 
 @given(st.binary(max_size=100))
-def test_bytes_that_are_no_extrinsic_are_malformed(raw: bytes) -> None:
+def test_bytes_that_are_not_an_extrinsic_are_malformed(raw: bytes) -> None:
     with pytest.raises(InvalidExtrinsic) as caught:
         decode_extrinsic(raw)
     assert caught.value.code == "malformed"
 
 
-def test_a_call_alone_is_no_extrinsic() -> None:
+def test_a_call_alone_is_not_an_extrinsic() -> None:
     with pytest.raises(InvalidExtrinsic):
         decode_extrinsic(encode(Call("balances", "transfer", b"")))

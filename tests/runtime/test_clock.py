@@ -21,13 +21,13 @@ def crowd(chain: TestChain, blocks: int) -> None:
     chain.narrow_blocks(normal_share=ROOM)
 
 
-def test_the_clock_is_the_finalized_height_while_there_is_room() -> None:
+def test_the_clock_is_the_finalized_height_while_blocks_are_not_congested() -> None:
     chain = TestChain()
     chain.skip(3)
     assert clock_of(chain) == system.FINALIZED.get(chain.state) == 2
 
 
-def test_the_clock_stands_still_in_crowded_blocks_and_catches_up_at_twice_its_speed() -> None:
+def test_the_clock_pauses_in_congested_blocks_and_catches_up_at_twice_its_speed() -> None:
     chain = TestChain()
     chain.skip(3)
     crowd(chain, 5)
@@ -39,7 +39,7 @@ def test_the_clock_stands_still_in_crowded_blocks_and_catches_up_at_twice_its_sp
     assert seen == [3, 5, 7, 9, 11, 13, 14], "two for each block, until it shows the finalized height again"
 
 
-def test_finality_that_comes_late_brings_back_no_time_that_was_crowded_out() -> None:
+def test_late_finality_does_not_count_congested_blocks() -> None:
     network = Network()
     network.skip(4)
     before, network.lag = clock_of(network), None
@@ -50,7 +50,7 @@ def test_finality_that_comes_late_brings_back_no_time_that_was_crowded_out() -> 
     assert clock_of(network) <= before + 2
 
 
-def test_no_deadline_that_is_set_while_finality_stands_still_is_over_when_it_leaps() -> None:
+def test_a_deadline_set_during_a_finality_stall_does_not_expire_when_finality_jumps() -> None:
     """Else whoever asks something of others just then, a state or a chunk, takes their stakes."""
     network = Network()
     network.skip(4)
@@ -65,7 +65,7 @@ def test_no_deadline_that_is_set_while_finality_stands_still_is_over_when_it_lea
     assert clock_of(network) == system.FINALIZED.get(network.state)
 
 
-def test_of_the_blocks_that_a_deadline_counts_half_had_room() -> None:
+def test_half_of_the_blocks_that_a_deadline_counts_were_not_congested() -> None:
     chain = TestChain()
     start, rooms = clock_of(chain), 0
     for crowded, roomy in ((3, 1), (0, 2), (5, 4), (1, 1), (2, 9), (7, 2), (0, 6)):

@@ -31,7 +31,7 @@ records = extrinsics | headers | blocks | st.builds(Inherent, calls)
 
 @pytest.mark.extended
 @given(records)
-def test_what_was_encoded_decodes_to_an_equal_value(record: Record) -> None:
+def test_values_round_trip(record: Record) -> None:
     assert decode(encode(record), type(record)) == record
 
 
@@ -67,7 +67,7 @@ def test_truncated_and_extended_encodings_are_refused(record: Record, count: int
     "data",
     ["cd0005", "cc05", "ce00000005", "cf0000000000000005", "d005", "d10005", "d200000005", "d30000000000000005"],
 )
-def test_five_has_one_encoding(data: str) -> None:
+def test_the_integer_five_has_one_encoding(data: str) -> None:
     assert decode(b"\x05", U63) == 5
     with pytest.raises(CodecError):
         decode(bytes.fromhex(data), U63)

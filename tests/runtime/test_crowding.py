@@ -115,7 +115,7 @@ def test_the_extra_work_of_an_ordinary_or_failing_call_is_ordinary(chain: TestCh
     assert not system.is_crowded(ctx)
 
 
-def test_failing_moves_leave_the_reserved_share_and_one_without_room_leaves_no_trace(chain: TestChain) -> None:
+def test_failing_moves_leave_the_reserved_share_and_one_that_does_not_fit_leaves_no_trace(chain: TestChain) -> None:
     ctx = chain.start_block()
     assert not apply_extrinsic(ctx, chain.sign("//Bob", Take(0, 70 * PERCENT))).ok
     before = (ctx.state.changes(), list(ctx.events), set(ctx.programs), ctx.fees, ctx.weight, ctx.extrinsic)
@@ -200,7 +200,9 @@ def test_a_lost_move_that_cannot_pay_frees_its_nonce_in_a_pool_that_did_not_auth
 
 
 @pytest.mark.parametrize("is_author", [True, False])
-def test_a_penniless_sender_learns_that_its_moves_lost_and_makes_the_others(node: DevChain, is_author: bool) -> None:
+def test_a_sender_without_funds_learns_that_its_moves_lost_and_makes_the_others(
+    node: DevChain, is_author: bool
+) -> None:
     for prize in (1, 2):
         send(node, "//Bob", Take(prize, 0, is_free=False))
     author = Pool(node.ledger.validate)
@@ -231,7 +233,7 @@ def test_a_penniless_sender_learns_that_its_moves_lost_and_makes_the_others(node
 
 
 @pytest.mark.extended
-def test_a_task_settles_while_a_stranger_fills_blocks_with_demands_that_fail() -> None:
+def test_a_task_settles_while_a_third_party_fills_blocks_with_demands_that_fail() -> None:
     holders = [f"//Holder{number}" for number in range(3)]
     people = dict.fromkeys(("//Solver", "//Verifier", "//Submitter", "//Stranger", *holders), 20_000 * TOKEN)
     with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=50) as market:

@@ -111,7 +111,7 @@ def test_a_key_with_a_torsion_part_follows_the_equation_without_cofactor() -> No
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_addresses_read_back(account: bytes) -> None:
+def test_addresses_round_trip(account: bytes) -> None:
     address = to_ss58(account)
     assert address.startswith("5")
     assert from_ss58(address) == account
@@ -136,7 +136,7 @@ def test_a_mistyped_address_is_noticed(account: bytes, data: st.DataObject) -> N
 @pytest.mark.parametrize(
     "text", ["", "5", "1" * 48, "z" * 50, "5" * 400, "12bzRJfh7arnnfPPUZHeJUaE62QLEwhK48QnH9LXeK2m1iZU"]
 )
-def test_what_is_no_address_of_this_network_is_refused(text: str) -> None:
+def test_a_malformed_or_foreign_address_is_refused(text: str) -> None:
     with pytest.raises(KeyFormatError):
         from_ss58(text)
 
@@ -167,6 +167,6 @@ def test_long_and_numeric_junctions_derive_keys_of_their_own() -> None:
 @pytest.mark.parametrize(
     "suri", ["", "Alice", "/Alice", "//", "//Alice/soft", "//Alice///password", "0x11", "11" * 32, "//" + "a" * 2000]
 )
-def test_secret_uris_that_name_nothing_are_refused(suri: str) -> None:
+def test_invalid_secret_uris_are_refused(suri: str) -> None:
     with pytest.raises(KeyFormatError):
         derive_seed(suri)

@@ -48,13 +48,13 @@ TRANSFER = balances.Transfer(account("//Bob"), 5)
 # --- mistakes in the runtime itself
 
 
-def test_a_call_that_meets_a_mistake_in_its_own_code_fails_like_any_other(probed: TestChain) -> None:
+def test_a_call_that_hits_a_bug_in_its_own_code_fails_like_any_other(probed: TestChain) -> None:
     probed.is_defective = True
     receipt = probed.reject("//Alice", probe.Write((b"a",), "mistake"), "Defect")
     assert receipt.error.pallet == "system"
 
 
-def test_whoever_runs_the_executive_gets_the_mistake_itself_and_the_block_says_no_more_than_before(
+def test_the_executives_caller_gets_the_exception_and_the_block_records_no_details(
     probed: TestChain,
 ) -> None:
     probed.submit("//Alice", probe.SetAlarms((probe.BOMB,)))
@@ -108,7 +108,7 @@ def test_failing_deadlines_take_no_more_of_a_block_than_others_may(probed: TestC
     assert probed.events(probe.Probed) == [probe.Probed(b"last")]
 
 
-def test_what_fails_on_this_machine_alone_is_no_outcome_of_a_block(
+def test_a_machine_specific_failure_is_not_recorded_in_a_block(
     probed: TestChain, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def read_failing_disk(key: bytes) -> bytes:
@@ -310,14 +310,14 @@ def test_time_moves_forward(chain: TestChain) -> None:
 
 
 @pytest.mark.parametrize(("now", "gaps"), [(3000, []), (3001, [timestamp.Gap(1000, 3001)])])
-def test_more_than_a_slot_without_a_block_is_told(chain: TestChain, now: int, gaps: list[timestamp.Gap]) -> None:
+def test_a_gap_of_more_than_one_slot_is_reported(chain: TestChain, now: int, gaps: list[timestamp.Gap]) -> None:
     chain.author()
     ctx = initialize_block(chain.state, chain.head, (Slot(2, account("//Alice")),))
     assert apply_extrinsic(ctx, build_inherents(now)[0]).ok
     assert [timestamp.PALLET.decode_event(event) for event in ctx.events if event.name == "Gap"] == gaps
 
 
-def test_rules_of_another_version_are_not_executed(chain: TestChain) -> None:
+def test_another_runtime_version_is_not_executed(chain: TestChain) -> None:
     state = chain.state
     unknown = system.RULES_VERSION + 1
     system.RUNTIME_VERSION.put(state, unknown)
@@ -383,7 +383,7 @@ def test_the_beacon_waits_for_its_block_and_depends_on_all_its_inputs(chain: Tes
     assert len(set(outputs)) == 4
 
 
-def test_old_block_hashes_are_forgotten() -> None:
+def test_old_block_hashes_are_pruned() -> None:
     chain = TestChain(parameters={"block": {"hash_count": 4}})
     chain.skip(35)  # parents 0 to 34: of those from 31 on the hashes must be kept, and with them their whole pages
     kept = [number for number in range(40) if system.block_hash(chain.state, number) is not None]
@@ -401,7 +401,7 @@ def test_events_are_those_of_the_last_block(chain: TestChain) -> None:
     assert chain.events() == []
 
 
-def test_finalizing_without_the_time_is_invalid(chain: TestChain) -> None:
+def test_finalizing_without_a_timestamp_is_invalid(chain: TestChain) -> None:
     ctx = initialize_block(chain.state, chain.head, (Slot(1, account("//Alice")),))
     with pytest.raises(InvalidBlock, match="timestamp"):
         finalize_block(ctx)

@@ -78,7 +78,7 @@ def test_parameters_are_overridden_field_by_field() -> None:
         {"block": 5},
     ],
 )
-def test_parameters_that_make_no_sense_are_refused(overrides: dict[str, Any]) -> None:
+def test_invalid_parameters_are_refused(overrides: dict[str, Any]) -> None:
     with pytest.raises(GenesisError):
         build_parameters("dev", overrides)
 
@@ -129,9 +129,7 @@ AUTHORITY = {"account": ZERO, "session_key": ZERO, "stake": "1"}
         ("surprise", 1, "unknown fields: surprise"),
     ],
 )
-def test_a_field_that_makes_no_chain_is_refused_by_name(
-    config: dict[str, Any], field: str, value: Any, named: str
-) -> None:
+def test_an_invalid_field_is_refused_by_name(config: dict[str, Any], field: str, value: Any, named: str) -> None:
     with pytest.raises(GenesisError) as caught:
         build_genesis(parse_genesis(json.dumps({**config, field: value})))
     assert named in str(caught.value)

@@ -81,7 +81,7 @@ def test_a_tensor_has_the_root_of_the_tree_over_its_chunks(size: int) -> None:
 
 
 @given(st.integers(1, 300))
-def test_a_climb_gives_the_nodes_of_the_tree(width: int) -> None:
+def test_hashing_upwards_gives_the_nodes_of_the_tree(width: int) -> None:
     tree = Tree([hash_tagged(b"test", index.to_bytes(2, "big")) for index in range(width)])
     joined = b"".join(tree.levels[0])
     for height, nodes in enumerate(tree.levels):

@@ -59,7 +59,7 @@ def make_proof(secret: int, key_torsion: int, gamma_torsion: int) -> Made:
     raise AssertionError("no number has such a challenge")
 
 
-def test_each_can_be_made_again() -> None:
+def test_each_known_answer_can_be_regenerated() -> None:
     key, commitment = mixed(SECRET, BASE, 0), mixed(NONCE, BASE, 0)
     mixed_key, mixed_commitment = mixed(SECRET, BASE, 1), mixed(NONCE, BASE, 1)
     ordinary = make_signature(key, commitment, SECRET, NONCE)
@@ -85,12 +85,12 @@ def test_each_can_be_made_again() -> None:
     assert [(known.message, known.key, known.proof) for known in KNOWN_ANSWERS] == made
 
 
-def test_the_installed_library_gives_every_answer() -> None:
+def test_the_installed_library_gives_every_known_answer() -> None:
     validate_library()
 
 
 @pytest.mark.parametrize("odd", KNOWN_ANSWERS, ids=lambda known: known.what)
-def test_one_other_answer_is_enough(odd: KnownAnswer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_wrong_answer_rejects_the_library(odd: KnownAnswer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(known_answers, "is_valid", lambda known: known.is_valid != (known is odd))
     with pytest.raises(WrongLibrary) as refused:
         validate_library()
@@ -118,7 +118,7 @@ def verify_eightfold(public: bytes, signature: bytes, message: bytes) -> bool:
 
 
 @pytest.mark.extended
-def test_libraries_that_differ_are_told_by_what_they_accept(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_libraries_that_differ_are_detected_by_what_they_accept(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as older:
         older.setattr(vrf, "multiply_point", multiply_any_point)
         with pytest.raises(WrongLibrary, match="accepts a VRF proof by a key with a part of order 2"):

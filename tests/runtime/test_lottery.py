@@ -68,7 +68,7 @@ def test_the_edges_never_and_always_win() -> None:
 @pytest.mark.parametrize(
     "arguments", [(-1, 10, 1, 4), (11, 10, 1, 4), (0, 0, 1, 4), (1, 10, 5, 4), (1, 10, -1, 4), (1, 10, 0, 0)]
 )
-def test_what_is_no_lottery_is_refused(arguments: tuple[int, int, int, int]) -> None:
+def test_invalid_lottery_parameters_are_refused(arguments: tuple[int, int, int, int]) -> None:
     with pytest.raises(InvalidLottery):
         threshold(*arguments)
 
@@ -81,7 +81,7 @@ def test_splitting_a_stake_gains_nothing() -> None:
     assert abs(whole - halves) <= 2
 
 
-def test_slots_without_any_primary_are_as_rare_as_c_says() -> None:
+def test_slots_without_any_primary_are_as_rare_as_c_predicts() -> None:
     stakes = (5, 20, 25, 50)
     source = random.Random(7)
     thresholds = [threshold(stake, 100, 1, 4) for stake in stakes]

@@ -61,9 +61,7 @@ def test_updates_in_batches_leave_the_tree_of_a_rebuild(batch_list: list[dict[by
 
 @pytest.mark.extended
 @given(batches, st.sets(keys, min_size=1, max_size=8))
-def test_proofs_show_what_is_there_and_what_is_not(
-    batch_list: list[dict[bytes, bytes | None]], asked: set[bytes]
-) -> None:
+def test_proofs_show_inclusion_and_exclusion(batch_list: list[dict[bytes, bytes | None]], asked: set[bytes]) -> None:
     store = filled(batch_list)
     expected = {key: store.entries.get(key) for key in asked}
     assert verify_multiproof(store.root, expected, prove(store.nodes.get, sorted(asked)))
@@ -134,7 +132,7 @@ def test_deleting_everything_leaves_the_empty_tree() -> None:
     assert list(store.nodes) == [merkle.node_path(0, 0)]
 
 
-def test_deleting_what_is_absent_changes_nothing() -> None:
+def test_deleting_an_absent_key_changes_nothing() -> None:
     store = filled([{b"a": b"1", b"b": b"2"}])
     before = store.root
     store.apply({b"c": None, b"d": None})
@@ -165,7 +163,7 @@ def test_a_damaged_store_is_a_typed_error() -> None:
 @pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.dictionaries(st.integers(0, 40), values | st.none(), max_size=8), max_size=5))
-def test_places_that_share_long_prefixes_are_told_apart(batch_list: list[dict[int, bytes | None]]) -> None:
+def test_key_hashes_with_long_common_prefixes_are_distinguished(batch_list: list[dict[int, bytes | None]]) -> None:
     """Keys ground to collide for hundreds of bits only make their own branch deep."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(merkle, "hash_place", lambda key: key)

@@ -70,7 +70,7 @@ def test_a_leaf_left_out_changed_added_or_moved_is_noticed(
 
 @pytest.mark.extended
 @given(entries_, places_, places_, st.data())
-def test_a_proof_with_a_changed_item_shows_nothing(entries: Entries, one: int, other: int, data: st.DataObject) -> None:
+def test_a_proof_with_a_changed_item_is_invalid(entries: Entries, one: int, other: int, data: st.DataObject) -> None:
     first, last = sorted((one, other))
     root, nodes = build(entries)
     leaves = list(leaves_between(nodes.get, first, last))

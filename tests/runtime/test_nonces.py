@@ -24,7 +24,7 @@ def close(chain: TestChain) -> None:
     chain.submit(ANNA, balances.TransferAll(account(ALICE), keep_alive=False))
 
 
-def test_a_closed_account_leaves_nothing_and_counts_on_when_it_is_opened_again(chain: TestChain) -> None:
+def test_a_closed_account_leaves_nothing_and_its_nonce_continues_when_it_is_reopened(chain: TestChain) -> None:
     before = system.nonce(chain.state, account(ANNA))
     first = chain.sign(ANNA, system.Remark(b"for ever"), nonce=before)
     close(chain)
@@ -48,7 +48,7 @@ def test_an_account_that_is_opened_again_in_time_keeps_its_nonce(chain: TestChai
     assert nonces.FIRST.get(chain.state) == 0
 
 
-def test_nonces_that_the_first_rules_have_kept_are_forgotten_too(chain: TestChain) -> None:
+def test_nonces_kept_by_runtime_version_1_are_pruned_too(chain: TestChain) -> None:
     state = chain.state
     system.NONCES.put(state, account("//Gone long ago"), 7)
     nonces.OLD.begin(state)

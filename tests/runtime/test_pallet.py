@@ -66,7 +66,7 @@ def test_an_error_carries_its_pallet_and_its_name() -> None:
     assert (DispatchError.pallet, DispatchError.code) == ("system", "Other")
 
 
-def test_events_are_stored_with_what_caused_them() -> None:
+def test_events_are_stored_with_their_cause() -> None:
     ctx = context()
     ctx.deposit(probe.Probed(b"k"))
     ctx.extrinsic = 3
@@ -92,7 +92,7 @@ def test_a_transaction_undoes_writes_and_events_to_its_own_start() -> None:
     assert len(ctx.events) == 2
 
 
-def test_work_in_hooks_leaves_less_of_the_block() -> None:
+def test_hooks_use_up_block_weight() -> None:
     ctx = context()
     ctx.consume(500)
     assert (ctx.weight, ctx.normal_weight) == (500, 0)
@@ -124,7 +124,7 @@ def test_a_pallet_imports_only_pallets_before_it() -> None:
                 assert not later, f"{file.name} imports {sorted(later)}"
 
 
-def test_lookups_of_what_does_not_exist_find_nothing() -> None:
+def test_lookups_of_unknown_names_find_nothing() -> None:
     assert registry.find_call("balances", "transfer") is not None
     assert registry.find_call("balances", "set") is None
     assert registry.find_call("nothing", "transfer") is None
@@ -133,7 +133,7 @@ def test_lookups_of_what_does_not_exist_find_nothing() -> None:
     assert registry.find_inherent("nothing", "set") is None
 
 
-def test_every_declared_call_has_a_weight_and_a_sentence_for_people() -> None:
+def test_every_declared_call_has_a_weight_and_a_description() -> None:
     for pallet in registry.PALLETS:
         for definition in pallet.calls.values():
             assert inspect.getdoc(definition.handler), f"{pallet.name}.{definition.name} says nothing of itself"

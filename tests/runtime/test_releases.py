@@ -36,7 +36,7 @@ def test_an_archive_holds_what_was_released(release: str, tmp_path: Path) -> Non
     assert sealing().build_sources(sources, version) == read_archive(version)
 
 
-def test_a_version_has_one_digest_for_ever() -> None:
+def test_a_version_has_one_digest_forever() -> None:
     path = "runtime/releases/__init__.py"
     history = subprocess.run(["git", "log", "-p", "--", path], cwd=ROOT, capture_output=True, text=True, check=False)
     if history.returncode != 0:

@@ -67,7 +67,7 @@ def test_a_draw_takes_the_first_that_qualify_whoever_else_leaves():
         assert list(drawn) == [who for who in order(stakes, beacon) if who in staying][:3]
 
 
-def test_each_place_goes_by_stake():
+def test_each_position_in_the_order_is_drawn_by_stake():
     stakes = Stakes.of([(name(0), 1), (name(1), 3), (name(2), 6)])
     seen = Counter(tuple(who[-1] for who in order(stakes, beacon)[:2]) for beacon in range(6_000))
     for first, second in ((a, b) for a in range(3) for b in range(3) if a != b):

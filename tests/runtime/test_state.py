@@ -90,7 +90,7 @@ def test_changes_are_what_must_be_written_to_the_backend() -> None:
     assert backend.entries == {b"kept": b"1", b"new": b"3", b"newer": b"4"}
 
 
-def test_writing_what_is_there_already_is_no_change() -> None:
+def test_writing_the_current_value_is_no_change() -> None:
     state = State(MemoryBackend({b"same": b"1", b"other": b"2"}))
     state.put(b"same", b"1")
     state.delete(b"never there")
@@ -112,7 +112,7 @@ def test_a_map_lists_its_keys_and_values(entries: dict[str, int]) -> None:
     assert all(COUNTS.decode_key(COUNTS.key(key)) == key for key in entries)
 
 
-def test_a_map_may_be_changed_while_it_is_walked() -> None:
+def test_a_map_may_be_changed_while_it_is_iterated() -> None:
     state = State(MemoryBackend())
     for number in range(20):
         COUNTS.put(state, str(number), number)

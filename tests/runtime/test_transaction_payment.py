@@ -44,7 +44,7 @@ def test_a_failed_call_costs_its_whole_fee(chain: TestChain) -> None:
     assert (receipt.fee, receipt.weight) == (validity.fee, validity.weight)
 
 
-def test_a_fee_that_would_close_the_account_is_not_taken(chain: TestChain) -> None:
+def test_a_fee_that_would_close_the_account_is_not_charged(chain: TestChain) -> None:
     ctx, bob = chain.start_block(), account("//Bob")
     spendable = balances.spendable(ctx.state, bob)
     with pytest.raises(transaction_payment.Unaffordable, match=f"{spendable + 1} units"):
@@ -81,7 +81,7 @@ def test_the_multiplier_approximates_an_exponential_over_a_day() -> None:
     assert abs(multiplier / PARTS - expected) < expected * 1e-3
 
 
-def test_at_the_target_the_multiplier_rests_and_at_its_bounds_it_stays() -> None:
+def test_the_multiplier_is_constant_at_the_target_and_clamped_at_its_bounds() -> None:
     assert compute_next_multiplier(PRICES, 5 * PARTS, PRICES.target_fullness) == 5 * PARTS
     assert compute_next_multiplier(PRICES, PRICES.minimum_multiplier, 0) == PRICES.minimum_multiplier
     assert compute_next_multiplier(PRICES, PRICES.maximum_multiplier, PARTS) == PRICES.maximum_multiplier
@@ -108,14 +108,14 @@ def test_full_blocks_raise_the_price_and_empty_ones_lower_it(chain: TestChain) -
     assert transaction_payment.MULTIPLIER.get(chain.state) < raised
 
 
-def test_crowds_of_operational_work_raise_the_price_too(chain: TestChain) -> None:
+def test_heavy_operational_load_raises_the_price_too(chain: TestChain) -> None:
     """Else whoever fills the reserved share could stop the clock of all deadlines for ever, at the same small price."""
     chain.narrow_blocks(normal_share=PARTS)
     chain.skip(3)
     assert transaction_payment.MULTIPLIER.get(chain.state) > PARTS
 
 
-def test_other_parameters_move_it_otherwise() -> None:
+def test_the_adjustment_parameter_sets_how_fast_the_multiplier_moves() -> None:
     faster = replace(PRICES, adjustment=PARTS // 10)
     assert compute_next_multiplier(faster, PARTS, PARTS) == PARTS + 75_000_000 + 2_812_500
     assert compute_next_multiplier(faster, PARTS, 0) == PARTS - 25_000_000 + 312_500

@@ -37,7 +37,7 @@ def test_the_root_is_that_of_the_padded_full_tree(count: int) -> None:
 
 
 @given(st.integers(1, 300), st.data())
-def test_every_leaf_has_a_path_that_fits_only_its_own_place(count: int, data: st.DataObject) -> None:
+def test_every_leaf_has_a_path_that_fits_only_its_own_index(count: int, data: st.DataObject) -> None:
     tree = Tree(leaves(count))
     index = data.draw(st.integers(0, count - 1))
     leaf, path = tree.levels[0][index], tree.path(index)

@@ -105,7 +105,7 @@ def test_a_used_nonce_is_stale_and_a_later_one_is_in_the_future(chain: TestChain
     assert not validate_extrinsic(chain.state, chain.head, chain.sign("//Alice", TRANSFER)).requires
 
 
-def test_a_mortal_extrinsic_dies_with_its_era(chain: TestChain) -> None:
+def test_a_mortal_extrinsic_expires_with_its_era(chain: TestChain) -> None:
     chain.skip(5)
     raw = chain.sign("//Alice", TRANSFER, era=mortal_era(4, 5))
     assert validate_extrinsic(chain.state, chain.head, raw).longevity == 3
@@ -128,7 +128,7 @@ def test_an_era_whose_birth_block_is_unknown_has_expired() -> None:
     chain.author(chain.sign("//Alice", TRANSFER, era=mortal_era(64, 30)))
 
 
-def test_an_era_that_nobody_writes_is_malformed(chain: TestChain) -> None:
+def test_a_non_canonical_era_is_malformed(chain: TestChain) -> None:
     for era in (Era(3, 0), Era(8, 8), Era(0, 5), Era(2**32 - 1, 0)):
         extrinsic = replace(decode_extrinsic(chain.sign("//Alice", TRANSFER)), era=era)
         chain.refuse(encode(extrinsic), "malformed")
@@ -156,7 +156,7 @@ def test_a_fee_never_closes_an_account() -> None:
     chain.refuse(chain.sign("//Zoe", TRANSFER), "unaffordable")
 
 
-def test_what_no_block_holds_is_too_long_or_too_heavy(probed: TestChain) -> None:
+def test_an_extrinsic_that_fits_no_block_is_too_long_or_too_heavy(probed: TestChain) -> None:
     limits = system.parameters(probed.state).block
     probed.refuse(bytes(limits.length_limit + 1), "too_long")
     long = Call("system", "remark", encode(system.Remark(bytes(limits.length_limit * 4 // 5))))

@@ -29,7 +29,7 @@ def hex_of(data: bytes) -> str:
 
 
 @pytest.mark.parametrize("one", VECTORS["hashes"], ids=lambda one: one["tag"] or "untagged")
-def test_a_hash_is_the_chains(one: dict[str, str]) -> None:
+def test_a_hash_vector_matches_the_runtime(one: dict[str, str]) -> None:
     assert hex_of(hash_tagged(one["tag"].encode(), bytes_of(one["data"]))) == one["hash"]
 
 
@@ -45,7 +45,7 @@ def test_a_value_is_encoded_as_the_codec_does(one: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize("one", VECTORS["keys"], ids=lambda one: one["secret"][:30])
-def test_a_secret_names_that_key(one: dict[str, str]) -> None:
+def test_a_secret_derives_the_expected_key(one: dict[str, str]) -> None:
     seed = seed_of(one["secret"])
     assert hex_of(seed) == one["seed"]
     assert hex_of(public_key(seed)) == one["publicKey"]

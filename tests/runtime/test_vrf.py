@@ -82,7 +82,7 @@ def test_the_vectors_of_appendix_b_3_are_reproduced(
 
 @given(seed=st.binary(min_size=32, max_size=32), alpha=st.binary(max_size=200))
 @settings(max_examples=50, deadline=None)
-def test_what_a_key_proves_verifies_and_is_unique(seed: bytes, alpha: bytes) -> None:
+def test_a_proof_verifies_and_is_unique(seed: bytes, alpha: bytes) -> None:
     proof = vrf.prove(seed, alpha)
     assert len(proof) == vrf.PROOF_BYTES
     assert vrf.prove(seed, alpha) == proof

@@ -72,19 +72,19 @@ def require_justice(stage: SharedSetup, outcome: Outcome) -> None:
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["corrupt solver", "false-witness verifier"])
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
-def test_an_adversary_is_found_out_and_everybody_else_is_whole(scenarios: ScenarioCache, case: Case) -> None:
+def test_an_adversary_is_caught_and_nobody_else_loses(scenarios: ScenarioCache, case: Case) -> None:
     require_justice(scenarios.stage(case), scenarios.tell(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", OTHERS, ids=lambda case: case.title)
-def test_every_other_adversary_is_found_out_as_well(scenarios: ScenarioCache, case: Case) -> None:
+def test_every_other_adversary_is_caught_as_well(scenarios: ScenarioCache, case: Case) -> None:
     require_justice(scenarios.stage(case), scenarios.tell(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", [case for case in TOLERANT if case.escapes], ids=lambda case: case.title)
-def test_a_deviation_within_the_tolerance_is_paid_as_docs_tolerance_says(scenarios: ScenarioCache, case: Case) -> None:
+def test_a_deviation_within_the_tolerance_is_paid_as_documented(scenarios: ScenarioCache, case: Case) -> None:
     outcome = scenarios.tell(case)
     assert (outcome.status, outcome.slashes, outcome.rewards) == ("settled", {}, {})
     assert outcome.gains[ADVERSARIES[SOLVER]] > scenarios.stage(case).honest["Solver"] - FEES
@@ -109,7 +109,7 @@ def test_training_in_tf32_is_paid_and_a_segment_that_was_left_out_is_found(scena
     assert outcome.reason == "accusation stood"
 
 
-def test_no_strategy_is_without_a_story() -> None:
+def test_every_strategy_has_a_scenario() -> None:
     assert {(case.role, case.strategy) for case in CASES} == {
         (role, name) for role, names in SENTENCES.items() for name in names if name != HONEST
     }
@@ -120,7 +120,7 @@ def test_no_strategy_is_without_a_story() -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(scenarios: ScenarioCache) -> None:
+def test_a_cheats_accomplice_comes_too_late_if_a_verifier_finds_the_error(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[ADVERSARIES[SOLVER]]
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
@@ -129,7 +129,7 @@ def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(scenarios: Sc
 
 
 @pytest.mark.slow
-def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
+def test_a_cheats_accomplice_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
     outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
     solver_stake = outcome.slashes[ADVERSARIES[SOLVER]]
     verifier_stake = outcome.slashes[ADVERSARIES[VERIFIER]]

@@ -60,7 +60,7 @@ def test_one_wrong_multiplication_costs_the_solver_its_stake_and_the_task_is_tra
 
 
 @pytest.mark.extended
-def test_a_silent_solver_loses_by_the_clock(market: Market) -> None:
+def test_a_silent_solver_loses_by_timeout(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Mallory", "silent")
     name = market.submit(tiny_task())

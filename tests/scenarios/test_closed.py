@@ -84,7 +84,7 @@ class NodeOperator:
 
 
 @pytest.mark.extended
-def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weight(market: Market) -> None:
+def test_allowlisted_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weight(market: Market) -> None:
     for who in ("//Verifier1", "//Verifier2"):
         market.verifier(who)
     strange = market.solver("//Solver2", price=1)
@@ -120,7 +120,7 @@ def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weig
 
 
 @pytest.mark.extended
-def test_a_dispute_opens_the_numbers_that_it_is_about_and_no_other_sample(market: Market) -> None:
+def test_a_dispute_reveals_the_disputed_values_and_no_other_sample(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     tiny = tiny_task()
@@ -139,7 +139,7 @@ def test_a_dispute_opens_the_numbers_that_it_is_about_and_no_other_sample(market
     assert len(opened) <= 1, "a dispute is about one element, which one sample at most goes into as it is"
 
 
-def test_keys_are_kept_before_anything_is_paid_and_come_back_from_the_chain(market: Market) -> None:
+def test_keys_are_saved_before_anything_is_paid_and_are_recovered_from_the_chain(market: Market) -> None:
     name = submit_for(market, tiny_task())
     client, keys = cast(Client, market.chain), kept_keys(name)
     file = keys_folder() / name.hex()
@@ -153,7 +153,7 @@ def test_keys_are_kept_before_anything_is_paid_and_come_back_from_the_chain(mark
         restore_keys(client, seed("//Whistle"), name)
 
 
-def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) -> None:
+def test_a_former_reader_cannot_read_anything_stored_after_it_left(market: Market) -> None:
     for who in ("//Verifier1", "//Verifier2"):
         market.verifier(who)
     market.solver("//Solver1")
@@ -187,7 +187,9 @@ def readers_of(market: Market, name: bytes) -> set[str]:
     return {who for who in CHOSEN if account(who) in boxes}
 
 
-def test_who_leaves_while_a_task_is_submitted_gets_no_key_to_it_and_loses_those_to_open_ones(market: Market) -> None:
+def test_a_reader_that_leaves_while_a_task_is_submitted_gets_no_key_to_it_and_loses_those_to_open_ones(
+    market: Market,
+) -> None:
     client, chosen, tiny = cast(Client, market.chain), form_group(market), tiny_task()
     bundle = bundle_of(market, tiny)
     earlier = submit_bundle(client, seed(SUBMITTER), bundle, tiny.spec, (), None, chosen)
@@ -197,7 +199,7 @@ def test_who_leaves_while_a_task_is_submitted_gets_no_key_to_it_and_loses_those_
     assert (len(kept_keys(earlier)), len(kept_keys(later))) == (2, 1)
 
 
-def test_a_key_that_is_changed_for_one_reason_goes_to_nobody_who_has_left(market: Market) -> None:
+def test_no_key_rotation_gives_a_key_to_a_former_reader(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
     name = submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market))
     leave_group(market, "//Mallory")
@@ -222,7 +224,7 @@ def test_keys_change_while_the_submitter_follows_and_a_verifier_that_leaves_ends
     assert fetch_final_state(client, name)
 
 
-def test_a_solver_whose_folder_everybody_can_read_trains_no_such_task(market: Market) -> None:
+def test_a_solver_whose_folder_everybody_can_read_trains_no_private_task(market: Market) -> None:
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     solver.states_url = "file:///of/this/machine"
@@ -236,7 +238,7 @@ def test_a_solver_whose_folder_everybody_can_read_trains_no_such_task(market: Ma
 
 
 @pytest.mark.extended
-def test_what_was_trained_for_some_is_not_made_public_by_going_on_from_it(market: Market) -> None:
+def test_continuing_a_private_task_does_not_make_it_public(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     name = submit_for(market, first_part())
@@ -258,7 +260,7 @@ class Forging(SolverStrategy):
     shares = False
 
 
-def test_who_cannot_pay_uploads_no_samples(market: Market) -> None:
+def test_a_submitter_that_cannot_pay_uploads_no_samples(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
     with pytest.raises(InsufficientBalance, match="the task's escrow needs"):
         seal_samples(
@@ -294,7 +296,7 @@ def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("leaver", "key"), [("//Solver1", 0), ("//Mallory", 1)])
-def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_holders_nor_leavers_read_it(
+def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_holders_nor_former_readers_read_it(
     market: Market, leaver: str, key: int
 ) -> None:
     market = market_with_holders(market)
@@ -324,7 +326,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
     assert [stranger.finds_weights(state.load(step, root)) for step, root in state.roots().items()] == [[]] * 4
 
 
-def test_a_solver_that_gives_holders_other_bytes_is_found_out_by_who_can_read_them(
+def test_a_solver_that_gives_holders_other_bytes_is_caught_by_a_reader(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     market = market_with_holders(market)

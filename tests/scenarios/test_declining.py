@@ -12,7 +12,7 @@ from tests.scenarios.market import Market
 from tests.scenarios.tiny import tiny_task
 
 
-def test_a_solver_that_cannot_get_the_data_turns_the_task_down(tmp_path: Path) -> None:
+def test_a_solver_that_cannot_get_the_data_declines_the_task(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Solver1")

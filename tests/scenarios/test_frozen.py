@@ -146,7 +146,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
 
 @pytest.mark.extended
 @EITHER
-def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_what_was_brought(
+def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_the_uploaded_weights(
     readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     market.verifier("//Verifier1")
@@ -186,7 +186,7 @@ def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged
 
 
 @pytest.mark.extended
-def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_the_keys_change(
+def test_encrypted_states_stay_with_their_solver_until_they_are_needed_also_when_the_keys_change(
     bundle: Bundle, market: Market
 ) -> None:
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
@@ -222,7 +222,7 @@ def test_a_solver_with_ordinary_kernels_leaves_frozen_weights_out_too(bundle: Bu
 
 
 @pytest.mark.extended
-def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market) -> None:
+def test_a_solver_resumes_from_full_checkpoints(bundle: Bundle, market: Market) -> None:
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     name = submit(market, bundle)
@@ -241,7 +241,7 @@ def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market)
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.parametrize("at_once", [0, 2**30])
-def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with_frozen_weights(
+def test_a_reader_of_full_checkpoints_only_gets_every_state_of_a_continued_task_with_frozen_weights(
     at_once: int, bundle: Bundle, market: Market
 ) -> None:
     """As a verifier of release 0.1.0 does, which can be drawn for it. Files are whole where none stays with its
@@ -334,7 +334,7 @@ def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
 
 
 @pytest.mark.extended
-def test_a_solver_hands_over_the_pack_that_it_has_read_where_a_start_names_two(bundle: Bundle, market: Market) -> None:
+def test_a_solver_serves_the_pack_that_it_has_read_where_a_start_names_two(bundle: Bundle, market: Market) -> None:
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
     name = submit(market, bundle, FOR_SOME)
@@ -360,7 +360,7 @@ def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bund
 
 
 @pytest.mark.extended
-def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
+def test_a_solver_cannot_delay_the_demand_for_a_state_by_calling_it_large(
     bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A verifier waits the longer for a state the larger it is."""
@@ -381,7 +381,7 @@ def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
 
 
 @pytest.mark.parametrize("length", [1, 128])
-def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may_have(length: int) -> None:
+def test_a_partial_checkpoint_can_be_read_with_as_many_and_as_long_names_as_a_program_may_have(length: int) -> None:
     state = {f"{number:0128}": np.zeros((1,) * 7 + (length,), np.float32) for number in range(4096)}
     layout, root = layout_of(state), tensor_root(bytes(4 * length))
     tensors = [(name, value, None) for value, name in enumerate(state)]

@@ -154,7 +154,7 @@ def test_a_whistleblower_finds_forced_errors_by_replaying_only_the_samples() -> 
         assert not market.task(task).slashes
 
 
-def test_a_sample_must_be_opened_as_it_was_sealed() -> None:
+def test_a_sample_must_match_its_commitment() -> None:
     with open_market() as market:
         task = market.submit(SUBMITTER, FULL)
         who = first_drawn(market, task)

@@ -201,7 +201,7 @@ def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share
         assert estimate(market, plan)[1].assurance.detection == pytest.approx((1 - 18.4 / 60 * 78 / 80) * PARTS, abs=1)
 
 
-def test_segments_are_not_shortened_if_a_solver_has_no_room_for_more_checkpoints() -> None:
+def test_segments_are_not_shortened_if_a_solver_has_no_space_for_more_checkpoints() -> None:
     with open_market(DRAFT) as market:
         market.solver(SOLVER)
         assert estimate(market, FULL, states_interval=False)[0].spec.checkpoint_interval == 2

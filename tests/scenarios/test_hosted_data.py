@@ -50,7 +50,7 @@ def test_data_behind_a_url_are_trained_on_and_outlive_their_server(tmp_path: Pat
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_private", [False, True])
-def test_data_that_the_nodes_have_lost_come_back_from_the_solver(
+def test_data_that_the_nodes_have_lost_are_restored_from_the_solver(
     is_private: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
@@ -97,7 +97,7 @@ def test_a_solver_serves_its_checkpoints_itself_and_uploads_the_model_alone(tmp_
 
 
 @pytest.mark.extended
-def test_a_state_leaves_its_solver_once_somebody_needs_it(tmp_path: Path) -> None:
+def test_a_solver_uploads_a_state_on_request(tmp_path: Path) -> None:
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
     solver.shelf.at_once = 0

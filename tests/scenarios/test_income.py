@@ -29,14 +29,14 @@ def test_the_estimate_is_chance_times_reward_against_the_cost_of_the_replay(tmp_
     assert income.pays == (income.chance * income.reward + 5 > income.cost)
 
 
-def test_the_more_proofs_stand_the_less_is_expected_and_every_false_one_raises_it() -> None:
+def test_expected_income_falls_with_each_valid_proof_and_rises_with_each_false_one() -> None:
     chances = [Record(stood, 0).chance for stood in (0, 10, 100, 1000)]
     assert chances == sorted(chances, reverse=True)
     assert Record(1000, 1).chance > Record(1000, 0).chance
 
 
 @pytest.mark.extended
-def test_in_a_tolerant_task_it_is_the_verifier_that_pays_and_its_record_that_counts(tmp_path: Path) -> None:
+def test_in_a_tolerant_task_the_income_follows_the_verifiers_stake_and_record(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "false-fit")
     market.whistleblower("//Whistle")
@@ -57,7 +57,7 @@ def test_in_a_tolerant_task_it_is_the_verifier_that_pays_and_its_record_that_cou
 
 
 @pytest.mark.extended
-def test_a_whistleblower_leaves_where_nobody_cheats_and_comes_back_when_somebody_did(tmp_path: Path) -> None:
+def test_a_whistleblower_stops_if_nobody_cheats_and_resumes_after_a_fraud(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Solver1")

@@ -25,7 +25,7 @@ def say_goodbye(market: Market) -> list[str]:
     return list(leave(cast(Client, market.chain), seed(SOLVER), account(SOLVER)))
 
 
-def test_a_worker_that_is_to_leave_finishes_its_task_and_ends_by_itself(tmp_path: Path) -> None:
+def test_a_leaving_worker_finishes_its_task_and_exits(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     market.solver(SOLVER)

@@ -34,7 +34,7 @@ def pretend(market: Market, monkeypatch: pytest.MonkeyPatch, said: Value[Any] | 
     monkeypatch.setattr(market.chain, "read", lambda one, key=EVER: value if one is said else read(one, key))
 
 
-def test_a_task_of_newer_rules_passes_by_a_released_worker(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_task_for_a_newer_runtime_skips_a_released_worker(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     form = required_version.Form(Part(NOW, "a test"), lambda spec: True)
     monkeypatch.setattr(required_version, "FORMS", (form,))
     market.chain.chain.submit(RELEASED, workers.Register("solver", 5 * BOND, 1, 4))  # says nothing, and never accepts
@@ -48,9 +48,7 @@ def test_a_task_of_newer_rules_passes_by_a_released_worker(market: Market, monke
         assert worker.session.journal.names().count("rules_declared") == 1
 
 
-def test_under_the_first_rules_a_worker_says_nothing_of_what_it_knows(
-    market: Market, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_on_runtime_version_1_a_worker_declares_no_version(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend(market, monkeypatch, system.RUNTIME_VERSION, system.FIRST_RULES)
     solver = market.solver("//Solver1")
     solver.turn()
@@ -62,7 +60,7 @@ def test_under_the_first_rules_a_worker_says_nothing_of_what_it_knows(
     assert known.rules == newest_sealed()
 
 
-def test_a_worker_that_knows_too_little_says_so_before_it_promises_anything(
+def test_an_outdated_worker_reports_it_before_it_accepts_anything(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     market.verifier("//Verifier1")

@@ -44,7 +44,7 @@ def compile_task(folder: Path, **choice: object) -> Bundle:
 
 @pytest.mark.extended(except_cases=["features"])
 @pytest.mark.parametrize("choice", [{"MAPPED": True}, {"FEATURES": 2}], ids=("mapped", "features"))
-def test_such_a_task_survives_a_dispute_and_gives_a_plain_model(
+def test_a_task_with_private_samples_survives_a_dispute_and_gives_a_plain_model(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, choice: dict[str, object]
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "own"))

@@ -168,7 +168,7 @@ def test_children_die_with_a_parent_that_is_killed(tmp_path: Path) -> None:
 
 
 @pytest.mark.story
-def test_the_demo_tells_the_whole_story(tmp_path: Path) -> None:
+def test_the_demo_runs_its_whole_scenario(tmp_path: Path) -> None:
     """With only the packages that `./run demo` installs."""
     command = solvent_command("demo", "--json", "--output", str(tmp_path))
     environment = hide_other_packages("solvent[ml]", tmp_path / "site")
@@ -197,7 +197,7 @@ def test_the_demo_tells_the_whole_story(tmp_path: Path) -> None:
         ("tolerance", None, {"Eve"}),
     ],
 )
-def test_every_other_story_ends_as_it_promises(
+def test_every_other_scenario_ends_as_it_promises(
     tmp_path: Path, story: str, reason: str | None, slashed: set[str]
 ) -> None:
     options = ("--steps", "40", "--output", str(tmp_path), "--keep", str(tmp_path))

@@ -29,7 +29,7 @@ def finding(market: Market, name: bytes, verifier: bytes) -> Finding:
     return found
 
 
-def test_a_task_whose_noise_no_solver_could_help_ends_before_anybody_trains_it(market: Market) -> None:
+def test_a_task_whose_noise_no_solver_could_avoid_ends_before_anybody_trains_it(market: Market) -> None:
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     name = market.submit(tolerant_task("bf16", TENTHOUSANDTH))
@@ -84,7 +84,7 @@ def test_a_verifier_that_calls_a_fit_task_unfit_is_refuted_down_to_one_multiplic
 
 
 @pytest.mark.extended
-def test_a_verifier_that_calls_tasks_fit_unseen_has_nothing_to_defend_that_with(market: Market) -> None:
+def test_a_verifier_that_declares_a_task_fit_without_profiling_cannot_defend_it(market: Market) -> None:
     name, _ = refuted(market, "false-fit")
     assert finding(market, name, VERIFIER1).fit
     assert market.chain.read(disputes.VERDICTS, 0).reason == "silence"

@@ -33,7 +33,7 @@ class FriendElsewhere(Whistleblower):
 
 
 @pytest.mark.extended
-def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_share(tmp_path: Path) -> None:
+def test_accomplices_on_the_same_segment_and_on_another_leave_the_whistleblower_its_share(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 20}} | SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "wrong-rate")
@@ -62,7 +62,7 @@ def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_
 
 
 @pytest.mark.extended
-def test_a_solver_that_stops_sharing_its_states_once_it_is_challenged_loses_all_the_same(tmp_path: Path) -> None:
+def test_a_solver_that_stops_sharing_its_states_once_it_is_challenged_still_loses(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt", step=6)

@@ -65,7 +65,7 @@ def settle_first(market: Market) -> bytes:
 
 
 @pytest.mark.extended
-def test_two_stacked_halves_end_in_the_state_of_the_whole(market: Market) -> None:
+def test_two_halves_of_a_continued_training_end_in_the_state_of_the_whole(market: Market) -> None:
     market.solver("//Solver1")
     base, whole = settle_first(market), market.submit(tiny_task())
     name = market.submit(last_part(market, base))
@@ -96,7 +96,7 @@ def test_a_solver_that_starts_elsewhere_cannot_even_register_its_proof(market: M
 
 
 @pytest.mark.extended
-def test_a_cheat_in_the_first_segment_of_a_stacked_task_loses_at_an_opcode(market: Market) -> None:
+def test_a_cheat_in_the_first_segment_of_a_continued_task_loses_at_an_opcode(market: Market) -> None:
     market.solver("//Solver1")
     base = settle_first(market)
     market.leave("//Solver1")
@@ -143,7 +143,7 @@ def expect_a_false_beginning(market: Market, name: bytes) -> None:
 
 
 @pytest.mark.extended
-def test_a_false_beginning_of_a_fine_tuned_model_is_disputed_like_any_other_segment(market: Market) -> None:
+def test_a_false_initialisation_of_a_fine_tuned_model_is_disputed_like_any_other_segment(market: Market) -> None:
     """The init program takes over one layer of the base and draws the other; the cheat draws that from another seed."""
     market.solver("//Solver1")
     base = settle_first(market)
@@ -165,14 +165,14 @@ def bringing(layer: Tensors) -> TinyTask:
 
 
 @pytest.mark.extended
-def test_a_false_beginning_beside_weights_that_the_submitter_brings_is_disputed_too(market: Market) -> None:
+def test_a_false_initialisation_alongside_uploaded_weights_is_disputed_too(market: Market) -> None:
     layer = {"w1": np.linspace(-1, 1, PIXELS * HIDDEN, dtype=np.float32).reshape(PIXELS, HIDDEN)}
     market.solver("//Mallory", "wrong-start")
     name = market.submit(bringing(layer), layer)
     expect_a_false_beginning(market, name)
 
 
-def test_a_solver_that_changes_weights_which_the_submitter_brings_loses_at_a_chunk(market: Market) -> None:
+def test_a_solver_that_changes_uploaded_weights_loses_at_a_chunk(market: Market) -> None:
     """The init program does nothing but leave them, so that no operation is wrong: a chunk of the state is."""
     layer = {"w1": np.ones((PIXELS, HIDDEN), np.float32)}
 
@@ -191,7 +191,7 @@ def test_a_solver_that_changes_weights_which_the_submitter_brings_loses_at_a_chu
 
 
 @pytest.mark.extended
-def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_lie(tmp_path: Path) -> None:
+def test_a_state_that_no_node_has_any_more_comes_from_a_url_despite_lying_servers(tmp_path: Path) -> None:
     files: dict[str, bytes] = {}
     with serving(serve_files(files)) as site:
         market = Market(tmp_path, reach=Reach(allowed=(site.url,)))
@@ -227,7 +227,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_li
 
 
 @pytest.mark.extended
-def test_holders_have_the_state_to_start_from_before_a_solver_is_drawn(tmp_path: Path) -> None:
+def test_holders_have_the_start_state_before_a_solver_is_drawn(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
     market.verifier("//Verifier1")
     market.solver("//Solver1")

@@ -127,7 +127,7 @@ def test_a_result_is_hashed_once_and_not_uploaded_again(
 
 
 @pytest.mark.parametrize("disk", ["free", "full", "filled meanwhile"])
-def test_a_result_that_may_be_mapped_is_so_unless_the_disk_is_full(
+def test_a_result_that_may_be_mapped_is_mapped_unless_the_disk_is_full(
     tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, disk: str
 ) -> None:
     def refuse(*_: object) -> None:
@@ -242,7 +242,7 @@ def submit_continuation(market: Market, bundle: Bundle, base: bytes, readers: tu
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("is_damaged", [False, True])
-def test_a_solver_continues_from_its_own_file_and_omits_no_trifles(
+def test_a_solver_continues_from_its_own_file_and_omits_no_small_tensors(
     bundle: Bundle, tmp_path: Path, counted: Counter[str], monkeypatch: pytest.MonkeyPatch, is_damaged: bool
 ) -> None:
     market = Market(tmp_path)

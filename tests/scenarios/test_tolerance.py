@@ -57,7 +57,7 @@ def test_a_model_trained_with_ordinary_kernels_is_paid_though_no_replay_ends_in_
 
 
 @pytest.mark.extended
-def test_a_solver_whose_kernels_would_be_taken_for_a_cheats_trains_exactly(tmp_path: Path) -> None:
+def test_a_solver_whose_kernels_would_be_mistaken_for_a_cheats_trains_exactly(tmp_path: Path) -> None:
     """Here on a network that lets every task be trained, however much noise it has."""
     market = Market(tmp_path, DirectChain({"market": {"profile_limit": 2**62}}))
     market.verifier("//Verifier1")
@@ -128,7 +128,7 @@ def test_a_verifier_that_lies_about_an_honest_solver_is_refuted_down_to_one_mult
 
 
 @pytest.mark.extended
-def test_a_cheat_whose_friend_passes_it_unseen_is_found_through_a_whistleblower(market: Market) -> None:
+def test_a_cheat_whose_accomplice_passes_it_without_a_replay_is_found_through_a_whistleblower(market: Market) -> None:
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "skip")
     market.whistleblower("//Whistle")

@@ -124,7 +124,7 @@ def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_re
 
 
 @pytest.mark.slow
-def test_a_file_submitted_in_tf32_is_trained_and_paid_and_who_leaves_a_segment_out_is_slashed(
+def test_a_file_submitted_in_tf32_is_trained_and_paid_and_a_solver_that_skips_a_segment_is_slashed(
     place: NodeWithWorkers,
 ) -> None:
     place.start("verifier", "verifier")

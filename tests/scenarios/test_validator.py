@@ -81,7 +81,7 @@ class Operator:
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_the_guide_for_validators_holds(tmp_path: Path) -> None:
+def test_the_validator_guide_works_as_written(tmp_path: Path) -> None:
     with running_network(tmp_path / "net", validators=2, parameters=SHORT) as network:
         operator = Operator(tmp_path, network)
         with operator.start_node(operator.data) as client:

@@ -132,7 +132,7 @@ def placement_of(market: Market, name: bytes) -> blobs.Placement:
     return found
 
 
-def test_without_its_data_no_task_is_assigned_and_the_submitter_pays_the_listing_alone(market: Market) -> None:
+def test_without_its_data_no_task_is_assigned_and_the_submitter_pays_only_the_listing_fee(market: Market) -> None:
     for suri in HOLDERS:
         market.holder(suri)
     market.solver("//Solver1")

@@ -94,7 +94,7 @@ def tell(title: str, whole: Bundle, folder: Path) -> Play:
 
 
 @pytest.mark.extended
-def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Path, whole: Bundle) -> None:
+def test_the_forecast_follows_from_the_solvers_that_ask_for_work(tmp_path: Path, whole: Bundle) -> None:
     stage = DirectStage(tmp_path / "people")
     client = cast(Client, stage.market.chain)
     workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
@@ -218,7 +218,7 @@ def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
+def test_a_shard_whose_final_state_cannot_be_fetched_has_not_arrived(
     tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = DirectStage(tmp_path / "people")

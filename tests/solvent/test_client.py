@@ -78,7 +78,7 @@ def test_many_submissions_in_a_row_get_consecutive_nonces(client: Client) -> Non
     assert all(client.wait(one).ok for one in submitted)
 
 
-def test_two_clients_with_one_key_do_not_trip_over_each_other(client: Client) -> None:
+def test_two_clients_with_one_key_do_not_conflict(client: Client) -> None:
     outcomes: list[bool] = []
 
     def work() -> None:
@@ -94,7 +94,7 @@ def test_two_clients_with_one_key_do_not_trip_over_each_other(client: Client) ->
     assert outcomes == [True] * 15
 
 
-def test_who_cannot_pay_is_refused_with_the_reason(client: Client) -> None:
+def test_a_sender_that_cannot_pay_is_refused_with_the_reason(client: Client) -> None:
     with pytest.raises(SubmissionRefused) as caught:
         client.submit(NOBODY, "balances", balances.Transfer(public_key(BOB), 1))
     assert (caught.value.code, caught.value.reason) == (1010, "unaffordable")
@@ -157,7 +157,9 @@ def test_a_lie_about_storage_is_noticed(client: Client, monkeypatch: pytest.Monk
         client.verify_storage(balances.ACCOUNTS, public_key(ALICE), at=client.finalized_hash())
 
 
-def test_a_header_that_does_not_hash_to_its_name_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_header_that_does_not_hash_to_its_block_hash_is_refused(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     other = client.call("chain_getHeader", "0x" + client.genesis_hash().hex())
     monkeypatch.setattr(client, "call", lambda *_: other)
     with pytest.raises(BadAnswer, match="header whose hash"):
@@ -173,7 +175,7 @@ def test_an_extrinsic_nobody_has_times_out_or_expires(client: Client) -> None:
         client.wait(Submitted(bytes(32), raw, 0, number, number + 1, bytes(32)), timeout=0.05)
 
 
-def test_a_waiting_client_hands_a_lost_extrinsic_in_again(
+def test_a_waiting_client_resubmits_a_lost_extrinsic(
     both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The node forgets its pool, as a restart does; the waiting client brings the extrinsic back."""
@@ -187,20 +189,20 @@ def test_a_waiting_client_hands_a_lost_extrinsic_in_again(
     assert client.call("system_accountNextIndex", to_ss58(public_key(ALICE))) == item.nonce + 1
 
 
-def test_errors_of_the_node_come_typed(client: Client) -> None:
+def test_errors_of_the_node_are_typed(client: Client) -> None:
     with pytest.raises(RpcFailed) as caught:
         client.call("chain_getBlockHash", "x")
     assert caught.value.code == -32602
 
 
-def test_nobody_listening_is_said_clearly() -> None:
+def test_an_unreachable_node_gives_a_clear_error() -> None:
     url = f"http://127.0.0.1:{reserve_port()}"
     with Client(url, patience=0.0) as client, pytest.raises(NodeUnreachable, match="solvent dev"):
         client.head()
 
 
 @pytest.mark.parametrize("url", ["not a url", "http://127.0.0.1:abc", "ftp://127.0.0.1", "http://", ""])
-def test_what_is_no_address_is_said_at_once(url: str) -> None:
+def test_a_malformed_address_is_reported_at_once(url: str) -> None:
     with pytest.raises(BadAddress, match="example: http"):
         Client(url)
 
@@ -239,7 +241,7 @@ def test_an_impostor_is_a_bad_answer(reply: bytes) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 4096, 300_001])
-def test_blobs_go_and_come_back(client: Client, tmp_path: Path, size: int) -> None:
+def test_blobs_round_trip(client: Client, tmp_path: Path, size: int) -> None:
     data = bytes(index % 251 for index in range(size))
     root = client.put_blob(data, ALICE)
     assert root == tensor_root(data)
@@ -262,7 +264,7 @@ def test_transfers_report_their_bytes(client: Client, monkeypatch: pytest.Monkey
     assert ends == ["uploading: 700,000 of 700,000 bytes", "downloading: 700,000 bytes"]
 
 
-def test_a_broken_upload_is_continued(both: tuple[Node, Client]) -> None:
+def test_an_interrupted_upload_is_resumed(both: tuple[Node, Client]) -> None:
     node, client = both
     data = b"resume" * 50_000
     root = tensor_root(data)
@@ -313,13 +315,13 @@ def test_a_blob_bigger_than_asked_for_is_not_read_to_its_end(client: Client) -> 
         client.get_blob(root, max_bytes=4999)
 
 
-def test_a_blob_that_is_nowhere_is_a_404(client: Client) -> None:
+def test_a_missing_blob_gives_404(client: Client) -> None:
     with pytest.raises(BlobFailed) as caught:
         client.get_blob(bytes(32))
     assert caught.value.status == 404
 
 
-def test_strangers_and_bad_signatures_cannot_store(client: Client) -> None:
+def test_unfunded_accounts_and_bad_signatures_cannot_store(client: Client) -> None:
     with pytest.raises(BlobFailed) as caught:
         client.put_blob(b"stranger", NOBODY)
     assert caught.value.status == 403
@@ -331,7 +333,7 @@ def test_strangers_and_bad_signatures_cannot_store(client: Client) -> None:
     assert httpx.put(url, content=b"x", headers={"Content-Range": "bytes 5-1/9"}).status_code == 400
 
 
-def test_the_quota_of_an_account_is_507(client: Client) -> None:
+def test_exceeding_the_quota_of_an_account_gives_507(client: Client) -> None:
     with pytest.raises(BlobFailed) as caught:
         client.put_blob(bytes(2_000_001), BOB)
     assert caught.value.status == 507

@@ -84,7 +84,7 @@ def test_a_key_of_the_wrong_type_is_no_missing_entry_and_a_name_is_no_seed(clien
         client.submit("//Alice", "balances", balances.Transfer(BOB, 5))  # type: ignore[arg-type]
 
 
-def test_whoever_follows_a_task_that_is_not_there_is_told_so(client: Client) -> None:
+def test_following_an_unknown_task_reports_it(client: Client) -> None:
     with pytest.raises(UnknownTask, match="no task 0x7777"):
         list(follow_loss(client, "77" * 32))
 

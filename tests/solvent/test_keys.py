@@ -83,7 +83,7 @@ def test_new_mnemonics_differ_and_can_be_read_back(count: int) -> None:
 
 
 @given(st.binary(min_size=16, max_size=16))
-def test_every_entropy_survives_its_mnemonic(entropy: bytes) -> None:
+def test_every_entropy_round_trips_through_its_mnemonic(entropy: bytes) -> None:
     assert entropy_of(Mnemonic("english").to_mnemonic(entropy)) == entropy
 
 

@@ -75,7 +75,7 @@ def light_of(node: Node, **options: Any) -> LightClient:
     return LightClient(client_of(node), node.view.ledger.genesis_hash, now=lambda: now, **options)
 
 
-def test_votes_are_not_judged_with_a_library_that_differs_from_the_nodes(
+def test_votes_are_not_verified_with_a_library_that_differs_from_the_nodes(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(crypto, "verify", lambda public, signature, message: True)
@@ -83,7 +83,7 @@ def test_votes_are_not_judged_with_a_library_that_differs_from_the_nodes(
         light_of(node)
 
 
-def test_a_chain_of_voters_leads_from_the_genesis_hash_to_the_newest_final_block(node: Node) -> None:
+def test_a_chain_of_voter_sets_leads_from_the_genesis_hash_to_the_newest_final_block(node: Node) -> None:
     light = light_of(node)
     head = light.follow()
     assert header_hash(head) == node.view.ledger.finalized
@@ -95,7 +95,7 @@ def test_a_chain_of_voters_leads_from_the_genesis_hash_to_the_newest_final_block
     assert light.follow() == head
 
 
-def test_what_was_proved_once_and_a_trusted_block_are_as_good_beginnings(node: Node) -> None:
+def test_verification_can_start_from_an_earlier_proof_or_a_trusted_block(node: Node) -> None:
     first = light_of(node)
     head = first.follow()
     asked: list[int] = []
@@ -133,7 +133,7 @@ def lying(change: Callable[[list[tuple[Header, Justification]]], list[tuple[Head
     return lie
 
 
-def test_a_forged_justification_convinces_nobody(node: Node) -> None:
+def test_a_forged_justification_is_rejected(node: Node) -> None:
     genesis_hash = node.view.ledger.genesis_hash
 
     def with_forged_head(steps: list[tuple[Header, Justification]]) -> list[tuple[Header, Justification]]:
@@ -168,7 +168,7 @@ def test_a_forged_justification_convinces_nobody(node: Node) -> None:
         assert light.trusted is None
 
 
-def test_a_change_of_voters_can_neither_be_left_out_nor_made_up(node: Node) -> None:
+def test_a_change_of_voters_can_neither_be_omitted_nor_forged(node: Node) -> None:
     node.lie = lying(lambda steps: steps[1:])
     with pytest.raises(BadAnswer, match="set"):
         light_of(node).follow()
@@ -178,7 +178,7 @@ def test_a_change_of_voters_can_neither_be_left_out_nor_made_up(node: Node) -> N
         light.follow()
 
 
-def test_a_node_of_another_network_is_found_out(node: Node) -> None:
+def test_a_node_of_another_network_is_detected(node: Node) -> None:
     light = LightClient(client_of(node), b"\x01" * 32)
     with pytest.raises(BadAnswer, match="another network"):
         light.follow()
@@ -198,7 +198,7 @@ def test_a_node_that_hides_the_newest_blocks_is_stale(node: Node) -> None:
     assert light.follow() == head
 
 
-def test_a_proof_against_another_header_shows_nothing(node: Node) -> None:
+def test_a_proof_against_another_header_is_rejected(node: Node) -> None:
     light = light_of(node)
     before = "0x" + node.view.ledger.hash_at(node.view.ledger.finalized_number - 5).hex()
 

@@ -42,7 +42,7 @@ def test_the_later_lines_of_a_message_are_marked() -> None:
     assert printable_message("failed:\nVerified\x1b") == "failed:\n  | Verified\\u001b"
 
 
-def test_a_nodes_words_are_escaped_in_warnings_and_exceptions(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_nodes_text_is_escaped_in_warnings_and_exceptions(caplog: pytest.LogCaptureFixture) -> None:
     logger.warning("failed over: %s", "\x1b[2J%s")
     assert caplog.messages == [r"failed over: \u001b[2J%s"]
     error = RpcFailed(1, "\x1b[2J")

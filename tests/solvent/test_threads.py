@@ -140,7 +140,7 @@ def test_closing_a_subscription_ends_the_thread_that_waits_for_it(client: Client
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_a_closed_subscription_does_not_wait_for_a_node_that_is_away(tmp_path: Path) -> None:
+def test_a_closed_subscription_does_not_wait_for_a_node_that_is_down(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
         silent = client.subscribe("state_subscribeChanges", ["0xffff"], reconnect=True)
         silent.next_within(10)

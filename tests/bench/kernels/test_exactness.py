@@ -88,7 +88,7 @@ def test_hashes_are_right_under_a_sanitizer(tmp_path: Path, monkeypatch: pytest.
     assert not sanitize.check_hashes(arguments, tmp_path / "driver")
 
 
-def test_sanitizers_find_nothing_in_what_a_processor_lacks() -> None:
+def test_a_missing_cpu_feature_is_not_a_sanitizer_finding() -> None:
     assert sanitize.is_clean(["equal", cross.LACKING])
     assert not sanitize.is_clean(["equal", "FOUND: use-after-poison"])
 
@@ -111,7 +111,7 @@ def test_every_function_is_right_on_a_few_blocks_of_floats() -> None:
 
 
 @pytest.mark.parametrize("name", exhaustive.FUNCTIONS)
-def test_what_an_estimate_leaves_in_doubt_is_decided_among_its_neighbours(name: str) -> None:
+def test_a_result_that_an_estimate_leaves_undecided_is_decided_among_its_neighbours(name: str) -> None:
     """Some in ten thousand round in doubt; the wider ones are beyond the reach of estimates, here and there."""
     generator = np.random.default_rng(0)
     for spread in (1, 1, 1, 3, 50, 20_000):
@@ -121,7 +121,7 @@ def test_what_an_estimate_leaves_in_doubt_is_decided_among_its_neighbours(name: 
 
 
 @pytest.mark.parametrize("name", exhaustive.FUNCTIONS)
-def test_a_function_is_timed_beside_the_same_one_of_pytorch(name: str) -> None:
+def test_a_function_is_timed_against_its_pytorch_counterpart(name: str) -> None:
     x = np.linspace(0.1, 3, 50, dtype=np.float32)
     machine = exhaustive.open_function(name, len(x))
     machine.write(0, x)
@@ -147,7 +147,7 @@ def test_a_quick_function_beyond_its_bound_is_found(monkeypatch: pytest.MonkeyPa
     assert 0 < exhaustive.check("quick_gelu", words).wrong < len(words)
 
 
-def test_the_undecided_are_decided_with_300_bits() -> None:
+def test_undecided_results_are_decided_with_300_bits() -> None:
     """Next to 1, exp(x) = 1 + x lies so close to half-way between two floats that float64 cannot tell."""
     words = np.array([0x33800000, 0xB3000000], np.uint32)  # 2^-24, -2^-25
     bits, undecided = exhaustive._nearest(exhaustive.FUNCTIONS["exp"], words)
@@ -155,7 +155,7 @@ def test_the_undecided_are_decided_with_300_bits() -> None:
     assert bits.tolist() == [0x3F800001, 0x3F800000]
 
 
-def test_a_run_goes_on_where_it_was_broken_off(tmp_path: Path) -> None:
+def test_an_interrupted_run_resumes_where_it_stopped(tmp_path: Path) -> None:
     journal = exhaustive.ChunkLog(tmp_path, "exp")
     journal.add(3, exhaustive.Count(checked=5, wrong=1, examples=("00000000: 1 for 2",)))
     journal.path.write_text(journal.path.read_text() + '{"chunk": 4, "cou')  # killed while writing

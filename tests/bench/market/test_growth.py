@@ -28,7 +28,7 @@ class WorkWithNewAccounts(Work):
 
 
 @pytest.mark.extended
-def test_nothing_grows_with_the_tasks_that_have_ended_but_what_remains_of_settled_ones() -> None:
+def test_ended_tasks_add_no_state_except_the_remains_of_settled_ones() -> None:
     with (
         forgetting_after(system.RULES_VERSION, 300),
         WorkWithNewAccounts(system.RULES_VERSION, seed=1, segments=10) as work,

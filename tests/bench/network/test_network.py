@@ -123,7 +123,7 @@ def test_without_a_network_of_its_own_no_node_is_disconnected() -> None:
         assert "disconnect" not in {fault.kind for fault in recovery.plan(quick, False)}
 
 
-def test_a_recovery_that_never_came_has_no_figure() -> None:
+def test_a_missing_recovery_has_no_measurement() -> None:
     outcomes = [Outcome(Fault("kill", ("rpc",), 5.0), 1.0, 2.0, 0), Outcome(Fault("kill", NODES, 5.0), 1.5, None, 1)]
     report = recovery._report("script", outcomes, ())
     assert report.figures["worst_recovery_seconds"] is None
@@ -145,7 +145,7 @@ def measured(final: int, slots: int, largest: int, generator_seconds: float) -> 
     )
 
 
-def test_what_limits_a_network_is_named() -> None:
+def test_the_bottleneck_of_a_network_is_named() -> None:
     full = block_capacity(200)
     assert measured(1_000, 5, 200, 10.0).bottleneck.startswith("none")
     assert "weight limit" in measured(900, 5, full, 10.0).bottleneck
@@ -227,7 +227,7 @@ class ScriptedUpgrade:
         }[method]
 
 
-def test_an_upgrade_is_told_from_the_release_to_the_last_validator(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_upgrade_is_reported_from_the_release_to_the_last_validator(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
     network = ScriptedUpgrade([])
     report = upgrade.upgrade(network, silent)
@@ -241,7 +241,7 @@ def test_an_upgrade_is_told_from_the_release_to_the_last_validator(monkeypatch: 
     ("slashes", "seconds", "words"),
     [(["validator-4"], 2, "somebody was slashed"), ([], 30, "longer than the 60 blocks")],
 )
-def test_an_upgrade_that_went_wrong_is_no_result(
+def test_a_failed_upgrade_gives_no_result(
     monkeypatch: pytest.MonkeyPatch, slashes: list[str], seconds: int, words: str
 ) -> None:
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
@@ -280,7 +280,7 @@ class ScriptedVoting(referendum.Voting):
 
 
 @pytest.mark.extended
-def test_votes_are_told_from_the_proposals_to_blocks_under_the_new_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_votes_are_reported_from_the_proposals_to_blocks_under_the_new_runtime(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
     report = referendum.vote(ScriptedVoting(), silent)
     told = [what for _, what in report.figures["seen"]]

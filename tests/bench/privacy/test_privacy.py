@@ -31,7 +31,9 @@ def absent() -> SampleSet:
 
 
 @pytest.mark.extended
-def test_each_choice_has_its_cost_and_what_strangers_recover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_choice_reports_its_cost_and_what_an_attacker_recovers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.setattr(sample_sets, "KINDS", {"made up": made_up, "others": absent})
     report = run(quick=True, progress=silent, pictures=tmp_path)

@@ -15,7 +15,7 @@ from tests.bench.test_benchmarks import require_document
 
 
 @pytest.mark.extended
-def test_honest_ends_and_spoofs_lie_on_different_sides_of_the_limit(
+def test_honest_end_states_and_spoofs_lie_on_different_sides_of_the_limit(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(

@@ -52,6 +52,6 @@ def test_a_model_that_fails_is_left_out_with_the_reason() -> None:
     assert figures["models"] == 1
 
 
-def test_a_name_that_nothing_has_is_said_with_those_that_there_are() -> None:
+def test_an_unknown_name_is_reported_with_the_known_ones() -> None:
     with pytest.raises(NothingChosen, match="'resnet99'; libraries are transformers, torchvision"):
         run(True, silent, only="resnet99")

@@ -13,7 +13,7 @@ from solvent.client import Client
 from tests.scenarios.market import BlobsInMemory
 
 
-def test_who_waits_for_states_waits_for_those_that_are_moved_after_the_last_step() -> None:
+def test_the_wait_for_states_covers_those_transferred_after_the_last_step() -> None:
     one = {"save": 9.0, "name": 1.0, "send": 10.0, "fetch": 5.0, "read": 2.0}
     ways = compare(100, {name: Spent(seconds, 0.5) for name, seconds in one.items()})
     states = SEGMENTS + 1
@@ -24,7 +24,7 @@ def test_who_waits_for_states_waits_for_those_that_are_moved_after_the_last_step
     assert ways["needed"].processor == 0.5 * (states + 1 + 2 * DRAWN), "all are named while the task is trained"
 
 
-def test_of_adapters_on_a_frozen_model_lean_files_move_a_small_part(tmp_path: Path) -> None:
+def test_partial_checkpoints_of_adapters_on_a_frozen_model_transfer_a_small_fraction(tmp_path: Path) -> None:
     node = BlobsInMemory()
     found = measure_frozen(cast(Client, node), os.getpid(), 10**6, tmp_path)
     ways = compare_frozen(found)

@@ -25,7 +25,7 @@ def test_a_round_is_long_enough_when_what_it_saves_pays_for_what_it_adds() -> No
     assert steps * (4 + alone) >= 2 * (steps * (1 + alone) + added), "who begins alone takes as long as ever"
 
 
-def test_the_path_has_one_shard_of_each_round_and_the_workers_have_all_with_their_audits() -> None:
+def test_the_critical_path_has_one_shard_of_each_round_and_the_workers_have_all_with_their_audits() -> None:
     start, shard, disturbed = Timed([4.0] * 9, 6.0, 0.5), Timed([1.0] * 19, 3.0, 0.5), Timed([5.0] * 19, 3.0, 0.5)
     assert add_up([[start], [shard, shard, shard, disturbed]]) == (40 + 20, 2 + 2, 1.5 * (40 + 4 * 20) + 5 * 2 * 2)
 
@@ -41,7 +41,7 @@ def test_a_training_is_long_enough_when_its_steps_outweigh_the_waits() -> None:
 
 
 @pytest.mark.slow
-def test_among_validators_every_training_ends_proven_and_who_cheats_pays(tmp_path: Path) -> None:
+def test_among_validators_every_training_ends_proven_and_cheats_pay(tmp_path: Path) -> None:
     found = play_faults(tmp_path)
     assert [one.is_proven for one in found.values()] == [True] * 3
     for title in ("a cheat in a shard", "a cheat in a merge"):

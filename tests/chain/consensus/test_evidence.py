@@ -57,7 +57,9 @@ def offenders(node: PassiveNode) -> set[bytes]:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("kind", ["votes", "headers"])
-def test_what_one_node_has_seen_is_punished_by_all_and_then_forgotten(network: PassiveNetwork, kind: str) -> None:
+def test_an_equivocation_seen_by_one_node_is_punished_by_all_and_then_pruned(
+    network: PassiveNetwork, kind: str
+) -> None:
     node = network.nodes["Alice"]
     network.carry_out(node, [*node.chain.evidence.add(evidence_of(network, kind))])
     network.disconnect("Alice")
@@ -72,7 +74,9 @@ def test_what_one_node_has_seen_is_punished_by_all_and_then_forgotten(network: P
 
 
 @pytest.mark.extended
-def test_two_headers_of_one_slot_are_found_out_by_whoever_hears_of_both_final_or_not(network: PassiveNetwork) -> None:
+def test_two_headers_of_one_slot_are_detected_by_any_node_that_receives_both_final_or_not(
+    network: PassiveNetwork,
+) -> None:
     ledger = network.nodes["Alice"].chain.ledger
     block = ledger.block(ledger.head)
     assert block is not None
@@ -91,7 +95,7 @@ def test_two_headers_of_one_slot_are_found_out_by_whoever_hears_of_both_final_or
         assert offenders(node) == {public_key(derive_seed(f"//{name}"))}
 
 
-def test_one_pair_is_kept_for_each_set_and_nothing_that_proves_nothing(network: PassiveNetwork) -> None:
+def test_one_pair_is_kept_for_each_set_and_invalid_evidence_is_dropped(network: PassiveNetwork) -> None:
     book = network.nodes["Alice"].chain.evidence
     votes = votes_of_dave(network)
     headers = headers_of_dave(network, CLOCK.slot_at(network.now))
@@ -109,7 +113,7 @@ def test_one_pair_is_kept_for_each_set_and_nothing_that_proves_nothing(network: 
     assert len(book) == 1
 
 
-def test_evidence_of_a_session_that_has_not_begun_waits_and_of_a_stranger_is_dropped(network: PassiveNetwork) -> None:
+def test_evidence_of_a_future_session_waits_and_that_about_a_non_validator_is_dropped(network: PassiveNetwork) -> None:
     ledger = network.nodes["Alice"].chain.ledger
     book = EvidenceBook(ledger)
     book.add(votes_of_dave(network, set_id=1))
@@ -149,7 +153,7 @@ def test_a_vote_of_an_old_set_is_punished_though_its_state_is_pruned_and_the_nod
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_the_members_of_a_set_are_forgotten_when_nobody_in_it_can_be_slashed(tmp_path: Path) -> None:
+def test_the_members_of_a_set_are_pruned_when_nobody_in_it_can_be_slashed(tmp_path: Path) -> None:
     genesis = network_genesis()
     genesis["parameters"] = {"consensus": {"epoch_slots": 4, "era_sessions": 2, "unbonding_eras": 3}}
     with PassiveNetwork(tmp_path, genesis=genesis) as network:

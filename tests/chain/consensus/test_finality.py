@@ -25,7 +25,7 @@ def network(tmp_path: Path) -> Iterator[PassiveNetwork]:
         yield nodes
 
 
-def test_every_vote_of_a_node_is_on_its_disk_before_it_is_heard(network: PassiveNetwork) -> None:
+def test_every_vote_is_on_disk_before_a_peer_receives_it(network: PassiveNetwork) -> None:
     heard: list[SignedVote] = []
     gossip = network.gossip
 
@@ -63,7 +63,7 @@ def test_a_restarted_voter_remembers_its_votes_and_its_round(network: PassiveNet
 
 
 @pytest.mark.extended
-def test_votes_of_rounds_long_past_are_forgotten(network: PassiveNetwork) -> None:
+def test_votes_of_rounds_long_past_are_pruned(network: PassiveNetwork) -> None:
     network.run(60)
     for node in network.nodes.values():
         assert len(list(node.database.range(VOTE))) <= 9
@@ -80,7 +80,7 @@ def test_each_finalized_head_has_its_justification(network: PassiveNetwork) -> N
 
 
 @pytest.mark.extended
-def test_a_malformed_or_forged_justification_costs_points(network: PassiveNetwork) -> None:
+def test_a_malformed_or_forged_justification_lowers_the_peer_score(network: PassiveNetwork) -> None:
     network.run(20)
     ledger = network.nodes["Alice"].chain.ledger
     data = ledger.store.justification(ledger.finalized_number)
@@ -127,7 +127,7 @@ def test_a_repeated_vote_is_relayed_once_for_each_slot(network: PassiveNetwork) 
 
 
 @pytest.mark.extended
-def test_a_node_that_hears_voters_of_a_later_set_asks_how_its_own_ended(network: PassiveNetwork) -> None:
+def test_a_node_that_sees_voters_of_a_later_set_asks_how_its_own_ended(network: PassiveNetwork) -> None:
     network.run(20)
     chain = network.nodes["Alice"].chain
     vote = Vote("prevote", chain.finality.set_id + 1, 1, bytes(32), 40)
@@ -142,7 +142,7 @@ def test_a_node_that_hears_voters_of_a_later_set_asks_how_its_own_ended(network:
 
 
 @pytest.mark.extended
-def test_a_node_without_a_key_follows_without_a_vote(network: PassiveNetwork) -> None:
+def test_a_node_without_a_key_follows_without_voting(network: PassiveNetwork) -> None:
     network.add("Observer")
     network.run(20)
     observer = network.nodes["Observer"]

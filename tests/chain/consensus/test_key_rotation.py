@@ -141,7 +141,7 @@ def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> No
 
 
 @pytest.mark.extended
-def test_crashes_before_and_after_the_new_key_comes_into_office_change_nothing(network: PassiveNetwork) -> None:
+def test_crashes_before_and_after_the_new_key_becomes_active_change_nothing(network: PassiveNetwork) -> None:
     ear, alice = SignatureRecorder(network), network.nodes["Alice"]
     alice.signers.append(NEW)  # it is on the disk
     announce(network, NEW)
@@ -169,7 +169,7 @@ def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -
 
 
 @pytest.mark.extended
-def test_a_second_machine_with_the_same_key_hears_the_first_before_it_signs(network: PassiveNetwork) -> None:
+def test_a_second_machine_with_the_same_key_detects_the_first_before_it_signs(network: PassiveNetwork) -> None:
     ear = SignatureRecorder(network)
     twin = network.add("Twin", [OLD], quiet_slots=3)
     network.run(SESSION)
@@ -181,7 +181,7 @@ def test_a_second_machine_with_the_same_key_hears_the_first_before_it_signs(netw
 
 
 @pytest.mark.extended
-def test_a_validator_whose_key_signs_elsewhere_falls_silent(network: PassiveNetwork) -> None:
+def test_a_validator_whose_key_signs_elsewhere_stops_signing(network: PassiveNetwork) -> None:
     alice = network.nodes["Alice"]
     network.add("Twin", [OLD])
     network.run(SESSION)
@@ -193,7 +193,7 @@ def test_a_validator_whose_key_signs_elsewhere_falls_silent(network: PassiveNetw
 
 
 @pytest.mark.extended
-def test_a_quiet_validator_signs_when_nobody_else_was_heard(network: PassiveNetwork) -> None:
+def test_a_quiet_validator_signs_if_no_other_signer_was_detected(network: PassiveNetwork) -> None:
     network.disconnect("Alice")
     network.run(4)
     alice = network.nodes["Alice"]
@@ -213,7 +213,7 @@ def test_a_quiet_validator_signs_when_nobody_else_was_heard(network: PassiveNetw
 
 
 @pytest.mark.parametrize("names", [("Alice",), ("Alice", "Bob")])
-def test_who_is_cut_off_hears_nobody_unless_there_is_nobody_else(tmp_path: Path, names: tuple[str, ...]) -> None:
+def test_an_isolated_validator_stays_quiet_unless_it_is_the_only_one(tmp_path: Path, names: tuple[str, ...]) -> None:
     with PassiveNetwork(tmp_path, genesis=network_genesis(names), names=()) as network:
         alone = network.add("Alice", [OLD], quiet_slots=2)
         network.run(20)
@@ -237,7 +237,7 @@ def test_a_block_under_an_own_key_is_foreign_if_it_is_sealed_and_newer_than_the_
 
 
 @pytest.mark.extended
-def test_a_node_whose_blocks_were_purged_does_not_vote_again_on_its_way_back(
+def test_a_node_whose_blocks_were_purged_does_not_vote_again_while_it_catches_up(
     network: PassiveNetwork, tmp_path: Path
 ) -> None:
     network.nodes["Alice"].chain.keys.add(NEW)
@@ -269,7 +269,7 @@ def test_a_node_whose_blocks_were_purged_does_not_vote_again_on_its_way_back(
 
 
 @pytest.mark.extended
-def test_memory_that_moves_with_the_keys_is_neither_contradicted_nor_loosened(
+def test_signing_history_that_moves_with_the_keys_is_neither_contradicted_nor_loosened(
     network: PassiveNetwork, tmp_path: Path
 ) -> None:
     alice = network.nodes["Alice"]
@@ -309,7 +309,7 @@ def vote(key: SeedSigner, set_id: int, round_: int) -> SignedVote:
     return sign_vote(key.seed, bytes(32), Vote("prevote", set_id, round_, bytes(32), 7))
 
 
-def test_two_keys_in_one_database_remember_apart(tmp_path: Path) -> None:
+def test_two_keys_in_one_database_have_separate_signing_histories(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         old, new = VoteMemory(database, 3, OLD.public), VoteMemory(database, 3, NEW.public)
         for round_ in (1, 2, 3):
@@ -322,7 +322,7 @@ def test_two_keys_in_one_database_remember_apart(tmp_path: Path) -> None:
         assert new.recall().grounds == grounds
 
 
-def test_what_an_earlier_release_recorded_without_the_voter_in_its_key_counts(tmp_path: Path) -> None:
+def test_a_signing_record_of_an_earlier_release_without_the_voter_in_its_key_counts(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         mine, other = vote(OLD, 3, 1), vote(NEW, 3, 2)
         for signed in (mine, other):
@@ -334,7 +334,7 @@ def test_what_an_earlier_release_recorded_without_the_voter_in_its_key_counts(tm
         assert not VoteMemory(database, 2, OLD.public).is_over
 
 
-def test_who_signed_in_a_later_set_has_nothing_to_say_in_an_earlier_one(tmp_path: Path) -> None:
+def test_a_key_that_signed_in_a_later_set_does_not_sign_in_an_earlier_one(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         database.write(VoteMemory(database, 3, OLD.public).record(vote(OLD, 3, 1)))
         assert VoteMemory(database, 2, OLD.public).is_over

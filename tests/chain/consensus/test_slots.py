@@ -42,7 +42,7 @@ def test_every_slot_has_an_author_and_one_in_four_or_so_has_a_primary(network: A
     assert all(sum(not claim.primary for claim in claim_of.values()) <= 1 for claim_of in claims)
 
 
-def test_what_an_author_claims_an_importer_confirms(network: Authorities) -> None:
+def test_an_importer_confirms_an_authors_slot_claim(network: Authorities) -> None:
     kinds = set()
     for slot in range(FIRST_SLOT, FIRST_SLOT + 20):
         for name, claim in network.claims(slot).items():
@@ -69,7 +69,7 @@ def test_a_slot_that_is_not_above_the_parents_is_refused(network: Authorities) -
     assert slot_of_header(genesis) == -1
 
 
-def test_a_strangers_block_is_refused(network: Authorities) -> None:
+def test_a_block_of_a_non_validator_is_refused(network: Authorities) -> None:
     header = network.build(FIRST_SLOT).header
     stranger = session_signer("Eve")
     forged = BeaconOutput(bytes(64), stranger.prove(b"any"))

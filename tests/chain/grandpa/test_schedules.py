@@ -198,7 +198,7 @@ def careless(view: View, block: bytes, tree: KnownTree) -> bool:
     ("owner", "rule", "weaker"),
     [(Rounds, "lock", forget_the_lock), (View, "is_possible", half_as_patient), (View, "is_child_possible", careless)],
 )
-def test_a_weakened_rule_is_found_out(
+def test_a_weakened_rule_is_detected(
     owner: type, rule: str, weaker: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Shows that these tests could fail: without any one of the rules, the lock does not hold."""

@@ -51,13 +51,13 @@ FORGETFUL = (62, 84, 122, 175, 184)
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", [*FORGETFUL, *range(20)])
-def test_what_one_node_alone_has_heard_is_not_lost_in_its_crash(seed: int) -> None:
+def test_a_vote_that_only_one_node_received_survives_its_crash(seed: int) -> None:
     simulation = Simulation(seed, harsh=True).run()
     simulation.check_all_precommits()
     assert simulation.is_done()
 
 
-def test_the_simulation_notices_when_voters_forget_what_their_votes_rest_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_simulation_detects_voters_that_do_not_store_supporting_votes(monkeypatch: pytest.MonkeyPatch) -> None:
     record = Rounds._record_grounds
 
     def forget(rounds: Rounds) -> list[Effect]:

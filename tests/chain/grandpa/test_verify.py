@@ -81,7 +81,7 @@ def test_less_than_a_quorum_builds_and_proves_nothing(story: EquivocationScenari
         judge(replace(whole, precommits=whole.precommits[:2]))
 
 
-def test_every_way_to_bend_a_justification_is_refused(story: EquivocationScenario) -> None:
+def test_every_tampered_justification_is_refused(story: EquivocationScenario) -> None:
     whole = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
     votes, headers = whole.precommits, whole.ancestry
     stranger = replace(votes[0], voter=key(9))

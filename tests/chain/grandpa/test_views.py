@@ -134,7 +134,7 @@ def test_votes_for_unknown_blocks_count_when_the_block_arrives() -> None:
     assert (view.voted, view.ghost(tree, 0), view.missing_blocks()) == (1, block, {})
 
 
-def test_votes_for_blocks_that_do_not_come_count_for_what_is_final_until_they_do() -> None:
+def test_votes_for_missing_blocks_count_for_the_finalized_block_until_they_arrive() -> None:
     blocks = Blocks()
     final = blocks.extend(blocks.genesis)
     here, missing = blocks.extend(final, 1), blocks.extend(final, 2)

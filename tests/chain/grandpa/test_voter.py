@@ -104,7 +104,7 @@ def test_a_lone_voter_finalizes_the_best_chain_by_itself(blocks: Blocks) -> None
     assert 30 < seat.voter.round < 60
 
 
-def test_a_round_of_four_goes_by_the_rules(blocks: Blocks) -> None:
+def test_a_round_of_four_voters_follows_the_protocol(blocks: Blocks) -> None:
     head = blocks.grow(blocks.genesis, 2)[-1]
     seat = RecordedVoter(0, KnownTree.of_all(blocks))
     seat.wait(1.9)
@@ -373,7 +373,7 @@ def test_votes_for_unknown_blocks_are_asked_for_and_counted_later(blocks: Blocks
     assert seat.finalized() == [head]
 
 
-def test_what_no_honest_peer_sends_is_scored(blocks: Blocks) -> None:
+def test_messages_that_no_honest_peer_sends_lower_the_peer_score(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     seat = RecordedVoter(0, KnownTree.of_all(blocks))
     good = vote(1, "prevote", 1, head, 1)
@@ -422,7 +422,7 @@ def test_a_voter_left_behind_asks_and_catches_up(blocks: Blocks) -> None:
     assert seat.hear(catch_up) == []
 
 
-def test_a_catch_up_that_does_not_complete_its_round_leads_nowhere_and_blames_nobody(blocks: Blocks) -> None:
+def test_a_catch_up_that_does_not_complete_its_round_is_ignored_without_a_penalty(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     seat = RecordedVoter(0, KnownTree.of_all(blocks))
     prevotes = tuple(votes_of((1, 2, 3), "prevote", 8, head, 1))
@@ -439,7 +439,7 @@ def test_a_catch_up_that_does_not_complete_its_round_leads_nowhere_and_blames_no
         assert seat.voter.round == 1
 
 
-def test_a_catch_up_that_no_honest_peer_could_send_is_scored(blocks: Blocks) -> None:
+def test_a_catch_up_that_no_honest_peer_could_send_lowers_the_peer_score(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     seat = RecordedVoter(0, KnownTree.of_all(blocks))
     prevotes = tuple(votes_of((1, 2, 3), "prevote", 8, head, 1))
@@ -471,7 +471,7 @@ def justification(blocks: Blocks, block: bytes, round_: int = 3) -> Justificatio
     return Justification(0, round_, block, number, tuple(votes_of((0, 1, 2), "precommit", round_, block, number)), ())
 
 
-def test_a_justification_finalizes_at_once_or_when_its_block_is_here(blocks: Blocks) -> None:
+def test_a_justification_finalizes_at_once_or_when_its_block_arrives(blocks: Blocks) -> None:
     low, middle, high = blocks.grow(blocks.genesis, 3)
     seat = RecordedVoter(3, KnownTree(blocks, {blocks.genesis, low}))
     seat.hear(justification(blocks, low))
@@ -531,7 +531,7 @@ def test_own_votes_are_repeated_for_those_who_missed_them(blocks: Blocks) -> Non
     assert only(fx.Broadcast, seat.wait(9)).count(fx.Broadcast(mine)) == 3
 
 
-def test_a_justification_heard_from_another_is_not_published_again(blocks: Blocks) -> None:
+def test_a_justification_received_from_a_peer_is_not_published_again(blocks: Blocks) -> None:
     head = blocks.extend(blocks.genesis)
     for spared in (False, True):
         seat = RecordedVoter(0, KnownTree.of_all(blocks))

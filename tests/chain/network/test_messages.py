@@ -77,7 +77,7 @@ kinds = st.sampled_from(sorted(MAX_BYTES, key=lambda kind: kind.__name__))
 
 @pytest.mark.extended
 @given(all_messages)
-def test_what_is_sent_is_what_is_read(message: Record) -> None:
+def test_messages_round_trip(message: Record) -> None:
     assert decode_message(type(message), encode_message(message)) == message
 
 
@@ -115,7 +115,7 @@ def test_one_kind_is_never_taken_for_another(message: Record, kind: type[Record]
 
 
 @pytest.mark.parametrize("count", [0, MAX_RANGE + 1, -1, 2**40])
-def test_nobody_asks_for_more_blocks_than_a_range(count: int) -> None:
+def test_a_request_for_more_blocks_than_one_range_is_refused(count: int) -> None:
     request = replace(BlockRequest(FromNumber(1), 1), count=count)
     with pytest.raises(MalformedMessage):
         decode_message(BlockRequest, encode(request))

@@ -71,7 +71,7 @@ def sender(network: PassiveNetwork) -> Propagation:
     return Propagation(chain.ledger, Pool(chain.ledger.validate), Requests())
 
 
-def test_the_first_extrinsic_leaves_at_once_and_those_behind_it_together(sender: Propagation) -> None:
+def test_the_first_extrinsic_is_sent_at_once_and_later_ones_in_a_batch(sender: Propagation) -> None:
     assert frames(sender.send(b"first", 10.0)) == [(b"first",)]
     assert sender.wake_at() == float("inf")
     assert sender.send(b"second", 10.01) == []
@@ -82,7 +82,7 @@ def test_the_first_extrinsic_leaves_at_once_and_those_behind_it_together(sender:
     assert sender.on_time(99.0, ()) == []
 
 
-def test_a_full_batch_leaves_before_its_time_and_nothing_is_lost(sender: Propagation) -> None:
+def test_a_full_batch_is_sent_early_and_nothing_is_lost(sender: Propagation) -> None:
     items = [bytes([number]) * (BATCH_BYTES // 3) for number in range(10)] + [b"s"] * (MAX_BATCH + 5) + [bytes(10**6)]
     sent = [frame for item in items for frame in frames(sender.send(item, 10.0))]
     sent += frames(sender.on_time(11.0, ()))
@@ -91,7 +91,7 @@ def test_a_full_batch_leaves_before_its_time_and_nothing_is_lost(sender: Propaga
     assert all(sum(map(len, frame)) <= BATCH_BYTES or len(frame) == 1 for frame in sent)
 
 
-def test_peers_are_asked_by_turns(sender: Propagation) -> None:
+def test_peers_are_asked_in_turn(sender: Propagation) -> None:
     asked = [asks(sender.on_time(ASK_SECONDS * turn, ["a", "b", "c"])) for turn in range(1, 5)]
     assert sorted(peer for turn in asked[:3] for peer in turn) == ["a", "b", "c"]
     assert asked[3] == asked[0]
@@ -103,7 +103,7 @@ def stop_authoring(chain: ChainNode) -> None:
     chain.author = SlotAuthor(chain.ledger, chain.pool, chain.clock, Keyring([]), chain.evidence)
 
 
-def test_a_node_that_joins_late_learns_what_waits(network: PassiveNetwork) -> None:
+def test_a_node_that_joins_late_learns_the_pending_extrinsics(network: PassiveNetwork) -> None:
     network.run(4)
     alice = network.nodes["Alice"].chain
     network.cut = lambda source, target: "Bob" in (source, target)  # alone, Alice makes blocks that hold few
@@ -117,7 +117,7 @@ def test_a_node_that_joins_late_learns_what_waits(network: PassiveNetwork) -> No
     assert late.punished == []
 
 
-def test_what_gossip_lost_arrives_by_asking(network: PassiveNetwork) -> None:
+def test_extrinsics_lost_in_gossip_arrive_by_request(network: PassiveNetwork) -> None:
     network.run(4)
     alice, bob = network.nodes["Alice"].chain, network.nodes["Bob"].chain
     stop_authoring(alice)
@@ -129,7 +129,7 @@ def test_what_gossip_lost_arrives_by_asking(network: PassiveNetwork) -> None:
     assert extrinsic_hash(raw) in bob.pool
 
 
-def test_an_answer_holds_what_the_asker_lacks_and_no_more_than_allowed(network: PassiveNetwork) -> None:
+def test_a_response_holds_what_the_requester_lacks_up_to_the_limit(network: PassiveNetwork) -> None:
     chain = network.nodes["Alice"].chain
     raws = [transfer(chain, nonce) for nonce in range(MAX_BATCH + 3)]
     for raw in raws:
@@ -148,7 +148,7 @@ def test_an_answer_holds_what_the_asker_lacks_and_no_more_than_allowed(network: 
     assert ask(known, 1.0 + ANSWER_SECONDS) == (raws[-1],)
 
 
-def test_an_answer_stops_at_its_bound_in_bytes(network: PassiveNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_response_stops_at_its_byte_limit(network: PassiveNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
     chain = network.nodes["Alice"].chain
     raws = [transfer(chain, nonce) for nonce in range(3)]
     for raw in raws:
@@ -160,7 +160,9 @@ def test_an_answer_stops_at_its_bound_in_bytes(network: PassiveNetwork, monkeypa
 
 
 @pytest.mark.parametrize("lie", ["junk", "forged", "too many"])
-def test_who_hands_over_what_is_never_valid_is_punished_and_nothing_is_taken(network: PassiveNetwork, lie: str) -> None:
+def test_a_peer_that_sends_invalid_extrinsics_is_penalized_and_none_is_accepted(
+    network: PassiveNetwork, lie: str
+) -> None:
     network.run(2)
     chain = network.nodes["Alice"].chain
     stop_authoring(chain)
@@ -176,7 +178,7 @@ def test_who_hands_over_what_is_never_valid_is_punished_and_nothing_is_taken(net
     assert len(chain.pool) == 0
 
 
-def test_who_hands_over_what_is_signed_for_another_fork_is_not_blamed(network: PassiveNetwork) -> None:
+def test_a_peer_that_sends_extrinsics_signed_for_another_fork_is_not_penalized(network: PassiveNetwork) -> None:
     """Else whoever signs for a block that only some have would make honest nodes ban each other."""
     network.run(6)
     chain = network.nodes["Alice"].chain
@@ -192,7 +194,7 @@ def test_who_hands_over_what_is_signed_for_another_fork_is_not_blamed(network: P
     assert [entry.raw for entry in chain.pool] == [good]
 
 
-def test_a_malformed_question_is_refused_and_punished(network: PassiveNetwork) -> None:
+def test_a_malformed_request_is_refused_and_punished(network: PassiveNetwork) -> None:
     chain = network.nodes["Alice"].chain
     for question in (b"junk", encode_message(PoolRequest(bytes(8 * 9000)))):
         answer, effects = chain.on_request("Bob", POOL, question, 1.0)

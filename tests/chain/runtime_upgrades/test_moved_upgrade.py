@@ -58,7 +58,7 @@ def final(network: PassiveNetwork, height: int) -> Callable[[], bool]:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_date_is_moved_before_it_is_reached(network: PassiveNetwork) -> None:
+def test_an_upgrade_is_rescheduled_before_it_is_reached(network: PassiveNetwork) -> None:
     run_until(network, final(network, 3))
     restart(network, LATER, *NAMES)
     run_until(network, final(network, LATER + 2))
@@ -77,7 +77,7 @@ def test_a_node_that_missed_an_upgrade_follows_once_it_knows_it(network: Passive
 
 
 @pytest.mark.extended
-def test_an_upgrade_that_half_of_the_stake_missed_is_still_moved(network: PassiveNetwork) -> None:
+def test_an_upgrade_that_half_of_the_stake_missed_is_still_rescheduled(network: PassiveNetwork) -> None:
     """The blocks under the new rules are not final: they are taken back, and the chain goes on under the old ones."""
     restart(network, None, "Charlie", "Dave")
     run_until(network, lambda: min(node.chain.ledger.head_number for node in network.nodes.values()) >= HEIGHT + 3)

@@ -61,7 +61,7 @@ def hand_over(network: PassiveNetwork, name: str, *statements: RulesStatement) -
 
 
 @pytest.mark.extended
-def test_everybody_hears_who_is_ready(network: PassiveNetwork) -> None:
+def test_every_node_learns_which_validators_are_ready(network: PassiveNetwork) -> None:
     full = network.add("Full")
     network.run(5 * ASK_SECONDS)
     for name in (*NAMES, "Full"):
@@ -72,7 +72,7 @@ def test_everybody_hears_who_is_ready(network: PassiveNetwork) -> None:
 
 
 @pytest.mark.extended
-def test_who_plans_another_height_is_not_ready(tmp_path: Path) -> None:
+def test_a_validator_that_plans_another_height_is_not_ready(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path, NAMES[:2], network_genesis(NAMES[:2]) | {"upgrades": {"2": FAR}}) as network:
         network.genesis = network.genesis | {"upgrades": {"2": FAR + 1}}
         network.nodes["Bob"].genesis = network.genesis
@@ -86,7 +86,7 @@ def test_who_plans_another_height_is_not_ready(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_itself(tmp_path: Path) -> None:
+def test_readiness_is_not_exchanged_without_a_pending_upgrade_in_the_genesis_file(tmp_path: Path) -> None:
     for upgrades in ({}, {"2": 1}):
         genesis = network_genesis(NAMES[:2]) | {"upgrades": upgrades}
         with PassiveNetwork(tmp_path / str(len(upgrades)), NAMES[:2], genesis) as network:
@@ -100,7 +100,7 @@ def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_its
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later(network: PassiveNetwork) -> None:
+def test_a_peer_that_refuses_is_not_penalized_and_asked_again_an_hour_later(network: PassiveNetwork) -> None:
     network.answer = lambda peer, asker, protocol, data: None if protocol == READINESS else data
     network.run(10 * ASK_SECONDS)
     assert asked(network) == 4 * 3
@@ -115,7 +115,7 @@ def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_what_was_heard_survives_a_restart_for_a_day(network: PassiveNetwork) -> None:
+def test_received_statements_survive_a_restart_for_a_day(network: PassiveNetwork) -> None:
     network.run(5 * ASK_SECONDS)
     network.disconnect("Dave")
     network.restart("Dave")
@@ -137,7 +137,7 @@ def test_a_later_statement_replaces_an_earlier_one_and_never_the_other_way_round
 
 
 @pytest.mark.extended
-def test_false_statements_are_not_believed(network: PassiveNetwork) -> None:
+def test_false_statements_are_rejected(network: PassiveNetwork) -> None:
     network.cut = lambda source, target: "Bob" in (source, target)
     network.run(2)
     node = network.nodes["Alice"]

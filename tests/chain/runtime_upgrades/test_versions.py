@@ -65,7 +65,7 @@ def chain_of_0_2_0(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("sealed_only")
-def test_a_chain_of_0_2_0_opens_upgrades_and_executes_its_past_again(chain_of_0_2_0: Path) -> None:
+def test_a_chain_of_0_2_0_opens_upgrades_and_executes_its_history_again(chain_of_0_2_0: Path) -> None:
     with running_node(chain_of_0_2_0, seal_seconds=3600.0) as (node, client):
         assert client.submit_and_wait(ALICE, "balances", TRANSFER).ok
         assert version_of(node.ledger.state()) == newest_sealed() >= 4

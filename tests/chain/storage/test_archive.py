@@ -91,7 +91,7 @@ def empty(network: PassiveNetwork, tmp_path: Path) -> Iterator[Ledger]:
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_a_development_chain_comes_back_from_its_file(tmp_path: Path, as_json: bool) -> None:
+def test_a_development_chain_is_restored_from_its_file(tmp_path: Path, as_json: bool) -> None:
     with DevChain(tmp_path / "one") as one, DevChain(tmp_path / "two") as two:
         grow(one, 5)
         data = archive_of(one.ledger, as_json=as_json)
@@ -101,7 +101,7 @@ def test_a_development_chain_comes_back_from_its_file(tmp_path: Path, as_json: b
         assert (two.ledger.finalized, two.ledger.finalized_number) == (one.ledger.head, 5)
 
 
-def test_finality_travels_with_the_blocks(network: PassiveNetwork, empty: Ledger) -> None:
+def test_justifications_are_exported_with_the_blocks(network: PassiveNetwork, empty: Ledger) -> None:
     source = network.nodes["Alice"].chain.ledger
     assert source.head_number > source.finalized_number > 30
     data = archive_of(source)
@@ -125,7 +125,7 @@ def test_fresh_blocks_that_note_more_as_final_than_is_proven_are_left_to_the_net
     assert empty.head_number < source.finalized_number
 
 
-def test_a_justification_that_proves_nothing_is_refused(network: PassiveNetwork, empty: Ledger) -> None:
+def test_an_invalid_justification_is_refused(network: PassiveNetwork, empty: Ledger) -> None:
     source = network.nodes["Alice"].chain.ledger
     data = archive_of(source)
     number = source.finalized_number
@@ -195,12 +195,14 @@ def test_a_damaged_file_is_used_up_to_the_damage(tmp_path: Path, as_json: bool) 
 
 
 @pytest.mark.parametrize("junk", [b"", b"\x00", b"{", b"{}\n", b'{"head": 5}\n', b"[" * 100_000, b"solvent blocks 1\n"])
-def test_what_is_no_archive_is_refused(junk: bytes) -> None:
+def test_a_file_that_is_not_an_archive_is_refused(junk: bytes) -> None:
     with pytest.raises(ArchiveError):
         survey(io.BytesIO(junk))
 
 
-def test_stored_blocks_give_the_same_again_and_a_changed_record_shows(tmp_path: Path, network: PassiveNetwork) -> None:
+def test_stored_blocks_execute_to_the_same_results_and_a_changed_record_is_detected(
+    tmp_path: Path, network: PassiveNetwork
+) -> None:
     ledger = network.nodes["Bob"].chain.ledger
     for number in (1, ledger.finalized_number, ledger.finalized_number + 1, ledger.head_number):
         hash_ = ledger.hash_at(number)
@@ -245,7 +247,7 @@ def test_a_development_chain_has_nothing_to_revert(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_purged_validator_remembers_what_it_signed_and_goes_on_without_contradiction(tmp_path: Path) -> None:
+def test_a_purged_validator_keeps_its_signing_history_and_does_not_equivocate(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path) as network:
         network.run(40)
         network.disconnect("Dave")

@@ -117,9 +117,7 @@ def test_a_log_that_lost_its_end_is_noticed(chain: tuple[Path, list[bytes]], tmp
         Database(tmp_path / "db")
 
 
-def test_a_database_without_its_current_file_is_not_started_anew(
-    chain: tuple[Path, list[bytes]], tmp_path: Path
-) -> None:
+def test_a_database_without_its_current_file_is_not_recreated(chain: tuple[Path, list[bytes]], tmp_path: Path) -> None:
     shutil.copytree(chain[0], tmp_path / "db")
     (tmp_path / "db" / "CURRENT").unlink()
     before = sorted(path.name for path in (tmp_path / "db").iterdir())

@@ -28,21 +28,21 @@ def test_a_range_stays_inside_its_prefix_even_at_the_highest_byte(tmp_path: Path
         assert [key for key, _ in database.range(b"a", reverse=True)] == [b"a\xff\xff", b"a\xff"]
 
 
-def test_what_was_written_is_there_after_opening_again(tmp_path: Path) -> None:
+def test_writes_survive_reopening(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         database.write({b"a": b"1"})
     with Database(tmp_path / "db") as database:
         assert database.get(b"a") == b"1"
 
 
-def test_a_held_database_names_its_holder(tmp_path: Path) -> None:
+def test_a_locked_database_names_the_lock_holder(tmp_path: Path) -> None:
     import os
 
     with Database(tmp_path / "db"), pytest.raises(DatabaseLocked, match=f"process {os.getpid()}.*--base-path"):
         Database(tmp_path / "db")
 
 
-def test_a_damaged_manifest_is_called_corruption(tmp_path: Path) -> None:
+def test_a_damaged_manifest_is_reported_as_corruption(tmp_path: Path) -> None:
     with Database(tmp_path / "db") as database:
         database.write({b"a": b"1"})
     [manifest] = (tmp_path / "db").glob("MANIFEST-*")
@@ -89,7 +89,7 @@ def test_a_full_disk_refuses_a_batch_whole(tmp_path: Path) -> None:
     assert issubclass(DatabaseFull, DatabaseError)
 
 
-def test_what_is_remembered_is_what_was_written_last(tmp_path: Path) -> None:
+def test_the_cache_holds_the_last_written_value(tmp_path: Path) -> None:
     random, model = Random("remembered"), dict[bytes, bytes | None]()
     keys = [bytes([number]) for number in range(40)]
     with Database(tmp_path / "db") as database:
@@ -104,7 +104,7 @@ def test_what_is_remembered_is_what_was_written_last(tmp_path: Path) -> None:
                 assert database.get(key) == model.get(key)
 
 
-def test_the_memory_of_values_is_bounded_and_keeps_what_is_used() -> None:
+def test_the_value_cache_is_bounded_and_keeps_entries_in_use() -> None:
     memory = Memory(limit=100_000)
     memory.put(b"hot", b"value")
     for number in range(10_000):

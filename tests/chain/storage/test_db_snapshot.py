@@ -49,12 +49,12 @@ def test_a_copy_holds_whole_batches_up_to_some_moment(tmp_path: Path, monkeypatc
         assert database.get(b"first") == b"1", "the copy has damaged what it was made of"
 
 
-def test_what_is_no_database_is_not_copied(tmp_path: Path) -> None:
+def test_a_folder_that_is_not_a_database_is_not_copied(tmp_path: Path) -> None:
     with pytest.raises(DatabaseError, match="no database"):
         copy_database(tmp_path, tmp_path / "copy")
 
 
-def test_a_database_that_never_rests_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_copying_gives_up_on_a_database_that_keeps_changing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Database(tmp_path / "db") as database:
         database.write({b"first": b"1"})
         copy_file = shutil.copyfile

@@ -97,7 +97,7 @@ def test_the_database_stops_growing_but_for_the_proofs_of_the_authority_sets(net
 
 
 @pytest.mark.extended
-def test_the_state_and_its_places_are_whole_after_pruning(pruned: PassiveNetwork) -> None:
+def test_the_state_and_its_key_index_are_intact_after_pruning(pruned: PassiveNetwork) -> None:
     ledger = pruned.nodes["Alice"].chain.ledger
     view, columns = ledger.state_at(ledger.finalized), ledger.store.columns
     header = ledger.header(ledger.finalized)
@@ -114,7 +114,7 @@ def test_the_state_and_its_places_are_whole_after_pruning(pruned: PassiveNetwork
 
 
 @pytest.mark.extended
-def test_what_is_gone_is_called_gone(pruned: PassiveNetwork) -> None:
+def test_pruned_data_is_reported_as_pruned(pruned: PassiveNetwork) -> None:
     ledger = pruned.nodes["Alice"].chain.ledger
     oldest = ledger.oldest_state()
     assert ledger.finalized_number - WINDOW - 4 <= oldest <= ledger.finalized_number - WINDOW + 1
@@ -136,7 +136,7 @@ def test_what_is_gone_is_called_gone(pruned: PassiveNetwork) -> None:
 
 
 @pytest.mark.extended
-def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(pruned: PassiveNetwork) -> None:
+def test_pruned_nodes_still_prove_every_set_and_let_new_nodes_warp(pruned: PassiveNetwork) -> None:
     chain = pruned.nodes["Alice"].chain
     data, _ = chain.on_request("Bob", WARP, encode(WarpRequest(0)), pruned.now)
     assert data is not None
@@ -151,7 +151,7 @@ def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(pruned: Passi
 
 
 @pytest.mark.extended
-def test_nobody_is_blamed_for_having_pruned_and_a_newcomer_knows_why_it_cannot_go_on(pruned: PassiveNetwork) -> None:
+def test_pruned_peers_are_not_penalized_and_a_new_node_knows_why_it_cannot_sync(pruned: PassiveNetwork) -> None:
     late = pruned.add("Late")
     pruned.run(30)
     assert late.chain.ledger.finalized_number == 0
@@ -163,7 +163,7 @@ def test_nobody_is_blamed_for_having_pruned_and_a_newcomer_knows_why_it_cannot_g
     assert not any(isinstance(start, FromNumber) for start in starts)
 
 
-def test_a_smaller_window_takes_effect_little_by_little_and_a_larger_one_promises_nothing(tmp_path: Path) -> None:
+def test_a_smaller_window_takes_effect_gradually_and_a_larger_one_promises_nothing(tmp_path: Path) -> None:
     account = public_key(derive_seed("//Alice"))
     with DevChain(tmp_path) as chain:
         for _ in range(60):

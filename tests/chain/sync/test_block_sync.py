@@ -128,7 +128,7 @@ def test_a_transfer_given_to_one_node_is_in_the_state_of_all(network: PassiveNet
 
 
 @pytest.mark.extended
-def test_a_newcomer_downloads_history_from_several_peers_at_once(resume: Callable[[int], PassiveNetwork]) -> None:
+def test_a_new_node_downloads_history_from_several_peers_at_once(resume: Callable[[int], PassiveNetwork]) -> None:
     network = resume(280)
     height = network.nodes["Alice"].chain.ledger.finalized_number
     assert height > 2 * MAX_RANGE - 10
@@ -143,7 +143,7 @@ def test_a_newcomer_downloads_history_from_several_peers_at_once(resume: Callabl
 
 
 @pytest.mark.extended
-def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(resume: Callable[[int], PassiveNetwork]) -> None:
+def test_when_a_peer_leaves_only_its_pending_requests_are_repeated(resume: Callable[[int], PassiveNetwork]) -> None:
     network = resume(280)
     late = network.add("Late")
     network.run(0.12)
@@ -158,7 +158,7 @@ def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(resume: Callable[[i
 
 
 @pytest.mark.extended
-def test_a_crowd_of_liars_does_not_keep_an_up_to_date_validator_from_making_blocks(network: PassiveNetwork) -> None:
+def test_many_lying_peers_do_not_keep_an_up_to_date_validator_from_authoring_blocks(network: PassiveNetwork) -> None:
     network.run(40)
     chain = network.nodes["Alice"].chain
     lie = replace(build_status(chain.ledger), best_number=chain.ledger.head_number + 1_000, best_hash=bytes(32))
@@ -180,7 +180,7 @@ def start_of(ask: Ask) -> int:
 
 
 @pytest.mark.extended
-def test_a_newcomer_that_is_only_a_little_behind_follows_too(network: PassiveNetwork) -> None:
+def test_a_new_node_that_is_only_a_little_behind_follows_too(network: PassiveNetwork) -> None:
     network.run(30)
     late = network.add("Late")
     network.run(8)
@@ -190,7 +190,7 @@ def test_a_newcomer_that_is_only_a_little_behind_follows_too(network: PassiveNet
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_node_that_was_away_catches_up_after_a_restart(network: PassiveNetwork) -> None:
+def test_a_node_that_was_offline_catches_up_after_a_restart(network: PassiveNetwork) -> None:
     network.run(20)
     network.disconnect("Dave")
     network.run(100)
@@ -245,7 +245,7 @@ def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: Passi
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["forged", "silence"])
 @pytest.mark.parametrize("lie", ["garbage", "nothing", "shuffled", "forged", "silence", "other blocks"])
-def test_a_lying_peer_is_punished_a_useless_one_is_not_and_a_newcomer_syncs_all_the_same(
+def test_a_lying_peer_is_punished_a_useless_one_is_not_and_a_new_node_syncs_anyway(
     resume: Callable[[int], PassiveNetwork], lie: str
 ) -> None:
     network = resume(100)
@@ -286,7 +286,7 @@ def distort(data: bytes, lie: str) -> bytes | None:
 
 
 @pytest.mark.extended
-def test_a_peer_that_boasts_does_not_stop_authors(network: PassiveNetwork) -> None:
+def test_a_peer_that_overstates_its_height_does_not_stop_authors(network: PassiveNetwork) -> None:
     network.run(10)
     genesis = network.nodes["Alice"].chain.ledger.genesis_hash
     boast = encode_message(Status(genesis, bytes(32), 10**9, bytes(32), 10**9, 1))
@@ -305,7 +305,7 @@ def test_a_peer_of_another_chain_is_banned_at_once(network: PassiveNetwork) -> N
 
 
 @pytest.mark.parametrize("protocol", [STATUS, BLOCK_RANGE, STATE, WARP, "finality/1", "catch-up/1"])
-def test_a_malformed_request_is_refused_and_costs_points(network: PassiveNetwork, protocol: str) -> None:
+def test_a_malformed_request_is_refused_and_lowers_the_peer_score(network: PassiveNetwork, protocol: str) -> None:
     node = network.nodes["Alice"]
     answer, effects = node.chain.on_request("Mallory", protocol, b"\xc1", network.now)
     network.carry_out(node, effects)
@@ -342,7 +342,7 @@ def test_announcements_are_relayed_only_when_they_are_verified(network: PassiveN
 
 
 @pytest.mark.extended
-def test_answers_hold_what_was_asked_for_in_order(network: PassiveNetwork) -> None:
+def test_responses_hold_the_requested_blocks_in_order(network: PassiveNetwork) -> None:
     network.run(60)
     chain = network.nodes["Alice"].chain
     ledger = chain.ledger
@@ -374,7 +374,7 @@ def test_a_warp_answer_ends_with_the_latest_justification(network: PassiveNetwor
 
 
 @pytest.mark.extended
-def test_a_newcomer_never_owes_one_peer_more_than_its_share(resume: Callable[[int], PassiveNetwork]) -> None:
+def test_a_new_node_limits_its_pending_requests_to_each_peer(resume: Callable[[int], PassiveNetwork]) -> None:
     network = resume(280)
     late = network.add("Late")
     most = 0
@@ -387,7 +387,7 @@ def test_a_newcomer_never_owes_one_peer_more_than_its_share(resume: Callable[[in
     assert agree(network)
 
 
-def test_a_peer_that_never_tells_its_status_gives_way_to_others(network: PassiveNetwork) -> None:
+def test_a_peer_that_never_sends_its_status_is_replaced_by_others(network: PassiveNetwork) -> None:
     """As a node of another chain does, which knows none of this one's protocols."""
     chain, now = network.nodes["Alice"].chain, network.now
     effects = chain.on_peer_connected("Mallory", now)
@@ -402,7 +402,7 @@ def test_a_peer_that_never_tells_its_status_gives_way_to_others(network: Passive
 
 
 @pytest.mark.parametrize(("shift", "told"), [(0, ""), (-600, "600 seconds behind"), (600, "seconds ahead of")])
-def test_a_clock_that_is_off_is_known_by_what_peers_announce(network: PassiveNetwork, shift: int, told: str) -> None:
+def test_clock_drift_is_detected_from_peers_announcements(network: PassiveNetwork, shift: int, told: str) -> None:
     network.run(20)
     alice, bob = (network.nodes[name].chain for name in ("Alice", "Bob"))
     watch, header = ClockDriftDetector(alice.clock), bob.ledger.header(bob.ledger.head)

@@ -91,7 +91,7 @@ def assert_whole(network: PassiveNetwork, node: PassiveNode) -> None:
     assert ledger.store.gap() is None
 
 
-def test_a_newcomer_warps_then_follows_and_fills_its_history(network: PassiveNetwork) -> None:
+def test_a_new_node_warps_then_follows_and_fills_its_history(network: PassiveNetwork) -> None:
     height = network.nodes["Alice"].chain.ledger.finalized_number
     late = network.add("Late", warp=WARP_NOW)
     while late.chain.is_warping:
@@ -173,7 +173,7 @@ def reverse(answer: WarpResponse) -> WarpResponse:
 
 @pytest.mark.thorough(except_cases=["forge_signature"])
 @pytest.mark.parametrize("lie", [forge_signature, forge_header, skip_a_set, reverse])
-def test_a_false_proof_gets_its_sender_banned_and_the_warp_goes_on(network: PassiveNetwork, lie: Lie) -> None:
+def test_a_false_proof_gets_its_sender_banned_and_the_warp_continues(network: PassiveNetwork, lie: Lie) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
         if (peer, asker, protocol) != (liar, "Late", WARP) or data is None:
             return data
@@ -239,7 +239,7 @@ def test_a_false_piece_of_the_state_gets_its_sender_banned(network: PassiveNetwo
 
 
 @pytest.mark.thorough
-def test_the_proof_of_another_chain_is_not_taken(network: PassiveNetwork, tmp_path: Path) -> None:
+def test_the_proof_of_another_chain_is_rejected(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis={**short_eras(), "id": "other"}) as other:
         other.run(2 * SLOTS)
         foreign, _ = other.nodes["Alice"].chain.on_request("Late", WARP, encode_message(WarpRequest(0)), 0.0)
@@ -253,7 +253,7 @@ def test_the_proof_of_another_chain_is_not_taken(network: PassiveNetwork, tmp_pa
     assert_whole(network, late)
 
 
-def test_peers_that_give_no_state_delay_and_do_not_stop_it(network: PassiveNetwork) -> None:
+def test_peers_that_serve_no_state_delay_a_warp_but_do_not_stop_it(network: PassiveNetwork) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
         return None if asker == "Late" and protocol == STATE and peer != "Dave" else data
 
@@ -336,7 +336,7 @@ def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     assert_whole(network, late)
 
 
-def test_a_restart_in_the_middle_of_the_history_goes_on_there(network: PassiveNetwork) -> None:
+def test_the_history_download_resumes_after_a_restart(network: PassiveNetwork) -> None:
     late = network.add("Late", warp=WARP_NOW)
     network.cut = lambda source, target: "Late" in (source, target) and not late.chain.is_warping
     network.run(10)
@@ -353,7 +353,7 @@ def test_a_restart_in_the_middle_of_the_history_goes_on_there(network: PassiveNe
 # --- where a warp may start
 
 
-def test_genesis_is_no_start_once_its_set_may_have_withdrawn_its_stake(network: PassiveNetwork) -> None:
+def test_genesis_is_not_trusted_once_its_set_may_have_withdrawn_its_stake(network: PassiveNetwork) -> None:
     ledger = network.add("Late").chain.ledger
     began = network.now - 200
     limit = slashable_seconds(ledger.state())
@@ -366,7 +366,7 @@ def test_genesis_is_no_start_once_its_set_may_have_withdrawn_its_stake(network: 
     assert plan_warp(ledger, None, bytes(32), began + limit) == WarpOptions(bytes(32))
 
 
-def test_what_a_node_has_made_final_itself_is_a_start_for_as_long(network: PassiveNetwork) -> None:
+def test_a_nodes_own_finalized_block_is_trusted_only_while_its_set_can_be_slashed(network: PassiveNetwork) -> None:
     ledger = network.nodes["Alice"].chain.ledger
     limit = slashable_seconds(ledger.state())
     assert plan_warp(ledger, None, None, network.now + 500) is None
@@ -390,7 +390,7 @@ def test_a_checkpoint_that_is_on_the_chain_is_passed(network: PassiveNetwork, nu
     assert_whole(network, late)
 
 
-def test_a_chain_without_the_checkpoint_is_never_taken(network: PassiveNetwork, tmp_path: Path) -> None:
+def test_a_chain_without_the_checkpoint_is_never_accepted(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis=short_eras()) as other:
         other.disconnect("Dave")  # another history of the same genesis
         other.run(2 * SLOTS)

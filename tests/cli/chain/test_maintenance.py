@@ -85,7 +85,7 @@ def test_a_chain_moves_to_another_machine_in_a_file(chain: Path, tmp_path: Path,
 
 
 @pytest.mark.extended
-def test_the_state_after_every_block_can_be_held_against_all_invariants(chain: Path) -> None:
+def test_the_state_after_every_block_can_be_checked_against_all_invariants(chain: Path) -> None:
     blocks = json_of("check-block", "--base-path", str(chain), "1..3", "--invariants")
     (issued,) = {block["issuance"] for block in blocks}
     shown = run("check-block", "--base-path", str(chain), "1..3", "--invariants").stdout
@@ -114,7 +114,7 @@ def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
         (("import-blocks", "pyproject.toml"), 1, "pyproject.toml: this file was not written by solvent export-blocks"),
     ],
 )
-def test_what_makes_no_sense_is_said_in_a_line(
+def test_invalid_arguments_are_reported_in_one_line(
     chain: Path, arguments: tuple[str, ...], code: int, message: str
 ) -> None:
     done = run(*arguments, "--base-path", str(chain))
@@ -122,13 +122,13 @@ def test_what_makes_no_sense_is_said_in_a_line(
 
 
 @pytest.mark.extended
-def test_a_chain_without_blocks_says_so(tmp_path: Path) -> None:
+def test_a_chain_without_blocks_is_reported(tmp_path: Path) -> None:
     for arguments in (("import-blocks", "--chain", "dev", "pyproject.toml"), ("export-blocks", "out")):
         done = run(*arguments, "--base-path", str(tmp_path))
     assert (done.returncode, "no block after genesis yet" in done.stderr) == (1, True), done.stderr
 
 
-def test_a_mistake_in_the_runtime_is_told_by_whatever_executes_the_block(
+def test_a_runtime_bug_is_reported_by_every_command_that_executes_the_block(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     base, other, file = str(tmp_path / "base"), str(tmp_path / "other"), str(tmp_path / "blocks")
@@ -195,7 +195,7 @@ def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, t
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_purging_names_what_goes_and_keeps_the_keys(chain: Path, tmp_path: Path) -> None:
+def test_purging_names_what_it_deletes_and_keeps_the_keys(chain: Path, tmp_path: Path) -> None:
     file, other = tmp_path / "blocks", tmp_path / "other"
     run("export-blocks", "--base-path", str(chain), str(file))
     run("import-blocks", "--chain", "dev", "--base-path", str(other), str(file))

@@ -38,7 +38,7 @@ def folder(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
 
 
 @pytest.mark.parametrize("folder", [1], indirect=True)
-def test_rules_that_change_nothing_are_said_to(folder: Path) -> None:
+def test_an_upgrade_that_changes_nothing_is_reported_as_such(folder: Path) -> None:
     before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     done = run("--try", "--base-path", str(folder))
     assert done.exit_code == 0, done.output
@@ -49,7 +49,7 @@ def test_rules_that_change_nothing_are_said_to(folder: Path) -> None:
     assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 
 
-def test_what_would_end_otherwise_is_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_results_that_an_upgrade_would_change_are_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(ctx: Context, origin: bytes, args: balances.Transfer) -> None:
         raise balances.InsufficientBalance("in the draft nobody is rich enough")
 
@@ -64,7 +64,7 @@ def test_what_would_end_otherwise_is_named(folder: Path, monkeypatch: pytest.Mon
     assert trial["entries"]["balances.accounts"] >= 2
 
 
-def test_a_kept_copy_goes_on_under_the_next_rules_and_the_chain_does_not(folder: Path, tmp_path: Path) -> None:
+def test_a_kept_copy_continues_under_the_next_runtime_and_the_original_does_not(folder: Path, tmp_path: Path) -> None:
     done = run("--try", "--base-path", str(folder), "--keep", str(tmp_path / "copy"))
     assert "solvent --draft-runtime dev --base-path" in done.output
     for path, version in ((folder, newest_sealed()), (tmp_path / "copy", draft_version())):
@@ -75,7 +75,7 @@ def test_a_kept_copy_goes_on_under_the_next_rules_and_the_chain_does_not(folder:
             assert system.RUNTIME_VERSION.get(node.ledger.state()) == version
 
 
-def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -> None:
+def test_a_running_node_reports_its_runtime_and_allows_an_upgrade_dry_run(tmp_path: Path) -> None:
     with running_node(tmp_path / "data", seal_seconds=3600.0) as (_, client):
         client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5))
         done = run("--url", client.url)
@@ -85,7 +85,7 @@ def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -
         assert "no newer runtime version" in tried.output
 
 
-def test_what_cannot_be_tried_is_said(tmp_path: Path) -> None:
+def test_an_impossible_dry_run_is_explained(tmp_path: Path) -> None:
     assert "there is no chain in" in run("--try", "--base-path", str(tmp_path)).output
     assert "--keep requires --try" in run("--keep", str(tmp_path / "new")).output
 

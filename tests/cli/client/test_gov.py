@@ -53,7 +53,7 @@ def until(url: str, status: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_newcomer_lowers_a_fee_and_has_the_tokens_back(url: str) -> None:
+def test_a_newcomer_lowers_a_fee_and_gets_the_tokens_back(url: str) -> None:
     told = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
     assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in told
     until(url, "voting")
@@ -83,7 +83,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
 
 
 @pytest.mark.extended
-def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_motions_and_locks_are_described_in_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     client = Mock(call=ReferendumHistory(tmp_path).result, read=lambda _: WATCHED)
     (motion, *_) = client.call("governance_council")["motions"]
     (payment, *_) = client.call("governance_treasury")["payments"]
@@ -95,7 +95,7 @@ def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.Capt
 
 
 @pytest.mark.parametrize(("height", "words"), [(0, "has no block yet"), (1, "runtime version 1")])
-def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_chain_without_governance_says_why(height: int, words: str, capsys: pytest.CaptureFixture[str]) -> None:
     client = Mock()
     client.call.return_value = {"isPossible": False}
     client.head.return_value.number = height
@@ -118,7 +118,7 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
         (("show", "99"), "there is no referendum 99"),
     ],
 )
-def test_what_is_not_possible_is_said_before_anything_is_sent(
+def test_an_impossible_request_is_reported_before_anything_is_sent(
     url: str, arguments: tuple[str, ...], message: str
 ) -> None:
     sent = count_sent(url, "//Alice")

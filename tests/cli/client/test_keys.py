@@ -24,7 +24,7 @@ def run_json(*arguments: str, **settings: Any) -> Any:
 
 
 @pytest.mark.extended
-def test_a_new_key_is_a_mnemonic_that_brings_it_back(tmp_path: Path) -> None:
+def test_a_new_key_can_be_restored_from_its_mnemonic(tmp_path: Path) -> None:
     made = run_json("key", "generate", "--words", "24")
     assert len(made["mnemonic"].split()) == 24
     assert seed_of(made["mnemonic"]).hex() == made["seed"].removeprefix("0x")
@@ -83,7 +83,7 @@ def test_a_wrong_secret_is_refused_in_one_line_that_does_not_repeat_it(
 
 
 @pytest.mark.extended
-def test_the_address_of_a_kept_key_stands_for_its_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_address_of_a_stored_key_stands_for_its_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")
     folder = tmp_path / "keys"

@@ -33,14 +33,14 @@ def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.Monke
     assert "http://127.0.0.1:1234/#/dispute/7" in said.getvalue()
 
 
-def test_without_a_name_the_stories_are_listed_and_none_is_told() -> None:
+def test_without_a_name_the_scenarios_are_listed_and_none_is_run() -> None:
     done = CliRunner().invoke(demo.command, ["--scenario"])
     assert done.exit_code == 0
     assert set(demo.STORIES) == {demo.CHEATED, demo.VOTED, *SCENARIOS}
     assert all(name in done.output for name in demo.STORIES)
 
 
-def test_numbers_without_a_gap_are_told_as_a_range() -> None:
+def test_consecutive_numbers_are_printed_as_a_range() -> None:
     assert format_field("segments", ["0", "1", "2", "3"]) == "0 to 3"
     assert format_field("segments", ["0", "2", "3"]) == "0, 2, 3"
     assert format_field("failed", []) == "none"

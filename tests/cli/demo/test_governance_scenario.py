@@ -18,7 +18,7 @@ BLOCK_SECONDS = 0.12
 
 
 @pytest.mark.story
-def test_people_pay_for_work_change_the_rules_and_lower_a_fee(tmp_path: Path) -> None:
+def test_people_pay_for_work_upgrade_the_runtime_and_lower_a_fee(tmp_path: Path) -> None:
     said = io.StringIO()
     with ChildProcesses(tmp_path / "logs") as family:
         stage = DemoEnvironment(tmp_path, tmp_path, Printer(file=said, width=200), family)

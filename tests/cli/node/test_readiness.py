@@ -27,7 +27,7 @@ def look(*arguments: str) -> tuple[int, dict[str, str]]:
 
 
 @pytest.mark.extended
-def test_a_node_is_told_what_it_lacks_before_it_starts(tmp_path: Path) -> None:
+def test_missing_requirements_are_reported_before_a_node_starts(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")
     data = tmp_path / "data"
@@ -113,7 +113,7 @@ async def test_a_boot_node_on_another_chain_is_reported_without_a_log_line(
         (ProbeResult(1), {"clock": "?", "port": "?"}),
     ],
 )
-def test_what_peers_say_decides_about_clock_and_port(heard: ProbeResult, verdicts: dict[str, str]) -> None:
+def test_peers_answers_decide_the_clock_and_port_checks(heard: ProbeResult, verdicts: dict[str, str]) -> None:
     found = {one.name: one.verdict for one in judge(heard, 30333, has_bootnodes=True)}
     assert found.items() >= verdicts.items()
 

@@ -17,7 +17,7 @@ from solvent.errors import RpcFailed
 from tests.support.node import dev_process, poll_head
 
 
-def test_a_record_is_one_line_of_json_with_its_traceback() -> None:
+def test_a_log_record_is_one_line_of_json_with_its_traceback() -> None:
     try:
         raise ValueError("the reason\nin two lines")
     except ValueError:
@@ -48,7 +48,7 @@ def test_a_node_takes_the_options_of_what_it_serves(tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_a_development_chain_makes_blocks_as_often_as_it_is_told() -> None:
+def test_a_development_chain_authors_blocks_at_the_configured_interval() -> None:
     with dev_process("--tmp", "--quiet", "--no-prometheus", "--block-time", "0.05") as (_, url), Client(url) as client:
         poll_head(client, 20)
         assert client.call("explorer_statistics")["blockMilliseconds"] < 900

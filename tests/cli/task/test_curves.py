@@ -8,7 +8,7 @@ import xml.etree.ElementTree as ET
 from solvent.cli.task.curves import draw_curves
 
 
-def test_every_curve_is_drawn_and_called_as_it_is() -> None:
+def test_curves_are_drawn_with_their_labels_and_without_non_finite_points() -> None:
     curves = {
         "lr=<0.1>": [(1, 2.0), (50, math.nan), (100, 0.5)],
         "lr=1": [(1, 2.0), (100, 0.5)],
@@ -22,5 +22,5 @@ def test_every_curve_is_drawn_and_called_as_it_is() -> None:
     assert abs(labels["lr=<0.1>"] - labels["lr=1"]) >= 14, "no label covers another"
 
 
-def test_without_a_single_loss_there_is_a_frame() -> None:
+def test_a_plot_without_losses_still_has_a_frame() -> None:
     assert "<svg" in draw_curves({"a": []}, "steps", "loss")

@@ -44,7 +44,7 @@ def compiled(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, 
 
 
 @pytest.mark.extended
-def test_compiling_tells_operators_memory_gas_and_time(compiled: tuple[Path, dict[str, object]]) -> None:
+def test_compiling_reports_operators_memory_gas_and_time(compiled: tuple[Path, dict[str, object]]) -> None:
     folder, found = compiled
     assert (folder / "bundle.task").stat().st_size > int(str(found["program_bytes"])) > 500
     operators = found["operators"]
@@ -90,7 +90,7 @@ PLACES = (
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("source", "classifies"), [(NUMBERS, False), (PLACES, True)])
-def test_accuracy_is_told_of_classifiers_alone_wherever_their_classes_are(
+def test_accuracy_is_reported_only_for_classifiers_whatever_their_class_axis(
     source: str, classifies: bool, tmp_path: Path
 ) -> None:
     (tmp_path / "model.py").write_text(source)
@@ -101,7 +101,7 @@ def test_accuracy_is_told_of_classifiers_alone_wherever_their_classes_are(
 
 
 @pytest.mark.extended
-def test_what_cannot_be_lowered_is_refused_by_name_and_line(tmp_path: Path) -> None:
+def test_an_unsupported_operator_is_refused_by_name_and_line(tmp_path: Path) -> None:
     source = SOURCE.replace("nn.GELU()", "nn.RReLU()")
     (tmp_path / "model.py").write_text(source)
     line = next(number for number, text in enumerate(source.splitlines(), 1) if "RReLU" in text)
@@ -129,9 +129,7 @@ def test_noise_is_measured_in_any_segment_at_each_precision(compiled: tuple[Path
 
 
 @pytest.mark.extended
-def test_a_card_that_is_not_there_is_named(
-    compiled: tuple[Path, dict[str, object]], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_missing_gpu_is_named(compiled: tuple[Path, dict[str, object]], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("solvent.ml.exact.cuda.driver.LIBRARY", "libcuda-that-is-not-there.so.1")
     for device in ("cuda", "cuda:1"):
         spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", device])

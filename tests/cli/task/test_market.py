@@ -39,7 +39,7 @@ def submit(url: str) -> str:
 
 
 @pytest.mark.extended
-def test_a_task_is_listed_and_taken_back_once(url: str) -> None:
+def test_a_task_is_listed_and_cancelled_once(url: str) -> None:
     assert solvent("task", "list", "--url", url).stdout == "No tasks.\n"
     name = submit(url)
     shown = solvent("task", "list", "--submitter", "//Alice", "--url", url)
@@ -71,7 +71,7 @@ def test_an_unknown_task_costs_nothing(url: str) -> None:
     assert count_sent(url, "//Alice") == sent
 
 
-def test_a_tolerance_needs_its_mode_and_has_usual_figures() -> None:
+def test_a_tolerance_needs_its_mode_and_has_default_parameters() -> None:
     assert Request(mode="tolerant").tolerance == ("bf16", 300_000_000)
     assert Request(mode="tolerant", precision="fp32").tolerance == ("fp32", 10_000_000)
     assert Request(mode="tolerant", tau_max=0.05).tolerance == ("bf16", 50_000_000)
@@ -82,7 +82,7 @@ def test_a_tolerance_needs_its_mode_and_has_usual_figures() -> None:
             Request(mode="exact", **one)
 
 
-def test_who_asks_for_segments_of_one_step_gets_two_where_a_replay_could_not_be_proved_else() -> None:
+def test_one_step_segments_become_two_steps_if_a_replay_could_not_be_proved_otherwise() -> None:
     asked = {"default_interval": 5, "steps": 10}
     assert usable_interval(Request(checkpoint_interval=1), **asked) == 2
     assert usable_interval(Request(checkpoint_interval=1, mode="tolerant"), **asked) == 1

@@ -36,7 +36,7 @@ def ask(*arguments: str) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
+def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_while_it_waits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     request.addfinalizer(CACHE.clear)

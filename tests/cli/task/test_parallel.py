@@ -48,7 +48,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
 
 
 @pytest.mark.thorough
-def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: DirectStage) -> None:
+def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, stage: DirectStage) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
     division, out = Division(4, 2, "momentum", 40), tmp_path / "model.safetensors"
@@ -82,7 +82,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
 
 
 @pytest.mark.thorough
-def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_path: Path, stage: DirectStage) -> None:
+def test_resuming_without_the_options_keeps_readers_shards_and_budget(tmp_path: Path, stage: DirectStage) -> None:
     def interrupt(_: Round) -> None:
         raise KeyboardInterrupt
 

@@ -107,7 +107,7 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
         assert client.read(balances.ACCOUNTS, account("//Bob")) == before
 
 
-def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_on(
+def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_working_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It has a stake in that, which it could not defend without."""

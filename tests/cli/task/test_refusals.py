@@ -66,7 +66,7 @@ REFUSALS = {
 @pytest.mark.thorough(except_cases=["a branch on data"])
 @pytest.mark.extended(except_cases=["a branch on data"])
 @pytest.mark.parametrize("name", REFUSALS)
-def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, tmp_path: Path) -> None:
+def test_unsupported_code_in_a_forward_pass_is_refused_by_name_and_line(name: str, tmp_path: Path) -> None:
     forward, operator, reason = REFUSALS[name]
     path = write(tmp_path, forward)
     with pytest.raises(SolventError) as refusal:
@@ -88,7 +88,7 @@ def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, t
         ({"more": "; model.extra = nn.Parameter(torch.zeros(1).expand(10**12))"}, "not enough memory on this machine"),
     ],
 )
-def test_losses_and_parameters_are_refused_too(options: dict[str, str], words: str, tmp_path: Path) -> None:
+def test_unsupported_losses_and_parameters_are_refused(options: dict[str, str], words: str, tmp_path: Path) -> None:
     path = write(tmp_path, **options)
     result = CliRunner().invoke(command, ["compile", str(path)])
     assert words in str(result.exception)
@@ -98,7 +98,7 @@ def test_losses_and_parameters_are_refused_too(options: dict[str, str], words: s
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path) -> None:
+def test_in_place_writes_through_views_are_supported(tmp_path: Path) -> None:
     path = write(tmp_path, "h.view(-1)[0] = 0.0")
     result = CliRunner().invoke(command, ["compile", str(path), "--json"])
     assert result.exit_code == 0, result.exception
@@ -107,7 +107,7 @@ def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_training_that_diverges_ends_as_defined_and_is_told(tmp_path: Path) -> None:
+def test_training_that_diverges_ends_as_defined_and_is_reported(tmp_path: Path) -> None:
     path = write(tmp_path, rate="1e38")
     result = CliRunner().invoke(command, ["compile", str(path), "--out", str(tmp_path / "out")])
     assert result.exit_code == 0, result.exception

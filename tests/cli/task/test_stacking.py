@@ -180,7 +180,7 @@ def run(*arguments: object) -> Any:
 
 
 @pytest.mark.extended
-def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bundle, tmp_path: Path) -> None:
+def test_a_run_that_continues_from_its_state_ends_where_one_run_would(bundle: Bundle, tmp_path: Path) -> None:
     state = tmp_path / "state.safetensors"
     half = run(bundle.folder, "--until", 3, "--state", state)
     rest = run(bundle.folder, "--continue", state, "--first-step", 3)
@@ -189,7 +189,7 @@ def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bund
 
 
 @pytest.mark.extended
-def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_would(
+def test_a_local_run_starts_from_a_task_or_a_state_and_ends_where_the_next_task_would(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("solvent.ml.submitter.inputs.local_start.Client", lambda url: nullcontext(market.chain))

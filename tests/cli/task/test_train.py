@@ -120,7 +120,7 @@ def test_training_ends_when_the_model_is_good_enough_and_pays_for_those_parts_on
 
 
 @pytest.mark.extended
-def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(market: Market, bundle: Bundle) -> None:
+def test_parts_are_private_and_their_readers_are_printed_first(market: Market, bundle: Bundle) -> None:
     known = {name for name, _ in market.chain.items(tasks.TASKS)}
     readers = [option for who in ("//Solver1", "//Verifier1") for option in ("--for", to_ss58(account(who)))]
     common = ["train", str(bundle.folder), "--part", "2", "--stop-at", "0.9", "--from", SUBMITTER, "--yes"]
@@ -139,7 +139,7 @@ def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(mar
 
 
 @pytest.mark.extended
-def test_an_interrupted_training_goes_on_by_the_command_that_it_names(
+def test_an_interrupted_training_resumes_with_the_command_that_it_names(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known, waited = count_tasks(market), list[bytes]()
@@ -170,7 +170,7 @@ def test_an_interrupted_training_goes_on_by_the_command_that_it_names(
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_who_interrupts_a_submission_is_told_how_not_to_pay_for_it_twice(
+def test_an_interrupted_submission_prints_how_to_avoid_paying_twice(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch, is_late: bool
 ) -> None:
     known = count_tasks(market)
@@ -196,7 +196,7 @@ def test_a_target_that_is_never_reached_ends_with_the_schedule(market: Market, b
 
 
 @pytest.mark.extended
-def test_after_a_part_that_came_to_nothing_the_named_command_does_it_anew(
+def test_after_a_failed_part_the_printed_command_trains_it_again(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waited = list[bytes]()
@@ -219,7 +219,7 @@ def test_after_a_part_that_came_to_nothing_the_named_command_does_it_anew(
     assert told["loss"] < 0.6
 
 
-def test_what_cannot_be_measured_or_is_too_dear_is_refused_before_anything_is_paid(
+def test_an_unmeasurable_or_too_expensive_training_is_refused_before_payment(
     market: Market, tmp_path: Path, bundle: Bundle
 ) -> None:
     known = count_tasks(market)
@@ -236,7 +236,7 @@ def test_what_cannot_be_measured_or_is_too_dear_is_refused_before_anything_is_pa
     assert count_tasks(market) == known
 
 
-def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
+def test_a_part_that_became_more_expensive_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
@@ -246,7 +246,7 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     assert count_tasks(market) == known
 
 
-def test_the_held_out_loss_of_a_model_that_knows_nothing_is_the_entropy_of_its_classes(bundle: Bundle) -> None:
+def test_the_held_out_loss_of_an_uninformed_model_is_the_entropy_of_its_classes(bundle: Bundle) -> None:
     assert bundle.held_out_loss(bundle.blank_state()) == pytest.approx(math.log(2))
 
 

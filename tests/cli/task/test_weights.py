@@ -64,7 +64,7 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Market:
 
 
 @pytest.mark.extended
-def test_a_task_trains_from_the_weights_that_its_file_brings_and_others_go_on_from_it(
+def test_a_task_trains_from_uploaded_weights_and_others_continue_from_it(
     market: Market, bundle: Bundle, tmp_path: Path
 ) -> None:
     client = cast(Client, market.chain)
@@ -97,7 +97,7 @@ def ask(*arguments: object) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_a_submitter_is_told_what_it_brings(
+def test_a_submitter_is_shown_which_weights_it_uploads(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("solvent.cli.task.estimate.Client", lambda url: TurnTakingClient(market.chain))
@@ -112,7 +112,7 @@ def test_a_submitter_is_told_what_it_brings(
 
 
 @pytest.mark.extended
-def test_a_network_under_the_first_rules_takes_no_weights_yet(
+def test_runtime_version_1_refuses_uploaded_weights(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read = market.chain.read
@@ -141,6 +141,6 @@ def test_weights_may_be_hosted_with_the_compiled_task(
     market.chain.chain.submit(SUBMITTER, tasks.Cancel(name))
 
 
-def test_a_task_compiled_before_there_were_such_weights_starts_from_no_tensors(tmp_path: Path) -> None:
+def test_a_task_compiled_before_uploaded_weights_existed_starts_from_no_tensors(tmp_path: Path) -> None:
     (old,) = (Path(__file__).parents[2] / "compat/data/0.1.0").glob("**/bundle.task")
     assert Bundle.open(old.parent).start_root == EMPTY_STATE_ROOT

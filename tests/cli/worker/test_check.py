@@ -30,7 +30,7 @@ def look(*arguments: str) -> tuple[int, dict[str, Any]]:
 
 
 @pytest.mark.extended
-def test_a_machine_that_is_ready_is_told_so(url: str, tmp_path: Path) -> None:
+def test_a_ready_machine_passes_the_check(url: str, tmp_path: Path) -> None:
     code, found = look("--from", "//Solver", "--url", url, "--work-dir", str(tmp_path / "work"))
     assert {name for name, one in found.items() if one["ok"] is False} == set()
     assert code == 0
@@ -41,7 +41,7 @@ def test_a_machine_that_is_ready_is_told_so(url: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Path) -> None:
+def test_each_missing_requirement_is_printed_with_a_remedy(url: str, tmp_path: Path) -> None:
     config = tmp_path / "verifier.toml"
     config.write_text(f'from = "//Nobody"\nurl = "{url}"\nbond = 500\n')
     code, found = look("verifier", "--config", str(config))

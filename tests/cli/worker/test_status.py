@@ -29,7 +29,7 @@ def status(client: Client) -> dict[str, object]:
 
 
 @pytest.mark.extended
-def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client: Client) -> None:
+def test_status_explains_why_a_worker_gets_no_work_and_when_its_funds_unlock(client: Client) -> None:
     empty = solvent("worker", "status", "//Solver", "--url", client.url)
     assert "not registered" in empty.stdout
     assert "send it 10.05 SOLV" in status_document(client, bytes(32))["shortage"]

@@ -44,7 +44,7 @@ def options_of(tmp_path: Path, text: str, *arguments: str) -> dict[str, Any]:
     return context.params
 
 
-def test_a_file_may_hold_any_option_and_the_command_line_has_the_last_word(tmp_path: Path) -> None:
+def test_a_file_may_hold_any_option_and_the_command_line_overrides_it(tmp_path: Path) -> None:
     text = 'from = "//Solver"\nprice = 7\nbond = 12.5\nmax-memory = "2GiB"\nlog-format = "json"\nmetrics-port = 9616\n'
     found = options_of(tmp_path, text, "--price", "8")
     assert (found["suri"], found["price"], found["bond"]) == ("//Solver", 8, 12_500_000_000)
@@ -77,13 +77,13 @@ def test_a_wrong_file_is_refused_with_its_name_and_the_key(tmp_path: Path, text:
     assert message in caught.value.message
 
 
-def test_a_file_that_is_not_there_is_refused_by_name(tmp_path: Path) -> None:
+def test_a_missing_file_is_refused_by_name(tmp_path: Path) -> None:
     done = CliRunner().invoke(worker.command, ["solver", "--config", str(tmp_path / "none.toml")])
     assert done.exit_code == 2
     assert "none.toml: No such file or directory" in done.output
 
 
-def test_a_device_that_is_not_there_is_refused_before_anything_starts(tmp_path: Path) -> None:
+def test_a_missing_device_is_refused_before_anything_starts(tmp_path: Path) -> None:
     done = solvent("worker", "solver", "--from", "//Solver", "--device", "cuda", "--work-dir", str(tmp_path))
     assert done.returncode == 1
     assert "DeviceMissing" in done.stdout
@@ -123,7 +123,7 @@ def scrape(port: int) -> dict[tuple[str, ...], float]:
     return {(one.name, *one.labels.values()): one.value for family in families for one in family.samples}
 
 
-def test_metrics_tell_of_tasks_money_and_limits(tmp_path: Path) -> None:
+def test_metrics_report_tasks_money_and_limits(tmp_path: Path) -> None:
     session = session_of(tmp_path)
     figures = session.figures
     figures.record = Worker(account("//Solver1"), "solver", 1, 4, 500, 200, 0, (bytes(32),), 0, 1, 30)
@@ -160,7 +160,7 @@ def test_metrics_tell_of_tasks_money_and_limits(tmp_path: Path) -> None:
     assert {key: found[prefix + key[0], *key[1:]] for key in expected} == expected
 
 
-def test_a_port_that_is_taken_is_refused_by_its_option(tmp_path: Path) -> None:
+def test_a_port_in_use_is_refused_with_the_name_of_its_option(tmp_path: Path) -> None:
     port = serve_metrics(session_of(tmp_path), "solver", 0)
     with pytest.raises(MetricsPortTaken, match=f"port {port} of --metrics-port"):
         serve_metrics(session_of(tmp_path), "solver", port)
@@ -196,7 +196,7 @@ def cheated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LedgerCh
 
 
 @pytest.mark.parametrize("suri", ["//Solver1", "//Mallory", "//Verifier1", "//Verifier2"])
-def test_the_net_of_an_earnings_report_is_what_the_account_has_more_or_less(
+def test_the_net_of_an_earnings_report_is_the_change_in_the_accounts_balance(
     cheated: tuple[LedgerChain, IndexedNodeClient], suri: str
 ) -> None:
     chain, asked = cheated
@@ -322,7 +322,7 @@ def test_the_fees_of_a_dispute_are_counted_for_its_challenger(tmp_path: Path, is
     view.indexes.close()
 
 
-def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:
+def test_a_worker_is_not_drawn_for_a_task_beyond_its_limits_and_any_node_reports_why(tmp_path: Path) -> None:
     market: Any = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     session = market.solver("//Solver1", limits=Limits(memory=2**30, disk=2**20)).session

@@ -232,7 +232,7 @@ def test_a_model_that_reads_the_padding_is_refused() -> None:
         ({"model": nn.Sequential(nn.Linear(6, 3), nn.Softmax(1))}, "need logits"),
     ],
 )
-def test_what_cannot_be_scored_is_refused(change: dict[str, Any], cause: str) -> None:
+def test_a_model_that_cannot_be_scored_is_refused(change: dict[str, Any], cause: str) -> None:
     with pytest.raises(CannotEvaluate, match=cause):
         describe_evaluation(**{"model": make_classifier(), "data": make_rows(), **change})
 

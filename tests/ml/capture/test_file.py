@@ -68,7 +68,7 @@ def build():
 )
 
 
-def test_a_scheduler_is_run_through_in_advance_for_every_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_scheduler_is_precomputed_for_every_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = SCHEDULED.replace("SCHEDULER", "StepLR(optimizer, 2, 0.5)")
     assert complaint(tmp_path, monkeypatch, text) == ""
     bundle = Bundle.open(tmp_path / "bundle")
@@ -123,7 +123,7 @@ def test_a_schedule_that_is_no_table_of_rates_is_refused(
         (DATA.replace("x[30:]", "x[31:]") + BUILD, "same number of samples"),
     ],
 )
-def test_what_is_missing_or_wrong_is_said(
+def test_a_missing_or_wrong_definition_is_reported(
     text: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     said = complaint(tmp_path, monkeypatch, text)
@@ -139,7 +139,7 @@ def test_a_layer_without_a_definition_is_named_with_the_users_line(
     assert f"mine.py:{line}, layer 1 (RReLU)" in complaint(tmp_path, monkeypatch, text)
 
 
-def test_shapes_that_do_not_fit_are_one_line(
+def test_a_shape_mismatch_is_reported_in_one_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     said = complaint(tmp_path, monkeypatch, (DATA + BUILD).replace("nn.Linear(6, 4)", "nn.Linear(5, 4)"))
@@ -149,7 +149,7 @@ def test_shapes_that_do_not_fit_are_one_line(
 
 
 @pytest.mark.parametrize(("broken", "words"), [("(", "SyntaxError"), ("nn.Nonsense()", "no attribute 'Nonsense'")])
-def test_an_error_in_the_file_is_shown_from_the_file_on(
+def test_a_traceback_starts_at_the_task_file(
     broken: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     said = complaint(tmp_path, monkeypatch, DATA + broken + BUILD)
@@ -159,7 +159,7 @@ def test_an_error_in_the_file_is_shown_from_the_file_on(
 
 
 @pytest.mark.extended
-def test_a_table_is_trained_on_and_its_target_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_is_trained_on_and_its_target_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rows = "".join(f"{row / 7:.3f};{row % 3};{'yes' if row % 2 else 'no'}\n".replace(".", ",") for row in range(60))
     (tmp_path / "table.csv").write_text(f"size;rooms;sold\n{rows}")
     text = "from torch import nn, optim\nDATA, BATCH_SIZE, STEPS = 'table.csv', 8, 3\n" + BUILD
@@ -171,7 +171,7 @@ def test_a_table_is_trained_on_and_its_target_told(tmp_path: Path, monkeypatch: 
 
 @pytest.mark.extended(except_cases=["lambda: ({}, {})"])
 @pytest.mark.parametrize("given", ["{}", "lambda: {}", "lambda: ({}, {})"])
-def test_a_loader_says_how_large_batches_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str) -> None:
+def test_a_loader_sets_the_batch_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str) -> None:
     text = DATA.replace("BATCH_SIZE, STEPS = 10, 5", "STEPS = 5") + BUILD
     text += """
 import torch

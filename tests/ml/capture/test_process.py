@@ -37,7 +37,7 @@ def test_the_stages_of_a_killed_subprocess_end_and_other_text_is_kept(capfd: pyt
     assert [str(one) for one in seen if one.is_over] == ["starting PyTorch", "lowering: 3 of 9 operators", "tracing"]
 
 
-def test_the_reason_of_a_failure_is_told_from_what_libraries_print() -> None:
+def test_the_reason_of_a_failure_is_separated_from_what_libraries_print() -> None:
     printed = "Loading weights: 100%|##########| 167/167\n"
     with pytest.raises(SystemExit) as ended:
         fail("no function build()")

@@ -19,7 +19,7 @@ def test_a_view_of_a_written_tensor_is_found(other: torch.Tensor) -> None:
     assert find_shared_memory(tensors, {"written"}) == ("written", "other")
 
 
-def test_disjoint_views_and_unwritten_aliases_are_not() -> None:
+def test_disjoint_views_and_unwritten_aliases_are_not_reported() -> None:
     columns = {"left": MATRIX[:, :3], "right": MATRIX[:, 3:]}
     assert find_shared_memory(columns, columns) is None
     rows = dict(zip("abcd", MATRIX, strict=True))

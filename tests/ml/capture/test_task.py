@@ -182,7 +182,7 @@ def test_small_buffers_start_as_they_are() -> None:
     assert state["model.order"].tolist() == [2, 0, 1]
 
 
-def test_an_error_in_the_users_code_is_told_with_its_line() -> None:
+def test_an_error_in_the_users_code_is_reported_with_its_line() -> None:
     model = nn.Sequential(nn.Linear(11, 3))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     with pytest.raises(UnsupportedOperator, match=r"layer 0 \(Linear\): it cannot be traced"):
@@ -225,7 +225,7 @@ def test_an_unknown_operator_is_refused_by_name_with_the_users_line() -> None:
     assert refusal.value.source.endswith(f"test_task.py:{line}")
 
 
-def test_a_layer_that_runs_without_a_line_of_the_users_is_told_with_the_line_that_made_it() -> None:
+def test_a_layer_that_runs_outside_user_code_is_reported_with_the_line_that_created_it() -> None:
     with recording_layer_lines():
         model = nn.Sequential(nn.Linear(12, 3), nn.RReLU(), nn.Linear(3, 3))  # the line in question
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)

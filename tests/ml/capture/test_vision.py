@@ -80,7 +80,7 @@ def test_a_vision_transformer_trains_as_in_pytorch() -> None:
     follow(VisionTransformer(), steps=3)
 
 
-def test_dropout_drops_the_named_part_and_scales_the_rest() -> None:
+def test_dropout_drops_the_given_fraction_and_scales_the_rest() -> None:
     model = nn.Sequential(nn.Flatten(), nn.Dropout(0.25), nn.Linear(192, CLASSES))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.0)
     trained = train_both(model, optimizer, nn.CrossEntropyLoss(), pictures(), steps=30)

@@ -88,7 +88,7 @@ def test_a_challenger_that_miscomputes_loses_to_an_honest_solver() -> None:
     assert verdict is None or verdict.winner is Party.DEFENDER
 
 
-def test_a_restarted_cheat_tells_the_same_lie() -> None:
+def test_a_restarted_cheat_repeats_the_same_lie() -> None:
     tiny = tiny_task()
     job, start = job_of(tiny)
     runners = [FaultyRunner(StepRunner(tiny.program, job, tiny.inputs), 1) for _ in range(2)]

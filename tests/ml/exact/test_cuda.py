@@ -16,7 +16,7 @@ def test_every_operator_has_a_kernel() -> None:
     assert launches.operators() == set(KERNELS)
 
 
-def test_a_machine_without_a_card_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_gpu_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver, "LIBRARY", "libcuda-that-is-not-there.so.1")
     _card.cache_clear()
     with pytest.raises(DeviceMissing, match="no CUDA device: libcuda"):
@@ -28,14 +28,16 @@ def test_a_machine_without_a_card_says_so(monkeypatch: pytest.MonkeyPatch) -> No
     ("capability", "target"),
     [(86, (86, True)), (120, (120, True)), (88, (87, False)), (110, (103, False)), (130, (120, False))],
 )
-def test_a_card_gets_its_own_code_or_the_newest_that_it_understands(
+def test_a_gpu_gets_its_own_code_or_the_newest_that_it_supports(
     capability: int, target: tuple[int, bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compiler, "architectures", lambda: [75, 80, 86, 87, 89, 90, 100, 103, 120])
     assert compiler.choose_target(capability) == target
 
 
-def test_a_card_that_the_compiler_has_dropped_is_told_of_an_older_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gpu_that_the_compiler_has_dropped_gets_advice_to_use_an_older_compiler(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(compiler, "architectures", lambda: [75, 80])
     monkeypatch.setattr(compiler, "version", lambda: (13, 0))
     with pytest.raises(

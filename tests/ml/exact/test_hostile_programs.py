@@ -84,7 +84,7 @@ def require_defined(checked: CheckedProgram, arrays: list[np.ndarray]) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("op", OPERATORS)
-def test_what_the_checks_accept_is_computed_as_defined(op: str) -> None:
+def test_every_accepted_program_is_computed_as_defined(op: str) -> None:
     generator, ran = random.Random(op), 0
     for seed in range(60):
         attributes, shapes = bent(generator, op)
@@ -104,7 +104,7 @@ def test_what_the_checks_accept_is_computed_as_defined(op: str) -> None:
 @pytest.mark.extended(except_cases=["add", "neg", "col_sum", "broadcast_to"])
 @pytest.mark.thorough(except_cases=["add", "neg", "col_sum", "broadcast_to", "matmul", "conv2d", "strided", "pad"])
 @pytest.mark.parametrize("op", OPERATORS)
-def test_a_program_of_absurd_sizes_is_judged_without_memory(op: str) -> None:
+def test_a_program_of_absurd_sizes_is_checked_without_allocating(op: str) -> None:
     """Inputs are only spoken of here: zero bytes of them exist."""
     generator = random.Random(op + "!")
     tracemalloc.start()

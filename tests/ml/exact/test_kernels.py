@@ -44,7 +44,7 @@ def assert_defined(op: str, attributes: tuple[int, ...], arrays: list[np.ndarray
 
 @settings(max_examples=12, deadline=None)
 @given(small, st.integers(1, 40), st.integers(1, 20), st.integers(0, 3), seeds, st.booleans())
-def test_matmul_is_the_interpreters(rows: int, columns: int, inner: int, flags: int, seed: int, wild: bool) -> None:
+def test_matmul_matches_the_interpreter(rows: int, columns: int, inner: int, flags: int, seed: int, wild: bool) -> None:
     ta, tb = flags & 1, flags >> 1
     a = floats((inner, rows) if ta else (rows, inner), seed, wild)
     b = floats((columns, inner) if tb else (inner, columns), seed + 1, wild)
@@ -61,14 +61,14 @@ def test_binary_operators_broadcast_as_the_interpreter_does(op: str) -> None:
 
 
 @pytest.mark.parametrize("op", ["neg", "abs", "sqrt", "exp", "log", "relu"])
-def test_unary_operators_are_the_interpreters_on_special_values(op: str) -> None:
+def test_unary_operators_match_the_interpreter_on_special_values(op: str) -> None:
     assert_defined(op, (), [floats((8 * len(selftest.SPECIALS),), 3, True)])
 
 
 @pytest.mark.extended
 @settings(max_examples=10, deadline=None)
 @given(rows=st.integers(1, 5), columns=st.integers(1, 40), seed=seeds, wild=st.booleans())
-def test_row_operators_are_the_interpreters(rows: int, columns: int, seed: int, wild: bool) -> None:
+def test_row_operators_match_the_interpreter(rows: int, columns: int, seed: int, wild: bool) -> None:
     x, other = floats((rows, columns), seed, wild), floats((rows, columns), seed + 1, wild)
     assert_defined("row_sum", (), [x])
     assert_defined("col_sum", (), [x])
@@ -81,7 +81,7 @@ def test_row_operators_are_the_interpreters(rows: int, columns: int, seed: int, 
 
 @settings(max_examples=8, deadline=None)
 @given(shape=st.tuples(small, small), seed=seeds, wild=st.booleans())
-def test_moves_casts_and_choices_are_the_interpreters(shape: tuple[int, int], seed: int, wild: bool) -> None:
+def test_data_movement_casts_and_selects_match_the_interpreter(shape: tuple[int, int], seed: int, wild: bool) -> None:
     x, y = floats(shape, seed, wild), floats(shape, seed + 1, wild)
     raw = words(shape[0] * shape[1], seed).reshape(shape)
     small_raw = raw.astype(np.uint8)
@@ -99,24 +99,24 @@ def test_moves_casts_and_choices_are_the_interpreters(shape: tuple[int, int], se
 @pytest.mark.parametrize(
     "attributes", [(0x3F666666, 0, 0), (0, 0x3A83126F, 0), (0x3F666666, 0x3A83126F, 1), (0x7F800000, 1, 1)]
 )
-def test_sgd_is_the_interpreters(attributes: tuple[int, int, int]) -> None:
+def test_sgd_matches_the_interpreter(attributes: tuple[int, int, int]) -> None:
     for wild in (False, True):
         assert_defined("sgd", attributes, [*(floats((5, 7), seed, wild) for seed in (1, 2, 3)), floats((), 4, False)])
 
 
 @pytest.mark.parametrize("columns", [2, 3, 4, 5])
-def test_sums_of_short_rows_are_the_interpreters(columns: int) -> None:
+def test_sums_of_short_rows_match_the_interpreter(columns: int) -> None:
     zeros = np.full((1, columns), -0.0, np.float32)
     assert_defined("row_sum", (), [np.vstack([zeros, floats((20, columns), 1, False), floats((20, columns), 2, True)])])
 
 
-def test_long_sums_are_the_interpreters() -> None:
+def test_long_sums_match_the_interpreter() -> None:
     assert_defined("col_sum", (), [floats((515, 2), 1, False)])
     assert_defined("row_sum", (), [floats((2, 515), 2, False)])
     assert_defined("block_sum", (), [floats((4099,), 3, False)])
 
 
-def test_uniform_and_fill_are_the_interpreters() -> None:
+def test_uniform_and_fill_match_the_interpreter() -> None:
     for attributes in ((7, 0xBD124925, 0x3D124925, 3, 5), ((1 << 32) - 1, 0x00000001, 0x7F800000, 259)):
         checked = one_operator("uniform", attributes, [], key=True)
         for backend in BACKENDS:
@@ -124,7 +124,7 @@ def test_uniform_and_fill_are_the_interpreters() -> None:
     assert_defined("fill", (0x7F812345, 3, 2), [])
 
 
-def test_dither_is_the_interpreters() -> None:
+def test_dither_matches_the_interpreter() -> None:
     for attributes, shape in (((3, 7), (3, 87)), (((1 << 32) - 1, 0), (5,)), ((0, 22), ())):
         arrays = [floats(shape, 5, wild=True)]
         checked = one_operator("dither", attributes, arrays, key=True)
@@ -160,7 +160,7 @@ def matmul_reference(a: np.ndarray, b: np.ndarray) -> np.ndarray:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("size", selftest.AWKWARD_PRODUCTS)
-def test_matmul_is_the_definition_at_awkward_sizes(size: tuple[int, int, int]) -> None:
+def test_matmul_matches_the_definition_at_awkward_sizes(size: tuple[int, int, int]) -> None:
     rows, columns, inner = size
     a, b = floats((rows, inner), 1, False), floats((inner, columns), 2, False)
     expected = matmul_reference(a, b).tobytes()
@@ -199,7 +199,7 @@ def test_a_kernel_that_computes_other_bits_is_refused(monkeypatch: pytest.Monkey
         Executor(one_operator("neg", (), [np.zeros(1, np.float32)]))
 
 
-def test_a_build_of_other_sources_is_refused_with_the_command_that_mends_it(tmp_path: Path) -> None:
+def test_a_build_of_other_sources_is_refused_with_the_command_that_fixes_it(tmp_path: Path) -> None:
     folder = tmp_path / "ml" / "csrc"
     folder.mkdir(parents=True)
     compiled = SimpleNamespace(ffi=kernels.ffi, lib=kernels.lib, __file__="ml/exact/_kernels.abi3.so")

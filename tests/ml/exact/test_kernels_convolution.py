@@ -21,7 +21,7 @@ Pair = tuple[int, int]
 @pytest.mark.extended
 @settings(max_examples=30, deadline=None)
 @given(data=st.data(), seed=seeds, wild=st.booleans())
-def test_convolutions_are_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:
+def test_convolutions_match_the_interpreter(data: st.DataObject, seed: int, wild: bool) -> None:
     images, groups, inner, outputs = (data.draw(few) for _ in range(4))
     size = data.draw(st.tuples(st.integers(1, 6), st.integers(1, 11)))
     kernel = data.draw(st.tuples(few, few))
@@ -96,7 +96,7 @@ def test_every_way_to_convolve_gives_the_same_bits(
 @pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(data=st.data(), seed=seeds, wild=st.booleans())
-def test_pools_are_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:
+def test_pools_match_the_interpreter(data: st.DataObject, seed: int, wild: bool) -> None:
     size = data.draw(st.tuples(st.integers(1, 7), st.integers(1, 7)))
     taps, stride = data.draw(st.tuples(few, few)), data.draw(st.tuples(few, few))
     before = tuple(data.draw(st.integers(0, tap - 1)) for tap in taps)
@@ -111,7 +111,7 @@ def test_pools_are_the_interpreters(data: st.DataObject, seed: int, wild: bool) 
     assert_defined("max_pool_backward", (*attributes, *size), [floats((2, 1, *out), seed + 1, wild), places])
 
 
-def test_a_place_outside_its_window_gets_nothing() -> None:
+def test_a_pool_index_outside_its_window_gets_no_gradient() -> None:
     """Places are data: a program may feed any, so kernel and definition must agree on all of them."""
     attributes = (2, 2, 2, 2, 2, 2, 0, 0, 1, 1, 4, 4)
     for place in range(-1, 17):
@@ -121,7 +121,7 @@ def test_a_place_outside_its_window_gets_nothing() -> None:
 
 @pytest.mark.parametrize("shape", [(5, 2, 40, 40), (2, 1, 9, 700)])
 @pytest.mark.parametrize(("taps", "stride", "before"), [((2, 2), (2, 2), (0, 0)), ((3, 3), (1, 2), (1, 1))])
-def test_large_pools_are_pytorchs(
+def test_large_pools_match_pytorch(
     shape: tuple[int, ...], taps: tuple[int, int], stride: tuple[int, int], before: tuple[int, int]
 ) -> None:
     """Many lines of windows are done at once, and long ones in parts: more than the interpreter could go through."""

@@ -19,7 +19,7 @@ ONE, HALF = 0x3F800000, 0x3F000000
 
 @pytest.mark.extended(except_cases=["27", "29", "32"])
 @pytest.mark.parametrize("opcode", [code for code in CODES if OPCODES[code].sources == (Kind.F32,)])
-def test_every_unary_operation_of_a_map_is_the_interpreters(opcode: Opcode) -> None:
+def test_every_unary_operation_of_a_map_matches_the_interpreter(opcode: Opcode) -> None:
     x = np.concatenate([wild_floats(16 * len(SPECIALS), 3), ordinary_floats(300, 4), ordinary_floats(300, 5) * 4])
     assert_defined("map", (0, 1, 1, CODES.index(opcode), 0), [x.astype(np.float32)])
 
@@ -43,7 +43,7 @@ def test_integers_are_added_multiplied_and_compared_as_by_the_interpreter(op: st
 @pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(st.data(), seeds, st.booleans())
-def test_any_line_is_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:
+def test_any_fused_kernel_matches_the_interpreter(data: st.DataObject, seed: int, wild: bool) -> None:
     """Random lines over broadcast inputs of both kinds, with several outputs."""
     shapes = ((3, 1, 7), (2, 1), (3, 2, 7), (), (7,))
     chosen = data.draw(st.lists(st.sampled_from(shapes), min_size=1, max_size=4))
@@ -67,7 +67,7 @@ def test_any_line_is_the_interpreters(data: st.DataObject, seed: int, wild: bool
 @pytest.mark.extended
 @settings(max_examples=10, deadline=None)
 @given(rows=small, columns=st.integers(1, 40), seed=seeds, wild=st.booleans())
-def test_normalising_rows_is_the_interpreters(rows: int, columns: int, seed: int, wild: bool) -> None:
+def test_normalising_rows_matches_the_interpreter(rows: int, columns: int, seed: int, wild: bool) -> None:
     x, other = floats((2, rows, columns), seed, wild), floats((2, rows, columns), seed + 1, wild)
     mean, rstd = floats((2, rows, 1), seed + 2, wild), floats((2, rows, 1), seed + 3, False)
     weight, bias = floats((columns,), seed + 4, wild), floats((columns,), seed + 5, wild)
@@ -82,7 +82,7 @@ def test_normalising_rows_is_the_interpreters(rows: int, columns: int, seed: int
 
 
 @pytest.mark.extended
-def test_long_rows_are_the_interpreters() -> None:
+def test_long_rows_match_the_interpreter() -> None:
     x, y = floats((2, 515), 1, False), floats((2, 515), 2, False)
     assert_defined("softmax", (ONE, 0), [x])
     assert_defined("softmax_backward", (ONE,), [x, y])
@@ -95,7 +95,7 @@ def test_long_rows_are_the_interpreters() -> None:
 @pytest.mark.extended
 @settings(max_examples=15, deadline=None)
 @given(st.tuples(small, small, small, small), st.integers(1, 20), st.integers(0, 3), st.integers(0, 1), seeds)
-def test_batched_products_of_views_are_the_interpreters(
+def test_batched_matmuls_of_views_match_the_interpreter(
     sizes: tuple[int, int, int, int], inner: int, orders: int, flag: int, seed: int
 ) -> None:
     first, second, rows, columns = sizes
@@ -117,7 +117,7 @@ def view_of(shape: tuple[int, ...], order: tuple[int, ...]) -> tuple[int, ...]:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_repeated_operand_of_long_products_is_read_in_place() -> None:
+def test_a_repeated_operand_of_long_matmuls_is_read_in_place() -> None:
     a, b = floats((3, 5, 515), 1, False), floats((515, 9), 2, False)
     assert_defined("batch_matmul", (1, 3, 5, 9, 515, 0, 0, 2575, 515, 1, 0, 0, 0, 9, 1, 1), [a, b])
 
@@ -125,7 +125,9 @@ def test_a_repeated_operand_of_long_products_is_read_in_place() -> None:
 @pytest.mark.extended
 @settings(max_examples=15, deadline=None)
 @given(shape=st.tuples(small, small, small), seed=seeds, data=st.data())
-def test_views_pads_and_joins_are_the_interpreters(shape: tuple[int, int, int], seed: int, data: st.DataObject) -> None:
+def test_views_pads_and_concatenations_match_the_interpreter(
+    shape: tuple[int, int, int], seed: int, data: st.DataObject
+) -> None:
     x = floats(shape, seed, True)
     a, b, c = shape
     assert_defined("strided", (0, c, a, b, 1, b * c, c), [x])
@@ -141,20 +143,20 @@ def test_views_pads_and_joins_are_the_interpreters(shape: tuple[int, int, int], 
 
 @settings(max_examples=10, deadline=None)
 @given(rows=small, columns=st.integers(1, 20), seed=seeds, wild=st.booleans())
-def test_rows_by_index_are_the_interpreters(rows: int, columns: int, seed: int, wild: bool) -> None:
+def test_rows_by_index_match_the_interpreter(rows: int, columns: int, seed: int, wild: bool) -> None:
     table, index = floats((rows, columns), seed, wild), labels(12, seed, rows).reshape(3, 4)
     assert_defined("take_rows", (), [table, index])
     assert_defined("scatter_rows", (rows,), [floats((3, 4, columns), seed, wild), index])
 
 
-def test_counting_is_the_interpreters() -> None:
+def test_counting_matches_the_interpreter() -> None:
     for attributes in ((0, 1, 5), (2**31 - 2, 3, 9), (-5, -(2**31), 4)):
         checked = one_operator("iota", attributes, [])
         for backend in BACKENDS:
             assert execute(checked, [], backend=backend) == interpret(checked, [])
 
 
-def test_choices_broadcast_as_by_the_interpreter() -> None:
+def test_selects_broadcast_as_by_the_interpreter() -> None:
     condition = labels(6, 1, 1).reshape(2, 1, 3)
     assert_defined("select", (), [condition, floats((), 1, True), floats((2, 4, 3), 2, True)])
     choices = floats((4, 1), 1, True).view(np.int32), floats((3,), 2, True).view(np.int32)
@@ -163,7 +165,7 @@ def test_choices_broadcast_as_by_the_interpreter() -> None:
 
 @pytest.mark.parametrize("length", [7, 20])
 @pytest.mark.parametrize("kind", ["ordinary", "signed zeros", "sums that round to -0", "an infinity on the right"])
-def test_a_triangle_on_the_left_changes_no_bit_of_a_product(length: int, kind: str) -> None:
+def test_a_triangular_left_operand_changes_no_bit_of_a_matmul(length: int, kind: str) -> None:
     """Kernels leave out what is multiplied with zeros; only -0 and what is not finite notice that."""
     left, right = floats((length, length), 1, False), floats((length, 9), 2, False)
     if kind == "sums that round to -0":
@@ -179,7 +181,7 @@ def test_a_triangle_on_the_left_changes_no_bit_of_a_product(length: int, kind: s
 
 @pytest.mark.parametrize("decay", [True, False])
 @pytest.mark.parametrize("wild", [True, False])
-def test_adams_update_is_the_interpreters(decay: bool, wild: bool) -> None:
+def test_adams_update_matches_the_interpreter(decay: bool, wild: bool) -> None:
     """It is computed in one pass, also behind other steps."""
     names = {code: CODES.index(Opcode[f"{code}_F32"]) for code in ("ADD", "SUB", "MUL", "DIV", "SQRT")}
     p, g, m, v, root, rate, keep, share, other, old, small = range(11)

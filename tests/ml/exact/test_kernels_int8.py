@@ -37,19 +37,19 @@ def test_every_backend_gives_the_committed_digest(backend: Backend) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("shape", "transposed", "wild"), [((1, 131), 0, False), ((2, 6), 1, True)])
-def test_quantization_is_the_interpreters(shape: tuple[int, int], transposed: int, wild: bool) -> None:
+def test_quantization_matches_the_interpreter(shape: tuple[int, int], transposed: int, wild: bool) -> None:
     assert_defined("quantize_int8", (transposed,), [floats(shape, 1, wild)])
 
 
 @pytest.mark.extended
-def test_ties_overflow_and_the_smallest_scales_are_the_interpreters() -> None:
+def test_ties_overflow_and_the_smallest_scales_match_the_interpreter() -> None:
     least = np.float32(1016 * 2.0**-126)
     rows = [(64.75, 62.25), (63.75, 63.25), (3e38, 3e38), (3e38, 1e30), (least, 0), (np.nextafter(least, 0 * least), 0)]
     assert_defined("quantize_int8", (0,), [np.array(rows, np.float32)])
 
 
 @pytest.mark.parametrize("wild", [False, True])
-def test_matmul_is_the_interpreters(wild: bool) -> None:
+def test_matmul_matches_the_interpreter(wild: bool) -> None:
     assert_defined("matmul_int8", (5, 9), [*packed(5, 192, 1, wild), *packed(9, 192, 2, wild)])
 
 

@@ -19,7 +19,7 @@ from solvent.ml.exact.selftest import ordinary_floats
 from tests.ml.exact.kernel_cases import job_of, one_operator
 
 
-def test_numpy_knows_everything_that_is_not_left_to_the_interpreter() -> None:
+def test_numpy_implements_everything_that_is_not_left_to_the_interpreter() -> None:
     assert {*OPERATORS, *ELEMENT_OPERATORS} == set(KERNELS)
 
 
@@ -27,7 +27,7 @@ def test_numpy_passes_the_self_test_case_by_case() -> None:
     assert selftest.compute_digests(NumpyBackend()) == selftest.compute_digests(CpuBackend())
 
 
-def test_long_products_are_summed_in_blocks_as_the_kernels_do() -> None:
+def test_long_matmuls_are_summed_in_blocks_as_the_kernels_do() -> None:
     for size in ((5, 40, 520), (3, 2, 2305)):
         rows, columns, inner = size
         a, b = ordinary_floats(rows * inner, 1).reshape(rows, inner), ordinary_floats(columns * inner, 2)
@@ -41,14 +41,14 @@ def test_long_products_are_summed_in_blocks_as_the_kernels_do() -> None:
         assert found[0] == found[1]
 
 
-def test_without_compiled_kernels_numpy_computes_and_says_how_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_compiled_kernels_numpy_is_used_and_the_slowdown_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "solvent.ml.exact.kernels")
     monkeypatch.setitem(sys.modules, "solvent.ml.exact._kernels", None)
     with pytest.warns(RuntimeWarning, match=r"C compiler .* NumPy, .* times more slowly"):
         assert open_backend().name == "numpy"
 
 
-def test_numpy_can_be_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_numpy_backend_can_be_selected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOLVENT_INSTRUCTION_SET", "numpy")
     assert isinstance(open_backend(), NumpyBackend)
 

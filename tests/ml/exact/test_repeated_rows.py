@@ -58,7 +58,7 @@ def test_repeated_terms_change_no_bit_across_blocks(distinct, kind):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("kind", ["wild", "sums that round to -0"])
-def test_threads_share_a_product_with_repeated_terms(kind):
+def test_threads_share_a_matmul_with_repeated_terms(kind):
     assert_as_numpy((1, 0), list(build_terms(inner=530, distinct=200, kind=kind, rows=130, columns=70)))
 
 

@@ -72,7 +72,7 @@ def test_the_setup_is_the_quantization_of_frozen_weights_up_to_its_limit(monkeyp
 
 @pytest.mark.parametrize("backend", [None, NumpyBackend()], ids=["default", "numpy"])
 @pytest.mark.parametrize("recompute", [False, compute_schedule(CHECKED, 1, 0)], ids=["compact", "scheduled"])
-def test_it_runs_once_for_each_set_of_frozen_weights(backend, recompute, monkeypatch):
+def test_the_setup_runs_once_for_each_set_of_frozen_weights(backend, recompute, monkeypatch):
     executor, first = Executor(CHECKED, 2, backend, recompute), draw_state(0)
     machine, schedule, quantized = executor._resident().machine, executor.plan().schedule, []
     run = machine.run

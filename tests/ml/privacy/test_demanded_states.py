@@ -42,7 +42,7 @@ def is_right(sealed: bytes, size: int, root: bytes, part: int) -> bool:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_sealed_tensor_opens_for_readers_and_no_part_of_it_can_be_rejected(size: int) -> None:
+def test_readers_can_decrypt_an_encrypted_tensor_and_cannot_reject_any_part_of_it(size: int) -> None:
     data, root = content(size), tensor_root(content(size))
     sealed = seal_tensor(SEED, PLACEMENT, ITEM, data)
     assert len(sealed) == sealed_tensor_bytes(size)
@@ -54,7 +54,7 @@ def test_a_sealed_tensor_opens_for_readers_and_no_part_of_it_can_be_rejected(siz
 
 @pytest.mark.extended
 @pytest.mark.parametrize("size", SIZES)
-def test_whatever_is_changed_in_one_can_be_shown_to_the_chain(size: int) -> None:
+def test_any_change_to_an_encrypted_tensor_can_be_proved_on_chain(size: int) -> None:
     data, root = content(size), tensor_root(content(size))
     sealed = seal_tensor(SEED, PLACEMENT, ITEM, data)
     another = seal_tensor(SEED, PLACEMENT, ITEM, data[:-1] + b"\xff")
@@ -69,7 +69,7 @@ def test_whatever_is_changed_in_one_can_be_shown_to_the_chain(size: int) -> None
         assert not is_right(wrong, size, root, found.value.part)
 
 
-def test_a_key_opens_one_part_of_one_placement() -> None:
+def test_a_key_decrypts_one_part_of_one_placement() -> None:
     size = 2 * CHUNK_BYTES
     sealed = seal_tensor(SEED, PLACEMENT, ITEM, content(size))
     first = show_part(SEED, PLACEMENT, ITEM, sealed, size, 0)[0]

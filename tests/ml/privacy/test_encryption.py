@@ -17,7 +17,7 @@ OLD, NEW, OTHER = (bytes([number]) * 32 for number in range(3))
 
 
 @pytest.mark.parametrize("size", [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES])
-def test_bytes_and_files_are_sealed_alike_and_open_as_they_were(size: int, tmp_path: Path) -> None:
+def test_bytes_and_files_are_encrypted_alike_and_round_trip(size: int, tmp_path: Path) -> None:
     data = (b"0123456789abcde" * (size // 15 + 1))[:size]
     plain, file = tmp_path / "plain", tmp_path / "sealed"
     plain.write_bytes(data)
@@ -33,7 +33,7 @@ def test_bytes_and_files_are_sealed_alike_and_open_as_they_were(size: int, tmp_p
         assert b"".join(unseal(keys, sealed)) == b"".join(unseal(keys, file)) == data
 
 
-def test_a_file_that_was_changed_cut_off_or_put_in_another_order_does_not_open() -> None:
+def test_a_changed_truncated_or_reordered_file_does_not_decrypt() -> None:
     sealed = b"".join(seal(OLD, bytes(2 * PIECE_BYTES + 5)))
     piece = PIECE_BYTES + TAG_BYTES
     head, first, second, last = (
@@ -58,7 +58,7 @@ def test_a_file_that_was_changed_cut_off_or_put_in_another_order_does_not_open()
         b"".join(unseal((NEW, OTHER), sealed))
 
 
-def test_only_readers_open_the_keys_of_a_task() -> None:
+def test_only_readers_decrypt_the_keys_of_a_task() -> None:
     keys = (make_key(), make_key())
     seeds = [bytes([number]) * 32 for number in range(3)]
     submitter, reader, stranger = map(public_key, seeds)

@@ -120,7 +120,7 @@ def test_every_number_type_keeps_its_values(name: str, column: Any, tmp_path: Pa
         ([[1, 2], None] * 3, "fill|pad"),
     ],
 )
-def test_what_float32_cannot_hold_is_refused(column: Any, words: str, tmp_path: Path) -> None:
+def test_a_value_that_float32_cannot_hold_is_refused(column: Any, words: str, tmp_path: Path) -> None:
     frame = FRAME.assign(a=column)
     frame.to_parquet(tmp_path / "t.parquet")
     for source in (frame, "t.parquet"):

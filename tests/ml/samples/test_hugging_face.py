@@ -111,7 +111,9 @@ def test_palettes_and_mixed_modes_become_rgb_but_a_mask_keeps_its_indices(
         ({"x": [IMAGES[0], None]}, r"x\[1\] is not a readable image: the cell is empty"),
     ],
 )
-def test_what_cannot_be_kept_is_refused(hub: Any, columns: dict[str, Any], words: str, tmp_path: Path) -> None:
+def test_a_feature_that_cannot_be_stored_is_refused(
+    hub: Any, columns: dict[str, Any], words: str, tmp_path: Path
+) -> None:
     with pytest.raises(DataMalformed, match=words):
         load_data(hub.Dataset.from_dict(columns), tmp_path)
 

@@ -33,7 +33,7 @@ def test_classes_are_numbered_by_name_and_a_fifth_is_held_out(tmp_path: Path) ->
         assert (part.fields["image"][:, 2] == 7).all()
 
 
-def test_a_folder_of_its_own_is_the_test_set(tmp_path: Path) -> None:
+def test_a_separate_folder_is_the_test_set(tmp_path: Path) -> None:
     write(tmp_path / "train" / "a", [1, 2])
     write(tmp_path / "train" / "b", [3])
     write(tmp_path / "val" / "b", [4])
@@ -44,7 +44,7 @@ def test_a_folder_of_its_own_is_the_test_set(tmp_path: Path) -> None:
         load_data(tmp_path, tmp_path)
 
 
-def test_pictures_that_do_not_fit_are_named(tmp_path: Path) -> None:
+def test_images_that_do_not_fit_are_named(tmp_path: Path) -> None:
     write(tmp_path / "a", [1])
     write(tmp_path / "b", [1], size=(6, 4))
     with pytest.raises(DataMalformed, match=r"b/0.png has 6 x 4 pixels, .*a/0.png has 5 x 4"):

@@ -76,7 +76,7 @@ def test_the_same_samples_come_out_of_every_form(data: Any, tmp_path: Path) -> N
     assert np.array_equal(train.fields["target"], Y)
 
 
-def test_arrays_may_lie_in_a_file(tmp_path: Path) -> None:
+def test_arrays_may_come_from_a_file(tmp_path: Path) -> None:
     np.savez(tmp_path / "samples.npz", x=X, y=Y)
     train, test = load_data("samples.npz", tmp_path)
     assert (len(train), len(test)) == (7, 1)
@@ -90,7 +90,7 @@ def test_a_file_of_arrays_holds_out_what_is_named_so_and_never_a_whole_class(tmp
     assert set(load_data("sorted.npz", tmp_path)[0].fields["y"]) == set(range(5))
 
 
-def test_a_dataset_stays_what_it_is(tmp_path: Path) -> None:
+def test_a_dataset_is_passed_through_unchanged(tmp_path: Path) -> None:
     given = Dataset({"x": X.astype(np.float32), "y": Y.astype(np.int32)})
     assert load_data(lambda: (given, {}), tmp_path)[0] is given
 
@@ -122,12 +122,12 @@ def test_a_tuple_of_inputs_stays_apart_as_in_a_loader(tmp_path: Path) -> None:
         (({"x": X}, {"x": X[:, :2]}), r"the training samples have x f32\[3\], .* x f32\[2\]"),
     ],
 )
-def test_samples_that_cannot_be_kept_are_named(data: Any, words: str, tmp_path: Path) -> None:
+def test_samples_that_cannot_be_stored_are_named(data: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(DataMalformed, match=words):
         load_data(data, tmp_path)
 
 
-def test_a_path_without_data_is_told(tmp_path: Path) -> None:
+def test_a_path_without_data_is_reported(tmp_path: Path) -> None:
     with pytest.raises(DataMissing, match="there is no file or folder"):
         load_data("pictures", tmp_path)
     (tmp_path / "pictures").mkdir()
@@ -135,6 +135,6 @@ def test_a_path_without_data_is_told(tmp_path: Path) -> None:
         load_data("pictures", tmp_path)
 
 
-def test_what_is_no_data_is_refused(tmp_path: Path) -> None:
+def test_an_unsupported_data_source_is_refused(tmp_path: Path) -> None:
     with pytest.raises(TaskFileError, match="DATA is int; use"):
         load_data(7, tmp_path)

@@ -97,7 +97,7 @@ def test_numbers_alone_are_read_alike_with_and_without_arrow(tmp_path: Path, mon
         assert np.array_equal(data.fields["y"], np.arange(500) % 7)
 
 
-def test_text_of_western_windows_is_read(tmp_path: Path) -> None:
+def test_windows_1252_text_is_read(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_bytes("größe,ort\n1,Köln\n2,Genf\n".encode("cp1252"))
     columns = read_table(tmp_path / "t.csv")
     assert list(columns) == ["größe", "ort"]
@@ -123,7 +123,7 @@ def test_text_of_western_windows_is_read(tmp_path: Path) -> None:
         ("hello\nworld\n", "is not a table"),
     ],
 )
-def test_the_cell_in_the_way_is_named(text: str, words: str, tmp_path: Path) -> None:
+def test_the_offending_cell_is_named(text: str, words: str, tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(text)
     with pytest.raises(DataMalformed, match=words):
         read(tmp_path / "t.csv")
@@ -152,7 +152,7 @@ def test_a_data_frame_is_a_table(frame: Any, tmp_path: Path) -> None:
         (FRAME[["label"]].assign(text="a review"), "only inputs are text .'text'.*tokenize"),
     ],
 )
-def test_a_frame_with_something_else_than_numbers_is_refused(frame: Any, words: str, tmp_path: Path) -> None:
+def test_a_frame_with_non_numeric_values_is_refused(frame: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(DataMalformed, match=words):
         load_data(frame, tmp_path)
 
@@ -178,7 +178,7 @@ def test_without_its_library_a_parquet_file_names_the_command(tmp_path: Path, mo
         load_data("t.parquet", tmp_path)
 
 
-def test_a_folder_has_parts(tmp_path: Path) -> None:
+def test_a_folder_may_have_splits_and_shards_with_equal_columns(tmp_path: Path) -> None:
     for name, rows in {"train-0.csv": "1,0\n2,1\n", "train-1.csv": "3,1\n", "test.csv": "4,0\n"}.items():
         (tmp_path / name).write_text(f"a,y\n{rows}")
     train, test = load_data(".", tmp_path)
@@ -188,7 +188,7 @@ def test_a_folder_has_parts(tmp_path: Path) -> None:
         load_data(".", tmp_path)
 
 
-def test_a_column_that_is_not_there_is_no_target(tmp_path: Path) -> None:
+def test_a_missing_column_cannot_be_the_target(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text("a,y\n1,2\n2,3\n")
     with pytest.raises(DataMalformed, match="TARGET is 'price', but the columns are a, y"):
         load_data("t.csv", tmp_path, "price")
@@ -243,7 +243,7 @@ def test_two_files_are_the_training_and_the_test_samples(tmp_path: Path) -> None
         load_data(("a.csv", "pictures"), tmp_path)
 
 
-def test_columns_are_told_by_their_names(tmp_path: Path) -> None:
+def test_columns_are_identified_by_their_names(tmp_path: Path) -> None:
     train, test = load_data((FRAME, FRAME[["b", "label", "a"]]), tmp_path)
     assert train.root == test.root
     assert list(load_data((FRAME[["a"]], FRAME[["b"]]), tmp_path)[0].fields) == ["input", "target"]
@@ -251,7 +251,7 @@ def test_columns_are_told_by_their_names(tmp_path: Path) -> None:
     assert read(tmp_path / "t.parquet").note == "the target is 'b'"
 
 
-def test_a_stranger_in_a_large_file_does_not_turn_its_column_into_text(
+def test_a_non_numeric_cell_in_a_large_file_does_not_turn_its_column_into_text(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(text_tables, "LARGE", 1)
@@ -261,7 +261,7 @@ def test_a_stranger_in_a_large_file_does_not_turn_its_column_into_text(
 
 
 @pytest.mark.parametrize("text", ["0,25;3,5;0\n0,75;2,5;1\n", "0.25,3.5,0,\n0.75,2.5,1,\n"])
-def test_a_file_without_column_names_has_forms_too(text: str, tmp_path: Path) -> None:
+def test_a_file_without_column_names_may_have_several_formats(text: str, tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(text)
     found = read(tmp_path / "t.csv").fields
     assert (found["features"].tolist(), found["column3"].tolist()) == ([[0.25, 3.5], [0.75, 2.5]], [0, 1])
@@ -275,7 +275,7 @@ def test_a_file_without_column_names_has_forms_too(text: str, tmp_path: Path) ->
         ("size,kind\n1,a\n2,a\0\n3,b\n", "one spelling per class"),
     ],
 )
-def test_what_would_be_taken_for_names_or_classes_by_mistake_is_refused(text: str, words: str, tmp_path: Path) -> None:
+def test_values_that_would_be_mistaken_for_names_or_classes_are_refused(text: str, words: str, tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(text)
     with pytest.raises(DataMalformed, match=words):
         read(tmp_path / "t.csv")

@@ -103,7 +103,7 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
 
 
 @pytest.mark.extended
-def test_the_price_is_that_of_every_round(tmp_path: Path) -> None:
+def test_the_price_covers_every_round(tmp_path: Path) -> None:
     (tmp_path / "shared.py").write_text(SOURCE)
     client = open_market(tmp_path)
     run = Run.create(seed(SUBMITTER), client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30)
@@ -114,7 +114,7 @@ def test_the_price_is_that_of_every_round(tmp_path: Path) -> None:
 
 
 @pytest.mark.story
-def test_of_several_learning_rates_the_best_goes_on(me: Submitter, url: str, tmp_path: Path) -> None:
+def test_of_several_learning_rates_the_best_continues(me: Submitter, url: str, tmp_path: Path) -> None:
     file, out = tmp_path / "compared.py", tmp_path / "best.safetensors"
     file.write_text(SOURCE)
     sizes = ("--set", "lr=0.05,0.000001", "--steps", "200", "--audits", "1", "--yes", "--json")

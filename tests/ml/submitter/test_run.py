@@ -185,7 +185,7 @@ def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile
         ("get_blob", BlobFailed(404, "nobody has it"), "cannot be fetched"),
     ],
 )
-def test_a_run_waits_out_what_is_in_the_way_and_says_so(
+def test_a_run_waits_out_obstacles_and_reports_them(
     method: str, trouble: Any, line: str, compiled: Compile, tmp_path: Path
 ) -> None:
     client = open_market(tmp_path)
@@ -274,7 +274,7 @@ def test_a_shard_that_cannot_be_fetched_is_replaced(
 
 @pytest.mark.thorough(except_cases=["shards-False"])
 @pytest.mark.parametrize(("name", "has_holders"), [("shards", False), ("shards", True), ("sweep", False)])
-def test_no_more_leaves_the_submitter_than_the_budget(
+def test_a_submitter_spends_no_more_than_the_budget(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path
 ) -> None:
     client = open_market(tmp_path, has_holders)

@@ -90,7 +90,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
 @pytest.mark.story
 @pytest.mark.thorough
 @pytest.mark.usefixtures("node")
-def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
+def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
     me: Submitter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: Any, **__: Any) -> NoReturn:
@@ -118,7 +118,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
 @pytest.mark.story
 @pytest.mark.thorough
 @pytest.mark.usefixtures("node")
-def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
+def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
     me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def call(model: nn.Module | None = None) -> nn.Module:
@@ -159,7 +159,7 @@ def test_the_guides_first_program_trains_a_table(
     assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in told
 
 
-def test_a_mistake_is_told_without_the_frames_that_led_to_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_user_error_is_reported_without_internal_frames(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     model = nn.Linear(5, 2)
     with running_node(tmp_path) as (_, client):
         monkeypatch.setenv("SOLVENT_URL", client.url)

@@ -85,7 +85,7 @@ def test_the_suggested_command_refutes_no_honest_score(notebook):
     assert CliRunner().invoke(command, shlex.split(suggested)).exit_code == 3
 
 
-def test_deleting_a_score_does_not_make_its_figure_checked(notebook):
+def test_deleting_a_score_does_not_make_its_metric_checked(notebook):
     model, rows = train_classifier(notebook)
     card = (FOLDER / "README.md").read_text()
     solvent.evaluate(model, rows, certify=FOLDER, **terms_of(notebook))

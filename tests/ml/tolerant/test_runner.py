@@ -31,7 +31,7 @@ from tests.runtime.dispute.toy import menagerie
 NOTHING = Inputs({}, np.zeros((0, 0), np.float32))
 
 
-def test_every_operator_of_the_table_comes_out_near_the_exact_one() -> None:
+def test_every_operator_of_the_table_is_close_to_the_exact_one() -> None:
     exact_only = ("quantize_int8", "matmul_int8")  # the chain refuses them in tolerant mode
     toy = menagerie(without=exact_only)
     assert {node.op for node in toy.checked.program.nodes} == set(OPERATORS) - set(exact_only)
@@ -99,7 +99,7 @@ def transformer() -> Task:
 
 @pytest.mark.extended(except_cases=["perceptron"])
 @pytest.mark.parametrize("build", [perceptron, convolutions, transformer])
-def test_a_model_trains_in_pytorch_as_exactly_but_for_rounding(build: Any) -> None:
+def test_training_with_pytorch_kernels_matches_exact_training_up_to_rounding(build: Any) -> None:
     torch.manual_seed(3)
     task = build()
     fp32, tf32, bf16 = (task.distance(precision) for precision in PRECISIONS)
@@ -133,7 +133,7 @@ def test_integers_saturate_as_the_definition_says() -> None:
     assert truncate(given).tolist() == [2**31 - 1, -(2**31), 0, -2, 2**31 - 1]
 
 
-def test_what_does_not_fit_is_refused() -> None:
+def test_an_unknown_precision_and_a_missing_tensor_are_refused() -> None:
     torch.manual_seed(3)
     task = perceptron()
     with pytest.raises(ExecutorError, match="precision 'fp8' is not one of fp32, tf32, bf16"):
@@ -143,7 +143,7 @@ def test_what_does_not_fit_is_refused() -> None:
         runner.load({})
 
 
-def test_a_graphics_card_that_cannot_do_a_precision_is_refused_with_what_it_takes(
+def test_a_gpu_that_lacks_a_precision_is_refused_with_the_requirement(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     torch.manual_seed(3)

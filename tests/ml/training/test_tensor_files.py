@@ -35,7 +35,7 @@ def test_a_state_reads_back_bit_for_bit() -> None:
     assert {name: array.tobytes() for name, array in found.items()} == {n: a.tobytes() for n, a in STATE.items()}
 
 
-def test_what_training_leaves_as_it_is_is_hashed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tensors_that_training_does_not_change_are_hashed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     hashed = list[int]()
     monkeypatch.setattr(hashing, "tensor_root", lambda data: hashed.append(len(data)) or tensor_root(data))
     keeper, later = hashing.RootKeeper({"weight"}), STATE | {"bias": np.zeros(2, np.float32)}

@@ -352,7 +352,7 @@ def fill_ordinary_share(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.extended
-def test_a_proof_and_an_answer_do_not_wait_behind_heartbeats_that_find_no_room(
+def test_a_proof_and_an_answer_do_not_wait_behind_heartbeats_that_find_no_block_space(
     proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     task = proxied.assign(1)

@@ -58,7 +58,7 @@ def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernel
     assert caught.value.step == 3, "the first segment was good"
 
 
-def test_after_a_segment_that_came_near_to_the_tolerance_the_next_one_is_judged_too(
+def test_after_a_segment_that_came_close_to_the_tolerance_the_next_one_is_checked_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(solvent.ml.workers.tolerant_training.secrets, "randbelow", lambda bound: 1)

@@ -56,12 +56,12 @@ def test_a_worker_outlives_a_node_that_comes_back() -> None:
     assert worker.journal.names() == ["node_away", "node_back"]
 
 
-def test_a_worker_gives_up_on_a_node_that_stays_away_longer_than_it_was_told_to_wait() -> None:
+def test_a_worker_gives_up_on_a_node_that_is_down_for_longer_than_its_timeout() -> None:
     with pytest.raises(NodeUnreachable):
         run(Script(*[NodeUnreachable("gone")] * 3), patience=-1.0)
 
 
-def test_without_such_a_limit_a_worker_waits_longer_and_longer_and_says_so_once() -> None:
+def test_without_a_timeout_a_worker_backs_off_and_logs_it_once() -> None:
     worker = Script(*[NodeUnreachable("gone")] * 40, None)
     rests: list[float] = []
     object.__setattr__(worker.session, "jobs", Resting(rests))
@@ -81,7 +81,7 @@ class Resting(InlineJobs):
         self.rests.append(seconds)
 
 
-def test_a_second_worker_with_the_same_key_is_kept_out_until_the_first_ends(tmp_path: Path) -> None:
+def test_a_second_worker_with_the_same_key_is_locked_out_until_the_first_ends(tmp_path: Path) -> None:
     half_written = tmp_path / "task" / ".step-5.safetensors.4711"
     with claim_folder(tmp_path):
         half_written.parent.mkdir()
@@ -93,14 +93,14 @@ def test_a_second_worker_with_the_same_key_is_kept_out_until_the_first_ends(tmp_
         assert not half_written.exists()
 
 
-def test_a_refused_call_is_logged_once_and_the_worker_goes_on() -> None:
+def test_a_refused_call_is_logged_once_and_the_worker_continues() -> None:
     worker = Script(CallFailed("no"), CallFailed("no"), CallFailed("other"), ProgramError("odd"), None)
     run(worker)
     errors = [fields["error"] for _, fields in worker.journal.recent]
     assert errors == ["CallFailed: no", "CallFailed: other", "ProgramError: odd"]
 
 
-def test_a_worker_without_money_says_once_where_to_send_some() -> None:
+def test_a_worker_without_funds_logs_its_address_once() -> None:
     poor = [SubmissionRefused(1010, f"the fee is {fee} units", {"code": "unaffordable"}) for fee in (9, 8, 7)]
     worker = Script(*poor, None)
     run(worker)
@@ -119,7 +119,7 @@ def test_no_fee_is_paid_for_a_bond_that_the_chain_would_refuse() -> None:
     assert ensure_registered(session, "solver", Offer(1, before.free // 2)).bond == before.free // 2
 
 
-def test_a_solver_that_cannot_raise_its_bond_says_so_once_and_does_its_task(tmp_path: Path) -> None:
+def test_a_solver_that_cannot_raise_its_bond_logs_it_once_and_does_its_task(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Solver1")
@@ -133,7 +133,7 @@ def test_a_solver_that_cannot_raise_its_bond_says_so_once_and_does_its_task(tmp_
 @pytest.mark.parametrize(
     ("offer", "advice"), [(Offer(1, BOND), "--bond above 10,000 SOLV"), (Offer(1, 2 * BOND, 9), "allows 8")]
 )
-def test_no_fee_is_paid_for_an_offer_that_has_no_place(tmp_path: Path, offer: Offer, advice: str) -> None:
+def test_no_fee_is_paid_for_an_offer_that_the_chain_cannot_admit(tmp_path: Path, offer: Offer, advice: str) -> None:
     market = Market(tmp_path, DirectChain({"market": {"maximum_workers": 1, "maximum_capacity": 8}}))
     market.solver("//Solver1")
     session = market.session("//Solver2", "solver")
@@ -172,7 +172,7 @@ def test_every_fee_is_counted_also_of_calls_that_nobody_waits_for() -> None:
 
 
 @pytest.mark.parametrize(("fee", "reports"), [(1, STEPS), (10**12, 2)])
-def test_reports_about_a_training_cost_a_tenth_of_its_pay_at_most(
+def test_heartbeats_cost_a_tenth_of_its_pay_at_most(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fee: int, reports: int
 ) -> None:
     monkeypatch.setattr(training, "HEARTBEAT_SECONDS", (0.0, 0.0))
@@ -258,7 +258,7 @@ def test_a_wrong_table_of_scalars_is_refused(tmp_path: Path) -> None:
         fetch_inputs(chain, replace(tiny.spec, scalars_blob=blob), tmp_path)
 
 
-def test_a_loss_that_is_no_number_is_json_all_the_same() -> None:
+def test_a_nan_loss_is_logged_as_valid_json() -> None:
     stream = io.StringIO()
     EventLog("solver", True, stream).warn("progress", loss=float("nan"))
     event = json.loads(stream.getvalue(), parse_constant=pytest.fail)

@@ -89,7 +89,9 @@ def test_the_next_round_starts_from_the_mean_of_the_models(trained: tuple[RoundS
     assert all((final[name] == merged[name]).all() for name in final)
 
 
-def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[RoundSchedule, dict[int, Tensors]]) -> None:
+def test_the_inputs_of_a_merge_are_proved_to_be_in_the_final_states(
+    trained: tuple[RoundSchedule, dict[int, Tensors]],
+) -> None:
     course, ends = trained
     bundle, roots = course.bundle(1, 1, ends), {number: compute_state_root(end) for number, end in ends.items()}
     bases = [Base(bytes([number]) * 32, ends[number], hash_tensors(ends[number])) for number in sorted(ends)]
@@ -126,7 +128,7 @@ def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
 
 
 @pytest.mark.extended
-def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
+def test_momentum_moves_only_the_weights_beyond_their_mean(
     momentum: tuple[RoundSchedule, list[dict[int, Tensors]]],
 ) -> None:
     course, (start, first) = momentum
@@ -143,7 +145,7 @@ def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
 
 
 @pytest.mark.extended
-def test_a_given_merging_replaces_the_suited_one_unless_it_is_unknown(whole: Bundle, tmp_path: Path) -> None:
+def test_an_explicit_merge_method_replaces_the_default_unless_it_is_unknown(whole: Bundle, tmp_path: Path) -> None:
     def compile_for(target: Path, shards: int) -> Bundle:
         return compile_file(whole.folder.parent / "model.py", target, 20, shards=shards)
 
@@ -172,14 +174,14 @@ def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_g
         RoundSchedule(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
 
 
-def test_shards_begin_with_the_same_weights_and_then_draw_numbers_of_their_own() -> None:
+def test_shards_begin_with_the_same_weights_and_then_draw_their_own_random_numbers() -> None:
     scheme = Scheme(4, 20)
     seeds = [[scheme.seed(7, number, shard) for shard in range(4)] for number in range(20)]
     assert set(seeds[0]) == {7}
     assert len({7, *(seed for row in seeds[1:] for seed in row)}) == 1 + 19 * 4
 
 
-def test_a_division_that_makes_no_sense_is_refused_with_the_figures(whole: Bundle, tmp_path: Path) -> None:
+def test_an_invalid_division_is_refused_with_the_values(whole: Bundle, tmp_path: Path) -> None:
     with pytest.raises(InvalidRequest, match="40 steps in 41 rounds"):
         RoundSchedule(whole, Scheme(2, 41), tmp_path)
     with pytest.raises(InvalidRequest, match="40 samples in 10 parts leave 4 for each, and a batch has 5"):
@@ -207,7 +209,7 @@ def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> Non
     assert train(later)["model.0.weight"].tobytes() == ends[0]["model.0.weight"].tobytes()
 
 
-def test_a_sweep_knows_the_learning_rate_by_its_name_and_pays_for_no_training_twice(whole: Bundle) -> None:
+def test_a_sweep_recognises_the_learning_rate_by_its_name_and_pays_for_no_training_twice(whole: Bundle) -> None:
     plan = Sweep.parse(["learning_rate=1e-3,3e-3"])
     assert list(plan.variants.values()) == [("lr=1e-3",), ("lr=3e-3",)]
     with pytest.raises(InvalidRequest, match="lr=1e-3 and lr=3e-3 are the same training"):

@@ -179,7 +179,7 @@ async def test_a_blob_that_no_peer_holds_is_missing_and_peers_are_not_asked_at_o
 
 @BOTH
 @pytest.mark.trio
-async def test_a_node_knows_what_it_was_asked_for_in_vain_until_that_comes(kind: str, tmp_path: Path) -> None:
+async def test_a_node_tracks_requests_for_missing_blobs_until_they_arrive(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         peer, asker = await start(1), await start(2)
         await connect(asker.host, peer.host)
@@ -231,7 +231,7 @@ async def test_a_blob_that_no_peer_holds_is_looked_for_beyond_them(tmp_path: Pat
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
-async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str, tmp_path: Path) -> None:
+async def test_a_corrupt_unit_penalizes_its_sender_and_valid_ones_are_kept(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         honest, bad, asker = await start(1), await start(2), await start(3)
         data = content(30)
@@ -282,7 +282,7 @@ async def test_a_peer_that_lies_about_the_size_fills_no_disk(kind: str, claim: i
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
-async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_stop_the_others(
+async def test_several_peers_send_at_once_and_one_that_stalls_does_not_stop_the_others(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("solvent.node.blobs.fetch.PATIENCE_SECONDS", 0.5)
@@ -327,7 +327,7 @@ async def test_a_fetch_survives_the_loss_of_its_only_peer_when_another_comes(kin
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
-async def test_a_node_that_was_killed_half_way_goes_on_where_it_was_but_trusts_no_damaged_unit(
+async def test_a_node_that_was_killed_half_way_resumes_its_fetch_but_trusts_no_damaged_unit(
     kind: str, tmp_path: Path, mock_clock: MockClock
 ) -> None:
     mock_clock.rate = 1
@@ -364,7 +364,7 @@ async def test_a_node_that_was_killed_half_way_goes_on_where_it_was_but_trusts_n
 
 @BOTH
 @pytest.mark.trio
-async def test_a_fetch_makes_room_among_fetched_blobs_and_never_among_uploaded_ones(kind: str, tmp_path: Path) -> None:
+async def test_a_fetch_evicts_fetched_blobs_and_never_uploaded_ones(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2, capacity=5 * MIB)
         await connect(asker.host, holder.host)
@@ -383,7 +383,9 @@ async def test_a_fetch_makes_room_among_fetched_blobs_and_never_among_uploaded_o
 
 @BOTH
 @pytest.mark.trio
-async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_refused(kind: str, tmp_path: Path) -> None:
+async def test_concurrent_requests_for_one_blob_share_one_fetch_and_too_many_blobs_are_refused(
+    kind: str, tmp_path: Path
+) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2)
         data = content(6)
@@ -421,7 +423,7 @@ async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_ref
 @BOTH
 @pytest.mark.trio
 @pytest.mark.usefixtures("in_order")
-async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(
+async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_arrived(
     kind: str, tmp_path: Path, mock_clock: MockClock
 ) -> None:
     mock_clock.rate = 1
@@ -464,7 +466,7 @@ async def test_a_damaged_blob_is_dropped_and_not_sent(kind: str, tmp_path: Path)
 
 @BOTH
 @pytest.mark.trio
-async def test_lost_unit_roots_are_computed_anew(kind: str, tmp_path: Path) -> None:
+async def test_lost_unit_roots_are_computed_again(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2)
         await connect(asker.host, holder.host)
@@ -476,7 +478,9 @@ async def test_lost_unit_roots_are_computed_anew(kind: str, tmp_path: Path) -> N
 
 @BOTH
 @pytest.mark.trio
-async def test_malformed_questions_cost_points_and_one_peer_has_only_so_many_streams(kind: str, tmp_path: Path) -> None:
+async def test_malformed_requests_lower_the_peer_score_and_streams_per_peer_are_limited(
+    kind: str, tmp_path: Path
+) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2)
         await connect(asker.host, holder.host)
@@ -496,7 +500,7 @@ async def test_malformed_questions_cost_points_and_one_peer_has_only_so_many_str
         assert holder.host.score(asker.host.id) == -50
 
 
-def test_a_peer_gets_a_burst_and_then_so_many_bytes_a_second() -> None:
+def test_a_peer_gets_a_burst_and_then_is_rate_limited() -> None:
     allowances = BandwidthLimits()
     assert allowances.wait_for("a", BURST_BYTES, 0.0) == 0.0
     assert allowances.wait_for("a", BYTES_PER_SECOND, 0.0) == 1.0

@@ -77,7 +77,7 @@ def place(client: Client, upload: bool = True, size: int | None = None, tiny: Ti
     return name
 
 
-def test_a_holder_registers_signs_for_what_it_has_and_posts_the_chunk_that_is_asked(
+def test_a_holder_registers_signs_for_what_it_has_and_posts_the_challenged_chunk(
     holding: tuple[Node, Client],
 ) -> None:
     _, client = holding
@@ -103,7 +103,7 @@ def test_a_holder_signs_for_nothing_that_it_does_not_have_or_that_has_another_si
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_holder_signs_for_no_data_that_are_not_the_samples_which_the_task_names(
+def test_a_holder_checks_the_dataset_against_the_tasks_data_root_before_signing(
     holding: tuple[Node, Client],
 ) -> None:
     _, client = holding
@@ -124,7 +124,7 @@ def test_a_holder_that_has_left_does_not_come_back_by_itself(holding: tuple[Node
     assert client.read(blobs.HOLDERS, public_key(HOLDER)) is None
 
 
-def test_what_a_node_holds_for_others_is_pinned_on_it_and_nowhere_else(
+def test_blobs_that_a_node_holds_for_others_are_pinned_only_on_that_node(
     holding: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, client = holding

@@ -68,7 +68,7 @@ async def test_a_sentry_that_cannot_search_blames_no_solver(tmp_path: Path, faul
         assert type(caught.value) is BlobError
 
 
-async def test_a_sentry_without_room_reports_the_proven_size(tmp_path: Path) -> None:
+async def test_a_sentry_without_space_reports_the_proven_size(tmp_path: Path) -> None:
     async with behind_a_sentry(tmp_path, capacity=1000) as (sentries, solver):
         put(solver.store, DATA)
         with pytest.raises(BlobTooLarge, match="a sentry has no room") as caught:

@@ -64,7 +64,7 @@ def test_blobs_are_found_again_after_a_restart_with_their_owner(tmp_path: Path) 
     assert (again.used("alice"), again.used("bob")) == (5, 0)
 
 
-def test_bytes_that_hash_to_something_else_are_thrown_away(tmp_path: Path) -> None:
+def test_bytes_with_a_wrong_hash_are_discarded(tmp_path: Path) -> None:
     blobs = store(tmp_path)
     upload = blobs.begin(bytes(32), 5, "alice", 0)
     upload.write(b"hello")
@@ -75,7 +75,7 @@ def test_bytes_that_hash_to_something_else_are_thrown_away(tmp_path: Path) -> No
     assert blobs.used() == 0
 
 
-def test_an_upload_continues_where_it_broke_off_also_after_a_restart(tmp_path: Path) -> None:
+def test_an_interrupted_upload_resumes_even_after_a_restart(tmp_path: Path) -> None:
     data = bytes(range(256)) * 100
     root = tensor_root(data)
     upload = store(tmp_path).begin(root, len(data), "alice", 0)
@@ -152,7 +152,7 @@ def test_an_account_has_a_quota_that_uploads_count_against(tmp_path: Path) -> No
     put(blobs, b"\x01" * 60, "bob")
 
 
-def test_the_least_recently_used_blob_makes_room(tmp_path: Path) -> None:
+def test_the_least_recently_used_blob_is_evicted(tmp_path: Path) -> None:
     blobs = store(tmp_path, capacity=100)
     first, second = put(blobs, b"1" * 40), put(blobs, b"2" * 40)
     read(blobs, first)
@@ -161,7 +161,7 @@ def test_the_least_recently_used_blob_makes_room(tmp_path: Path) -> None:
     assert not blobs.path(second).exists()
 
 
-def test_parts_of_broken_uploads_go_before_any_blob(tmp_path: Path) -> None:
+def test_partial_uploads_are_evicted_before_any_blob(tmp_path: Path) -> None:
     blobs = store(tmp_path, capacity=100)
     kept = put(blobs, b"1" * 40)
     broken = blobs.begin(bytes(32), 60, "bob", 0)

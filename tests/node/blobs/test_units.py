@@ -39,7 +39,7 @@ def hashed(data: bytes) -> UnitHasher:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_every_unit_is_proven_and_only_in_its_place(size: int) -> None:
+def test_every_unit_is_proven_and_only_at_its_index(size: int) -> None:
     data = content(size)
     root, tree = tensor_root(data), unit_tree(hashed(data).unit_roots)
     assert tree.root == root

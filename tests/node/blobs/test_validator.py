@@ -101,7 +101,7 @@ def test_the_author_of_a_development_chain_holds_a_state_whatever_the_solvers_qu
 
 
 @pytest.mark.extended
-def test_it_reports_a_state_that_does_not_come(author: tuple[Node, Client]) -> None:
+def test_a_validator_reports_a_state_that_does_not_arrive(author: tuple[Node, Client]) -> None:
     demand(author[1], serves=False)
     assert winners(author[1]) == (public_key(STRANGER),)
 
@@ -109,7 +109,7 @@ def test_it_reports_a_state_that_does_not_come(author: tuple[Node, Client]) -> N
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.parametrize("is_admitted", [False, True])
-def test_it_reports_a_state_only_in_a_round_in_which_it_has_room(
+def test_a_validator_reports_a_state_only_in_a_round_in_which_it_has_space(
     author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, is_admitted: bool
 ) -> None:
     async def refuse(root: bytes) -> None:
@@ -125,7 +125,7 @@ def test_it_reports_a_state_only_in_a_round_in_which_it_has_room(
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_it_reports_a_state_whose_roots_name_blobs_too_large_for_any_store(
+def test_a_validator_reports_a_state_whose_roots_name_blobs_too_large_for_any_store(
     author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def begin(root: bytes) -> None:
@@ -165,7 +165,7 @@ def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
     assert admit(asked[3:], 16) == [b"large"]
 
 
-def test_a_smaller_state_takes_the_room_of_a_stalled_fetch(tmp_path: Path) -> None:
+def test_a_smaller_state_takes_the_space_of_a_stalled_fetch(tmp_path: Path) -> None:
     market, store = ValidatorHolderMarket().answered(), BlobStore(tmp_path, 20, 20)
     state, first = market.state, market.record_of(market.segment)
     placement, fallback = blobs.PLACEMENTS.get(state, market.name), blobs.FALLBACKS.get(state, market.name)
@@ -222,7 +222,7 @@ def test_a_reserved_blob_evicts_unpinned_uploads_and_stays(tmp_path: Path) -> No
     assert [store.size(tensor_root(data)) for data in (pinned, upload, owed)] == [10, None, 10]
 
 
-def test_a_blob_that_is_larger_than_its_state_says_gets_no_room(tmp_path: Path) -> None:
+def test_a_blob_that_is_larger_than_its_state_says_gets_no_space(tmp_path: Path) -> None:
     store = BlobStore(tmp_path, 20, 20)
     store.reserve(b"key", {(bytes(32), 1)})
     with pytest.raises(BlobTooLarge):

@@ -11,7 +11,7 @@ from solvent.chain.storage.db import Database, DatabaseError
 from solvent.node.simulation.disk import MemoryDatabase
 
 
-def test_it_answers_like_leveldb(tmp_path: Path) -> None:
+def test_the_simulated_disk_behaves_like_leveldb(tmp_path: Path) -> None:
     random, memory = Random(1), MemoryDatabase("memory")
     with Database(tmp_path / "real") as real:
         for _ in range(300):
@@ -31,7 +31,7 @@ def _value(random: Random) -> bytes | None:
     return random.randbytes(4) if random.random() < 0.7 else None
 
 
-def test_a_crash_keeps_what_was_synced_and_some_first_batches_after_it() -> None:
+def test_a_crash_keeps_what_was_synced_and_a_prefix_of_later_batches() -> None:
     outcomes = set()
     for seed in range(40):
         disk = MemoryDatabase("memory")
@@ -59,7 +59,7 @@ def test_a_synced_batch_keeps_all_before_it() -> None:
     assert [disk.get(b"a"), disk.get(b"b")] == [b"1", b"1"]
 
 
-def test_a_copy_is_on_its_own() -> None:
+def test_a_copy_is_independent() -> None:
     disk = MemoryDatabase("memory")
     disk.write({b"a": b"1"})
     other = disk.copy("other")

@@ -24,14 +24,14 @@ EQUAL = (100_000,) * 4
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["1"])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_network_survives_the_trouble_that_a_seed_draws(seed: int) -> None:
+def test_a_network_survives_the_faults_that_a_seed_draws(seed: int) -> None:
     report = simulate(seed, slots=40)
     assert report.finalized >= 20
     assert report.sets >= 1
 
 
 @pytest.mark.extended
-def test_an_untroubled_network_finalizes_a_block_in_almost_every_slot() -> None:
+def test_a_fault_free_network_finalizes_a_block_in_almost_every_slot() -> None:
     report = Simulation(Plan(1, EQUAL, 24)).run()
     assert report.blocks >= 22
     assert report.finalized >= report.blocks - 3
@@ -53,7 +53,7 @@ def test_one_liar_among_four_does_not_stop_finality(fault: Fault) -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_an_equivocation_that_goes_unpunished_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_equivocation_that_goes_unpunished_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(EvidenceBook, "build_inherent", lambda self, state: None)
     with pytest.raises(SimulationFailed, match="an equivocation is not punished"):
         Simulation(Plan(2, EQUAL, 30, liars={1: Fault.TWO_VOTES})).run()
@@ -76,7 +76,7 @@ def test_nothing_is_final_while_the_network_is_halved_and_finality_resumes_after
 
 
 @pytest.mark.extended
-def test_validators_that_all_crash_go_on_from_their_disks() -> None:
+def test_validators_that_all_crash_recover_from_their_disks() -> None:
     crashes = tuple(Crash(node, 10 + node / 10, node, 6) for node in range(4))
     report = Simulation(Plan(5, EQUAL, 30, crashes=crashes)).run()
     assert report.crashes == 4
@@ -86,12 +86,12 @@ def test_validators_that_all_crash_go_on_from_their_disks() -> None:
 @pytest.mark.story
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", [26, 107])
-def test_finality_resumes_after_crashes_and_partitions_without_end(seed: int) -> None:
+def test_finality_resumes_after_repeated_crashes_and_partitions(seed: int) -> None:
     assert simulate(seed, harsh=True).finalized >= 30
 
 
 @pytest.mark.extended
-def test_an_honest_node_that_blames_an_honest_one_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_honest_node_that_penalizes_an_honest_one_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Finality, "on_catch_up", lambda self, data, peer, now: [Punish(peer, 1, "an answer")])
     with pytest.raises(SimulationFailed, match=r"holds 1 points against the honest node\d: an answer"):
         simulate(32, harsh=True)
@@ -100,7 +100,7 @@ def test_an_honest_node_that_blames_an_honest_one_is_found_out(monkeypatch: pyte
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.parametrize("warp", [False, True])
-def test_a_node_that_joins_late_and_crashes_on_the_way_arrives(warp: bool) -> None:
+def test_a_node_that_joins_late_and_crashes_during_sync_catches_up(warp: bool) -> None:
     plan = Plan(11, EQUAL, 30, joiners=(Joiner(30, warp),), crashes=(Crash(4, 31, 3, 4), Crash(4, 36, 6, 4)))
     simulation = Simulation(plan)
     simulation.run()
@@ -123,7 +123,7 @@ def test_the_same_seed_gives_the_same_history_in_any_process() -> None:
 
 
 @pytest.mark.extended
-def test_remembered_signatures_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_signatures_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = Plan(6, EQUAL, 12, liars={2: Fault.TWO_VOTES})
     remembered = Simulation(plan).run()
     monkeypatch.setattr(VerifiedSignatures, "verify", lambda self, *signed: crypto.verify(*signed))
@@ -131,7 +131,7 @@ def test_remembered_signatures_change_nothing(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.extended
-def test_a_disk_that_forgets_what_was_synced_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_disk_that_loses_synced_writes_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     write = MemoryDatabase.write
 
     def forgetful(self: MemoryDatabase, batch: Mapping[bytes, bytes | None], sync: bool = True) -> None:

@@ -66,7 +66,7 @@ def test_after_a_reorganisation_the_index_is_that_of_the_new_branch(tmp_path: Pa
         fresh.close()
 
 
-def test_what_a_reader_sees_after_a_reorganisation_is_never_of_the_dead_branch(tmp_path: Path) -> None:
+def test_after_a_reorganisation_a_reader_never_sees_the_abandoned_branch(tmp_path: Path) -> None:
     one, other = fork_of(tmp_path)
     with one, other:
         view = View(one, tmp_path)
@@ -153,7 +153,7 @@ def test_a_cursor_stays_where_it_is_while_blocks_come(tmp_path: Path) -> None:
         view.indexes.close()
 
 
-def test_undo_records_go_when_their_blocks_are_final(tmp_path: Path) -> None:
+def test_undo_records_are_deleted_when_their_blocks_are_final(tmp_path: Path) -> None:
     with DevChain(tmp_path / "db") as chain:
         indexes = Indexes(tmp_path / "index", chain.ledger)
         for _ in range(3):
@@ -184,7 +184,7 @@ def test_an_index_survives_the_pruning_of_its_blocks(tmp_path: Path) -> None:
         view.indexes.close()
 
 
-def test_an_index_that_begins_behind_genesis_says_so_and_never_that_there_is_nothing(tmp_path: Path) -> None:
+def test_an_index_that_begins_after_genesis_reports_the_gap_instead_of_an_empty_result(tmp_path: Path) -> None:
     with DevChain(tmp_path / "db") as chain:
         view = View(chain, tmp_path)
         for amount in range(1, 7):

@@ -132,7 +132,7 @@ def test_every_subscription_notifies_in_the_shape_that_it_declares(story: Disput
                 require_answer(name, json.loads(json.dumps(result)), notified=True)
 
 
-def test_the_shapes_say_more_than_that_there_is_an_answer(story: DisputedTaskChain) -> None:
+def test_response_schemas_reject_wrong_and_extra_fields(story: DisputedTaskChain) -> None:
     assert all(each["result"]["schema"] for each in document()["methods"])
     shown = story.result("disputes_get", 0)
     for name in ("claim", "moves", "levels", "leaf", "verdict", "payments"):
@@ -142,7 +142,7 @@ def test_the_shapes_say_more_than_that_there_is_an_answer(story: DisputedTaskCha
         require_answer("disputes_get", {**shown, "more": 1})
 
 
-def test_the_document_refers_to_nothing_that_it_does_not_hold() -> None:
+def test_the_document_has_no_dangling_references() -> None:
     held = set(document()["components"]["schemas"])
     text = json.dumps(document())
     named = {part.split('"')[0] for part in text.split("#/components/schemas/")[1:]}

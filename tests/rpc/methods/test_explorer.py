@@ -65,7 +65,7 @@ def test_the_money_of_a_dispute_adds_up(story: DisputedTaskChain) -> None:
     assert {slash["account"] for slash in shown["slashes"]} == {to_ss58(account("//Mallory"))}
 
 
-def test_a_timeline_tells_the_whole_life_in_order(story: DisputedTaskChain) -> None:
+def test_a_timeline_lists_the_whole_lifecycle_in_order(story: DisputedTaskChain) -> None:
     pages, cursor = [], None
     while True:
         page = story.result("tasks_timeline", story.task, 7, cursor)
@@ -144,7 +144,7 @@ def test_statistics_agree_with_the_chain(story: DisputedTaskChain) -> None:
     assert shown["events"] == sum(block["events"] for block in blocks)
 
 
-def test_earnings_sum_up_to_what_the_worker_list_says(story: DisputedTaskChain) -> None:
+def test_earnings_sum_up_to_what_the_worker_list_shows(story: DisputedTaskChain) -> None:
     workers = story.result("workers_list")["items"]
     assert any(int(worker["earned"]) for worker in workers)
     assert any(int(worker["slashed"]) for worker in workers)
@@ -180,7 +180,7 @@ def test_search_finds_numbers_addresses_hashes_and_their_first_digits(story: Dis
     assert kinds("nothing of the kind") == set()
 
 
-def test_search_finds_tasks_by_the_beginning_of_the_names_that_they_bear(tmp_path: Path) -> None:
+def test_search_finds_tasks_by_name_prefix(tmp_path: Path) -> None:
     chain = LedgerChain(rules=tasks.NAMES_SINCE)
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     task = market.submit(tiny_task())
@@ -196,7 +196,7 @@ def test_search_finds_tasks_by_the_beginning_of_the_names_that_they_bear(tmp_pat
     view.indexes.close()
 
 
-def test_an_extrinsic_and_its_block_tell_the_same(story: DisputedTaskChain) -> None:
+def test_an_extrinsic_and_its_block_agree(story: DisputedTaskChain) -> None:
     listed = story.result("explorer_extrinsics", 1)["items"][0]
     alone = story.result("explorer_extrinsic", listed["hash"])
     block = story.result("explorer_block", listed["block"])
@@ -240,7 +240,7 @@ def test_events_of_one_kind_come_in_pages(story: DisputedTaskChain) -> None:
     assert ask(story.view, "explorer_events", "nothing")["error"]["data"]["parameter"] == "kind"
 
 
-def test_without_an_index_the_methods_that_need_one_say_so(story: DisputedTaskChain) -> None:
+def test_without_an_index_the_methods_that_need_one_report_it(story: DisputedTaskChain) -> None:
     indexes, story.view.indexes = story.view.indexes, None  # type: ignore[assignment]
     try:
         assert ask(story.view, "tasks_timeline", story.task)["error"]["code"] == -32002
@@ -264,7 +264,7 @@ def test_the_command_line_shows_the_market_of_a_running_node(tmp_path: Path) -> 
         assert solvent("query", "dispute", "0", "--url", client.url).returncode == 1
 
 
-def test_a_followed_task_is_told_whole_and_once(story: DisputedTaskChain) -> None:
+def test_a_followed_task_is_reported_completely_and_once(story: DisputedTaskChain) -> None:
     class Offline:
         """A client over the view, whose subscription finds the task over."""
 

@@ -45,7 +45,7 @@ def wait(market: Market, blocks: int = SPACE) -> None:
         market.chain.chain.seal()
 
 
-def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_forgotten(market: Market, view: View) -> None:
+def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_pruned(market: Market, view: View) -> None:
     def shown(name: bytes) -> Any:
         return ask(view, "tasks_get", "0x" + name.hex())["result"]
 
@@ -69,7 +69,7 @@ def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_forgot
     assert [one["task"] for one in shown(after)["lineage"]] == ["0x" + base.hex()]
 
 
-def test_a_task_that_came_to_nothing_is_known_as_forgotten(market: Market, view: View) -> None:
+def test_a_task_that_ended_without_a_model_is_reported_as_pruned(market: Market, view: View) -> None:
     name = market.submit(tiny_task())
     market.chain.chain.submit(SUBMITTER, tasks.Cancel(name))
     wait(market)
@@ -82,7 +82,7 @@ def test_a_task_that_came_to_nothing_is_known_as_forgotten(market: Market, view:
 
 
 @pytest.mark.extended
-def test_a_forgotten_dispute_is_told_from_the_blocks_move_by_move(
+def test_a_pruned_dispute_is_reconstructed_from_the_blocks_move_by_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(storage, "RETENTION", LONG)

@@ -46,7 +46,7 @@ def node(tmp_path: Path) -> GovernanceNode:
     return GovernanceNode(tmp_path, GovernanceChain(voting_blocks=20))
 
 
-def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(node: GovernanceNode) -> None:
+def test_a_preview_shows_what_changes_from_what_to_what_and_for_whom(node: GovernanceNode) -> None:
     shown = node.preview(LOWER_FEE)
     assert shown["summary"] == (
         "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block on in "
@@ -58,7 +58,7 @@ def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(node: Govern
     assert node.preview(pay)["summary"] == f"the treasury pays {to_ss58(pay.to)} {parts} for: a kernel"
 
 
-def test_a_preview_says_why_something_is_not_possible(node: GovernanceNode) -> None:
+def test_a_preview_explains_why_a_proposal_is_impossible(node: GovernanceNode) -> None:
     assert "from 1000 to" in node.preview(SetParameters("fees", (Change("base", 0),)))["problem"]
     assert node.preview(SetParameters("nothing", (Change("base", 0),)))["problem"].startswith("governance.Unknown")
     assert node.preview(ScheduleRules(9, 5))["problem"].startswith("democracy.BadRules")
@@ -66,7 +66,7 @@ def test_a_preview_says_why_something_is_not_possible(node: GovernanceNode) -> N
     assert ask(node.view, "governance_preview", "0x00")["error"]["code"] == -32602
 
 
-def test_a_referendum_shows_what_it_takes_and_when_its_voters_are_free(node: GovernanceNode) -> None:
+def test_a_referendum_shows_its_threshold_and_when_its_votes_unlock(node: GovernanceNode) -> None:
     chain = node.chain
     chain.submit("//Alice", democracy.Propose(LOWER_FEE, 10 * TOKEN))
     assert node.result("proposals")[0]["backers"] == [to_ss58(account("//Alice"))]
@@ -175,14 +175,14 @@ def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(asse
 
 
 @pytest.mark.extended
-def test_what_the_treasury_owes_is_listed_by_the_day_on_which_it_is_due(assembly: ReferendumHistory) -> None:
+def test_treasury_debts_are_listed_by_due_date(assembly: ReferendumHistory) -> None:
     found = assembly.result("governance_treasury")
     assert [(one["payment"], one["amount"]) for one in found["due"]] == [(1, str(90 * TOKEN)), (1, str(60 * TOKEN))]
     assert [int(one["height"]) % WATCHED.spend_blocks for one in found["due"]] == [0, 0]
     assert sum(int(one["amount"]) for one in found["due"]) == int(found["owed"])
 
 
-def test_what_tasks_bring_the_treasury_is_told_apart(story: DisputedTaskChain) -> None:
+def test_treasury_income_from_tasks_is_listed_separately(story: DisputedTaskChain) -> None:
     while story.view.indexes.advance():
         pass
     spans = story.result("governance_income")
@@ -190,7 +190,7 @@ def test_what_tasks_bring_the_treasury_is_told_apart(story: DisputedTaskChain) -
     assert sum(int(one["tasks"]) for one in spans) == paid > 0
 
 
-def test_a_chain_under_the_first_rules_says_that_it_has_no_votes(tmp_path: Path) -> None:
+def test_a_chain_on_runtime_version_1_reports_that_it_has_no_governance(tmp_path: Path) -> None:
     view = View(LedgerChain(), tmp_path)
     assert ask(view, "governance_status")["result"]["isPossible"] is False
     for method in ("parameters", "proposals", "referenda", "council", "treasury"):

@@ -16,7 +16,7 @@ HOLDER = [to_ss58(account(suri)) for suri in HOLDERS]
 VERIFIER, WHISTLE, MALLORY = (to_ss58(account(suri)) for suri in ("//Verifier1", "//Whistle", "//Mallory"))
 
 
-def test_the_data_of_a_task_is_told_of_with_its_committee_also_when_it_is_over(guarded: HolderAndJackpotChain) -> None:
+def test_a_tasks_placement_is_shown_with_its_committee_even_after_the_task_ends(guarded: HolderAndJackpotChain) -> None:
     first, second = "0x" + guarded.first.hex(), "0x" + guarded.second.hex()
     over, kept = guarded.result("blobs_placement", first), guarded.result("blobs_placement", second)
     assert (over["status"], kept["status"]) == ("released", "placed")
@@ -32,7 +32,7 @@ def test_the_data_of_a_task_is_told_of_with_its_committee_also_when_it_is_over(g
     assert guarded.result("blobs_placement", "0x" + "00" * 32) is None
 
 
-def test_a_holder_has_its_receipts_its_pay_and_what_it_lost(guarded: HolderAndJackpotChain) -> None:
+def test_a_holder_is_shown_with_its_receipts_pay_and_losses(guarded: HolderAndJackpotChain) -> None:
     receipts = guarded.result("blobs_receipts", HOLDER[1])["items"]
     assert [one["placement"]["task"] for one in receipts] == ["0x" + guarded.second.hex(), "0x" + guarded.first.hex()]
     [paid] = guarded.result("workers_earnings", HOLDER[1])["items"]
@@ -48,7 +48,7 @@ def test_a_holder_has_its_receipts_its_pay_and_what_it_lost(guarded: HolderAndJa
     assert guarded.result("blobs_terms")["holders"] == 5
 
 
-def test_a_state_that_a_solver_withheld_is_told_of_with_who_demanded_it(guarded: HolderAndJackpotChain) -> None:
+def test_a_withheld_state_is_shown_with_its_demander(guarded: HolderAndJackpotChain) -> None:
     task = "0x" + guarded.second.hex()
     [demand] = guarded.result("disputes_demands", task)["items"]
     assert (demand["status"], demand["demander"], demand["byVerifier"]) == ("withheld", VERIFIER, True)
@@ -74,7 +74,7 @@ def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(gu
     assert 0 < int(witness["jackpot"]) <= int(terms["pot"]) // 9
 
 
-def test_all_that_is_held_of_an_account_has_a_reason(guarded: HolderAndJackpotChain) -> None:
+def test_every_hold_of_an_account_has_a_reason(guarded: HolderAndJackpotChain) -> None:
     for suri in (*HOLDERS, "//Whistle", "//Verifier1", "//Solver1", "//Submitter"):
         shown = guarded.result("explorer_account", to_ss58(account(suri)))
         assert "other" not in [one["reason"] for one in shown["holds"]]

@@ -37,7 +37,7 @@ def view(market: Market, tmp_path: Path) -> Iterator[View]:
 
 
 @pytest.mark.extended
-def test_a_task_names_its_forebears_and_a_settled_one_its_successors(market: Market, view: View) -> None:
+def test_a_task_names_its_ancestors_and_a_settled_one_its_successors(market: Market, view: View) -> None:
     def result(method: str, *params: Any) -> Any:
         return ask(view, method, *params)["result"]
 
@@ -73,7 +73,7 @@ def test_a_refused_estimate_says_which_amounts_the_runtime_has_rounded(view: Vie
     assert "not about 123,500 SOLV" in refusal["message"]
 
 
-def test_a_task_and_those_after_it_name_what_the_submitter_of_the_first_brought(market: Market, view: View) -> None:
+def test_a_task_and_its_successors_name_the_weights_uploaded_for_the_first(market: Market, view: View) -> None:
     layer = {"w1": np.ones((PIXELS, HIDDEN), np.float32)}
     tiny = bringing(layer)
     base = market.submit(dataclasses.replace(tiny, spec=replace(tiny.spec, steps=FIRST, audits=2)), layer)

@@ -88,7 +88,7 @@ def test_storage_is_read_listed_and_proved_at_any_recent_block(caller: MethodCal
         assert not merkle.verify_proof(header.state_root, key, value + b"\0", proof)
 
 
-def test_keys_come_in_pages_that_together_are_all(caller: MethodCaller) -> None:
+def test_pages_of_keys_cover_all_keys(caller: MethodCaller) -> None:
     prefix = "0x" + balances.ACCOUNTS.prefix.hex()
     pages: list[str] = []
     while page := caller.result("state_getKeysPaged", prefix, 4, pages[-1] if pages else None):
@@ -129,7 +129,7 @@ def test_submitting_answers_with_the_hash_and_then_with_substrates_codes(caller:
     assert caller.error("author_submitExtrinsic", "0x00")["data"]["code"] == "malformed"
 
 
-def test_the_next_index_counts_what_waits(caller: MethodCaller) -> None:
+def test_the_next_index_counts_pending_extrinsics(caller: MethodCaller) -> None:
     address = to_ss58(public_key(ALICE))
     assert caller.result("system_accountNextIndex", address) == 1
     caller.chain.transfer(ALICE, BOB_ACCOUNT, 1)
@@ -137,7 +137,7 @@ def test_the_next_index_counts_what_waits(caller: MethodCaller) -> None:
     assert caller.result("system_accountNextIndex", to_ss58(bytes(32))) == 0
 
 
-def test_the_fee_asked_before_is_the_fee_paid_after(caller: MethodCaller) -> None:
+def test_the_quoted_fee_is_the_fee_paid(caller: MethodCaller) -> None:
     raw = caller.chain.extrinsic(ALICE, BOB_ACCOUNT, 1, tip=5)
     fee = int(caller.result("payment_queryInfo", "0x" + raw.hex())["partialFee"])
     caller.chain.pool.submit(raw, 2, 0.0)
@@ -154,7 +154,7 @@ def test_the_list_of_methods_is_complete_and_documented(caller: MethodCaller) ->
     assert caller.result("state_getRuntimeVersion")["specName"] == "solvent"
 
 
-def test_the_rules_in_force_and_to_come(caller: MethodCaller) -> None:
+def test_the_active_and_scheduled_runtime_versions_are_reported(caller: MethodCaller) -> None:
     version = system.RUNTIME_VERSION.get(caller.chain.ledger.state())
     answer = {"version": version, "isReleased": version in DIGESTS, "newest": max(version, *DIGESTS), "upgrades": []}
     assert caller.result("system_rules") == answer

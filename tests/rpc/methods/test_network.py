@@ -19,7 +19,7 @@ ALICE, BOB = derive_seed("//Alice"), public_key(derive_seed("//Bob"))
 
 
 @pytest.mark.slow
-def test_a_full_node_tells_of_peers_votes_and_finality(tmp_path: Path) -> None:
+def test_a_full_node_reports_peers_votes_and_finality(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=3) as network:
         network.until(lambda: network.all_final(2), "two blocks are final on every node")
         full, validator = network.full, network.clients[0]

@@ -16,7 +16,7 @@ from tests.support.chain import account
 TENTH = 100_000_000
 
 
-def test_a_dispute_about_a_profile_is_listed_and_told_by_its_claim(tmp_path: Path) -> None:
+def test_a_dispute_about_a_profile_is_listed_and_described_by_its_claim(tmp_path: Path) -> None:
     chain = LedgerChain({"disputes": {"clock_blocks": 40}})
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     market.verifier("//Verifier1", "false-unfit")

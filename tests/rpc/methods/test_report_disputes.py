@@ -17,7 +17,7 @@ from tests.scenarios.tiny import tolerant_task
 from tests.support.chain import account
 
 
-def test_reports_are_listed_and_a_dispute_about_one_is_told_by_its_claim(tmp_path: Path) -> None:
+def test_reports_are_listed_and_a_dispute_about_one_is_described_by_its_claim(tmp_path: Path) -> None:
     chain = LedgerChain({"disputes": {"clock_blocks": 40}})
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     market.verifier("//Verifier1", "accuse")
@@ -39,7 +39,7 @@ def test_reports_are_listed_and_a_dispute_about_one_is_told_by_its_claim(tmp_pat
 
 
 @pytest.mark.extended
-def test_magnitudes_are_shown_with_what_they_are_good_for_and_a_dispute_about_one_is_told(tmp_path: Path) -> None:
+def test_magnitudes_are_shown_with_their_effect_and_a_dispute_about_one_is_described(tmp_path: Path) -> None:
     chain = LedgerChain({"disputes": {"clock_blocks": 40}})
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     (name, number), view = understate_unseen(market), View(chain, tmp_path)

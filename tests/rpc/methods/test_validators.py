@@ -34,7 +34,7 @@ def test_an_author_is_an_account_and_a_session_key_leads_to_it(tmp_path: Path) -
         view.indexes.close()
 
 
-def test_each_validator_is_shown_with_the_newest_rules_that_it_is_ready_for(tmp_path: Path) -> None:
+def test_each_validator_is_shown_with_the_newest_runtime_that_it_is_ready_for(tmp_path: Path) -> None:
     with Authorities(tmp_path / "db") as network:
         view = View(network, tmp_path)
         view.heard = {session_signer("Bob").public: 2}

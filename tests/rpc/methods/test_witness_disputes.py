@@ -15,7 +15,7 @@ from tests.scenarios.tiny import tiny_task
 POT = 1_000 * TOKEN
 
 
-def test_a_witness_dispute_is_told_by_the_claim_that_it_was_about(tmp_path: Path) -> None:
+def test_a_witness_dispute_is_described_by_its_claim(tmp_path: Path) -> None:
     chain = LedgerChain({"market": {"forced_rarity": 2**31}, "disputes": {"clock_blocks": 40}})
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     assert chain.submit("//Submitter", balances.Transfer(treasury.POT, POT)).ok

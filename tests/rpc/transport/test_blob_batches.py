@@ -192,7 +192,7 @@ def test_too_many_blobs_are_refused_before_they_are_decoded(both: tuple[Node, Cl
     assert f"length <= {MAX_BLOBS}" in answer.json()["error"]
 
 
-def test_other_bytes_from_a_node_are_not_taken(
+def test_wrong_bytes_from_a_node_are_rejected(
     both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     node, client = both

@@ -42,7 +42,7 @@ class Breaking:
             raise BlobUnavailable("the peer has gone")
 
 
-def test_a_download_that_breaks_off_is_resumed_by_the_client(
+def test_an_interrupted_download_is_resumed_by_the_client(
     both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, client = both
@@ -82,7 +82,7 @@ def test_a_download_from_the_socket_is_resumed_into_memory_and_into_files(
     ("error", "status"), [(BlobMissing, 404), (BlobUnavailable, 504), (BlobBusy, 503), (BlobQuotaExceeded, 507)]
 )
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
-def test_why_there_is_no_blob_is_told_by_the_status(
+def test_the_status_code_gives_the_reason_for_a_missing_blob(
     both: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, error: type[BlobError], status: int, method: str
 ) -> None:
     node, client = both
@@ -109,7 +109,7 @@ def test_a_blob_larger_than_asked_for_is_not_downloaded(both: tuple[Node, Client
         client.get_blob(root, max_bytes=1000)
 
 
-def test_who_uploads_what_was_only_fetched_becomes_its_owner(both: tuple[Node, Client]) -> None:
+def test_uploading_a_fetched_blob_makes_the_uploader_its_owner(both: tuple[Node, Client]) -> None:
     node, client = both
     put(node.blobs, DATA, owner="")
     root = tensor_root(DATA)
@@ -122,7 +122,7 @@ def test_who_uploads_what_was_only_fetched_becomes_its_owner(both: tuple[Node, C
     assert again.used(to_ss58(public_key(ALICE))) == len(DATA)
 
 
-def test_an_upload_can_be_asked_how_far_it_is(both: tuple[Node, Client]) -> None:
+def test_the_progress_of_an_upload_can_be_queried(both: tuple[Node, Client]) -> None:
     node, client = both
     root = tensor_root(DATA)
     part = node.blobs.begin(root, len(DATA), "somebody", 0)

@@ -104,7 +104,9 @@ def requests_for(method: str, dice: random.Random) -> list[dict[str, Any]]:
 
 
 @pytest.mark.extended
-def test_every_method_refuses_nonsense_in_json_rpc(running: Running, caplog: pytest.LogCaptureFixture) -> None:
+def test_every_method_refuses_invalid_input_with_a_json_rpc_error(
+    running: Running, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.ERROR)
     _, client = running
     dice = random.Random(5)
@@ -127,7 +129,7 @@ def test_every_method_refuses_nonsense_in_json_rpc(running: Running, caplog: pyt
 
 
 @pytest.mark.parametrize("body", BODIES, ids=range(len(BODIES)))
-def test_bodies_that_are_no_requests_are_answered_in_json_rpc(running: Running, body: bytes) -> None:
+def test_invalid_request_bodies_get_a_json_rpc_error(running: Running, body: bytes) -> None:
     _, client = running
     answer = httpx.post(client.url, content=body, timeout=30)
     assert is_json_rpc(answer.json()), answer.text[:500]
@@ -148,7 +150,7 @@ def test_a_batch_that_is_too_long_costs_its_caller_an_error(running: Running) ->
 @pytest.mark.parametrize(
     "path", ["/../../pyproject.toml", "/%2e%2e/table.py", "/lib/../../explorer/index.html", "/blobs/zz", "/x.py"]
 )
-def test_no_path_leads_out_of_the_page(running: Running, path: str) -> None:
+def test_no_path_escapes_the_explorer_folder(running: Running, path: str) -> None:
     # httpx would resolve the dots before it sends the path.
     with closing(HTTPConnection("127.0.0.1", running[0].rpc_port, timeout=30)) as connection:
         connection.request("GET", path)
@@ -167,7 +169,7 @@ def test_a_websocket_that_sends_bytes_is_answered_like_text(running: Running) ->
 
 
 @pytest.mark.extended
-def test_connections_that_come_and_go_leave_nothing_behind(running: Running) -> None:
+def test_connection_churn_leaks_nothing(running: Running) -> None:
     node, client = running
     for number in range(60):
         websocket = WebSocket(client.url, 30.0)

@@ -50,7 +50,7 @@ def settled(node: Node) -> bool:
     return node.server.gate.held == 0
 
 
-def test_floods_of_unfinished_calls_cost_the_greedy_and_not_the_modest(running: Running) -> None:
+def test_floods_of_unfinished_calls_affect_only_the_clients_that_send_them(running: Running) -> None:
     node, client = running
     with ExitStack() as stack:
         modest = stack.enter_context(begin_call(node.rpc_port, 20 * KIB, 20 * KIB + 60))
@@ -64,7 +64,7 @@ def test_floods_of_unfinished_calls_cost_the_greedy_and_not_the_modest(running: 
     assert settled(node)
 
 
-def test_calls_one_after_another_never_add_up(running: Running) -> None:
+def test_sequential_calls_do_not_accumulate(running: Running) -> None:
     node, client = running
     before = node.server.gate.overdrawn
     call = b'{"jsonrpc":"2.0","id":1,"method":"system_name"}'

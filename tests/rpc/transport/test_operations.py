@@ -41,7 +41,7 @@ def scrape(node: Node) -> str:
     return answer.text
 
 
-def test_metrics_tell_heights_and_calls(running: Running) -> None:
+def test_metrics_report_heights_and_calls(running: Running) -> None:
     node, client = running
     client.submit_and_wait(ALICE, "system", system.Remark(b"x"))
     with pytest.raises(RpcFailed):
@@ -79,12 +79,12 @@ def test_every_panel_of_the_dashboard_shows_a_metric_that_exists(running: Runnin
         assert shown <= known | voting, panel["title"]
 
 
-def test_a_metrics_port_that_is_taken_does_not_keep_a_node_from_running(running: Running, tmp_path: Path) -> None:
+def test_a_metrics_port_in_use_does_not_keep_a_node_from_running(running: Running, tmp_path: Path) -> None:
     with running_node(tmp_path, metrics_port=running[0].metrics_port) as (_, client):
         assert client.call("system_name") == "solvent"
 
 
-def test_a_healthy_node_says_so_and_a_stale_one_says_why(running: Running, tmp_path: Path) -> None:
+def test_health_reports_a_healthy_node_and_why_one_is_stale(running: Running, tmp_path: Path) -> None:
     answer = httpx.get(f"{running[1].url}/health")
     assert (answer.status_code, answer.json()["problems"]) == (200, [])
     with DevChain(tmp_path / "db") as chain:
@@ -121,7 +121,7 @@ def test_the_operator_sees_peers_keys_and_the_pool(running: Running) -> None:
     assert client.call("author_removeExtrinsic", ["0x" + "00" * 32]) == []
 
 
-def test_a_dry_run_tells_what_the_block_then_does_and_keeps_nothing(running: Running) -> None:
+def test_a_dry_run_predicts_the_blocks_result_and_changes_nothing(running: Running) -> None:
     _, client = running
     if client.head().number == 0:
         client.submit_and_wait(ALICE, "system", system.Remark(b"first"))
@@ -150,13 +150,13 @@ def test_runtime_functions_answer_with_encoded_values(running: Running) -> None:
         client.call("state_call", "AccountNonceApi_account_nonce", "0x00")
 
 
-def test_nobody_votes_where_one_author_makes_every_block(running: Running) -> None:
+def test_a_single_author_chain_has_no_finality_votes(running: Running) -> None:
     with pytest.raises(RpcFailed, match="no finality votes"):
         running[1].call("grandpa_roundState")
     assert running[1].call("grandpa_proveFinality", 0) is None
 
 
-def test_a_rate_limit_refuses_what_is_too_much_and_recovers_nothing_else(tmp_path: Path) -> None:
+def test_a_rate_limit_refuses_excess_calls_but_not_health_checks(tmp_path: Path) -> None:
     with (
         running_node(tmp_path, rpc=RpcSettings(RpcLimits(rate=5))) as (_, patient),
         Client(patient.url, rate_patience=0) as client,

@@ -31,7 +31,7 @@ def view(tmp_path_factory: pytest.TempPathFactory) -> Iterator[View]:
     "body",
     [b"", b"{", b"\xff\xfe", b'{"jsonrpc": NaN}', b"[" * 100_000, b"1" * 5000, b"nul"],
 )
-def test_bytes_that_are_no_json_are_a_parse_error(view: View, body: bytes) -> None:
+def test_invalid_json_is_a_parse_error(view: View, body: bytes) -> None:
     assert ask_bytes(view, body)["error"]["code"] == -32700
 
 
@@ -52,7 +52,7 @@ def test_bytes_that_are_no_json_are_a_parse_error(view: View, body: bytes) -> No
         {"jsonrpc": "2.0", "id": 1.5, "method": "system_name"},
     ],
 )
-def test_what_is_no_request_is_an_invalid_request(view: View, request_: Any) -> None:
+def test_json_that_is_not_a_request_is_an_invalid_request(view: View, request_: Any) -> None:
     assert ask_bytes(view, json.dumps(request_).encode())["error"]["code"] == -32600
 
 
@@ -150,7 +150,7 @@ def test_a_method_must_declare_exactly_its_parameters() -> None:
             """A method."""
 
 
-def test_a_block_that_is_not_known_is_said_so(view: View) -> None:
+def test_an_unknown_block_is_reported(view: View) -> None:
     unknown = "0x" + "11" * 32
     assert ask(view, "chain_getBlock", unknown)["result"] is None
     assert ask(view, "chain_getHeader", unknown)["result"] is None

@@ -74,7 +74,7 @@ def test_the_answer_comes_before_the_first_notification(websocket: WebSocket) ->
     assert "id" not in first
 
 
-def test_every_head_is_announced_once_and_in_order_to_who_reads(running: Running) -> None:
+def test_every_head_is_announced_once_and_in_order_to_a_reading_subscriber(running: Running) -> None:
     _, client = running
     with client.subscribe("chain_subscribeNewHeads") as heads, client.subscribe("explorer_subscribeBlocks") as blocks:
         seen = [heads.next_within(10.0) for _ in range(4)]
@@ -112,7 +112,7 @@ def test_a_subscription_is_only_ended_by_its_own_kind(websocket: WebSocket) -> N
     assert call(websocket, "state_unsubscribeStorage", identity)["result"] is True
 
 
-def test_storage_subscribers_hear_of_each_change(running: Running) -> None:
+def test_storage_subscribers_are_notified_of_each_change(running: Running) -> None:
     _, client = running
     key = "0x" + balances.ACCOUNTS.key(public_key(BOB)).hex()
     with client.subscribe("state_subscribeStorage", [key]) as changes:
@@ -124,7 +124,7 @@ def test_storage_subscribers_hear_of_each_change(running: Running) -> None:
     assert new.free == old.free + 12345
 
 
-def test_who_follows_a_part_of_the_state_hears_only_of_blocks_that_change_it(running: Running) -> None:
+def test_a_subscriber_to_part_of_the_state_is_notified_only_of_blocks_that_change_it(running: Running) -> None:
     _, client = running
     prefix = "0x" + balances.ACCOUNTS.key(public_key(BOB)).hex()
     with client.subscribe("state_subscribeChanges", [prefix]) as changes:
@@ -154,7 +154,7 @@ def test_subscribing_over_http_says_to_open_a_websocket(running: Running) -> Non
         running[1].call("chain_subscribeNewHeads")
 
 
-def test_too_many_subscriptions_are_refused_and_the_others_go_on(websocket: WebSocket) -> None:
+def test_too_many_subscriptions_are_refused_and_the_others_continue(websocket: WebSocket) -> None:
     for _ in range(LIMITS.subscriptions):
         assert "result" in call(websocket, "state_subscribeStorage", [])
         json_rpc = call(websocket, "state_unsubscribeStorage", "nothing")
@@ -163,7 +163,7 @@ def test_too_many_subscriptions_are_refused_and_the_others_go_on(websocket: WebS
     assert call(websocket, "system_name")["result"] == "solvent"
 
 
-def test_a_message_above_the_limit_costs_the_connection(running: Running) -> None:
+def test_a_message_above_the_limit_closes_the_connection(running: Running) -> None:
     with WebSocket(running[1].url, 10.0) as websocket:
         websocket.send(" " * (LIMITS.message_bytes + 100_000))
         with pytest.raises((SubscriptionEnded, NodeUnreachable)):
@@ -171,7 +171,7 @@ def test_a_message_above_the_limit_costs_the_connection(running: Running) -> Non
     assert running[1].call("system_name") == "solvent"
 
 
-def test_more_connections_than_allowed_are_closed_and_room_comes_back(running: Running) -> None:
+def test_more_connections_than_allowed_are_closed_and_slots_are_released(running: Running) -> None:
     _, client = running
     held = []
     try:
@@ -210,7 +210,7 @@ def test_a_subscriber_that_reads_nothing_holds_up_nobody(running: Running) -> No
         assert client.head().number > before
 
 
-def test_a_page_of_another_site_may_not_ask(running: Running) -> None:
+def test_a_cross_origin_request_is_refused(running: Running) -> None:
     _, client = running
     http = client._transport.http
     body = {"jsonrpc": "2.0", "id": 1, "method": "system_name"}
@@ -267,7 +267,7 @@ def test_a_refused_upgrade_closes_its_connection_without_an_error(
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_garbage_on_the_wire_costs_one_connection(running: Running) -> None:
+def test_garbage_on_the_wire_closes_one_connection(running: Running) -> None:
     node, client = running
     upgrade = (
         b"GET / HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"

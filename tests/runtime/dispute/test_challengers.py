@@ -117,7 +117,9 @@ SILENCES = [
     except_cases=["job0-segment_root-segment", "job5-select-step", "job11-group-trace", "job14-reveal-state"]
 )
 @pytest.mark.parametrize(("job", "phase", "level"), SILENCES)
-def test_whoever_is_silent_at_any_level_loses(job: tuple[Toy, Fault], phase: Phase, level: Level) -> None:
+def test_a_party_that_misses_its_deadline_at_any_level_loses(
+    job: tuple[Toy, Fault], phase: Phase, level: Level
+) -> None:
     silent = Party.CHALLENGER if phase in (Phase.SELECT, Phase.ELEMENT, Phase.OPERAND) else Party.DEFENDER
     played = silenced(*job, silent, phase, level)
     assert played.silent is silent

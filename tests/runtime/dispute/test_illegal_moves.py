@@ -59,7 +59,7 @@ def tampered(value: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize(("toy", "game", "move"), [one for one in POSITIONS if turn(one[1]) is Party.DEFENDER])
-def test_the_nonsense_of_an_adversary_is_refused_at_every_level(toy: Toy, game: Game, move: Move) -> None:
+def test_invalid_moves_are_refused_at_every_level(toy: Toy, game: Game, move: Move) -> None:
     refuse(toy, game, garble(disputes.Play(0, 0, move)).move)
 
 

@@ -206,7 +206,7 @@ def test_a_false_challenge_pays_its_bond_to_the_solver_and_clears_nothing() -> N
 @pytest.mark.extended(except_cases=["5"])
 @pytest.mark.thorough(except_cases=["5"])
 @pytest.mark.parametrize("moves", range(8))
-def test_whoever_falls_silent_after_any_move_loses_by_the_clock(moves: int) -> None:
+def test_a_party_that_stops_after_any_move_loses_by_timeout(moves: int) -> None:
     market = DisputeMarket()
     market.open()
     assert market.play(moves=moves) == moves
@@ -222,7 +222,7 @@ def test_whoever_falls_silent_after_any_move_loses_by_the_clock(moves: int) -> N
     assert market.dispute().status == f"{verdict.winner}_won"
 
 
-def test_thinking_uses_up_only_the_own_clock() -> None:
+def test_a_party_uses_up_only_its_own_clock() -> None:
     market = DisputeMarket()
     market.open()
     before = market.dispute()
@@ -234,7 +234,7 @@ def test_thinking_uses_up_only_the_own_clock() -> None:
 
 
 @pytest.mark.extended
-def test_all_who_are_right_play_to_the_end_and_share() -> None:
+def test_all_correct_challengers_play_to_the_end_and_share_the_reward() -> None:
     market = DisputeMarket(clock_blocks=200)
     others = ["//Verifier3", "//Verifier4"]
     market.open_all((ALICE, 2), *((who, 2) for who in others))
@@ -264,7 +264,7 @@ def test_the_whole_descent_can_be_read_from_the_chain() -> None:
     assert disputes.LINES.get(market.state, market.task) is None
 
 
-def test_an_opening_is_refused_to_those_who_may_not() -> None:
+def test_ineligible_accounts_cannot_open_a_dispute() -> None:
     market = DisputeMarket()
     market.reject(market.solver, disputes.Open(market.task, 2), "CommitFirst")
     market.reject(ALICE, disputes.Open(market.task, 2), "CommitFirst")
@@ -359,7 +359,7 @@ def test_no_clock_runs_until_the_replay_for_a_root_can_be_done() -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other() -> None:
+def test_replays_that_several_disputes_require_of_one_party_are_queued() -> None:
     market = DisputeMarket(HONEST, gas_per_block=1)
     market.open_all((ALICE, 2), ("//Verifier3", 1), (BOB, 2))
     first, second, third = (market.dispute(number) for number in range(3))
@@ -371,7 +371,7 @@ def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other
 
 
 @pytest.mark.extended
-def test_nobody_loses_by_the_clock_while_somebody_else_fills_the_blocks() -> None:
+def test_nobody_loses_by_timeout_while_somebody_else_fills_the_blocks() -> None:
     market = DisputeMarket(HONEST, clock_blocks=20)
     market.open_all((ALICE, 2), (BOB, 2))
     market.play(moves=2)

@@ -74,7 +74,7 @@ def test_a_magnitude_is_the_euclidean_distance_of_two_states_and_claims_name_it(
     assert claim == toy.claim_of(tracer)
 
 
-def test_a_comparison_ends_in_the_root_of_its_figures() -> None:
+def test_a_comparison_ends_in_the_root_of_its_measurements() -> None:
     tracer = comparison().tracer()
     (figures,) = tracer.state_values(1)
     assert tracer.state_roots()[-1] == figures_root(bytes(figures), 1)
@@ -96,7 +96,7 @@ def faults() -> list[tuple[Toy, Fault]]:
 
 
 @pytest.mark.parametrize("number", range(5))
-def test_who_is_wrong_loses(number: int) -> None:
+def test_the_party_that_is_wrong_loses(number: int) -> None:
     toy, fault = faults()[number]
     assert play_fault(toy, fault).winner is Party.CHALLENGER
     assert play_false_alarm(toy, fault).winner is Party.DEFENDER

@@ -45,7 +45,7 @@ class RecordingSession:
         return [play.dispute for play in self.sent[-1]]
 
 
-def test_replays_are_done_one_by_one_and_what_is_at_hand_goes_out_together() -> None:
+def test_replays_run_one_by_one_and_ready_moves_are_sent_together() -> None:
     market = DisputeMarket(HONEST)
     numbers = market.open_all(*CROWD)
     session = RecordingSession(market)

@@ -44,7 +44,7 @@ def table() -> Iterator[str]:
         yield f"| {one.who} | {one.deed} | {time} | {lost} |"
 
 
-def test_the_table_in_the_documents_is_what_the_rules_say() -> None:
+def test_the_table_in_the_manual_matches_the_runtime() -> None:
     rows = "\n".join(table())
     assert rows in DOCUMENT.read_text(encoding="utf-8"), f"docs/design/incentives.md should say:\n{rows}"
 
@@ -85,7 +85,7 @@ def fail_segment(market: Market) -> None:
         (FOLLOW_UP, fail_segment),
     ],
 )
-def test_who_is_away_loses_a_part_of_the_fee_however_full_the_pot_is(
+def test_an_offline_worker_loses_a_part_of_the_fee_however_full_the_pot_is(
     pot: int, duty: tasks.Duty, drive: Callable[[Market], object]
 ) -> None:
     market = rich(pot)
@@ -100,7 +100,7 @@ def test_who_is_away_loses_a_part_of_the_fee_however_full_the_pot_is(
     assert market.worker(who).locked == 0
 
 
-def test_deadlines_leave_time_for_what_has_to_be_moved() -> None:
+def test_deadlines_leave_time_for_data_transfers() -> None:
     """A gigabyte of weights, and a checkpoint after every step: 101 GiB to publish, at half a MiB a second."""
     width = 2**28
     train, init = training_program(width, 1), init_program(width)
@@ -118,7 +118,7 @@ def test_deadlines_leave_time_for_what_has_to_be_moved() -> None:
         tasks.validate_submission(encode(long), encode(train), encode(init), LIVE_MARKET)
 
 
-def test_a_block_carries_what_its_network_moves_in_its_time() -> None:
+def test_the_bytes_allowed_per_block_follow_bandwidth_and_block_time() -> None:
     """Half a MiB a second among strangers, whatever the slots; 16 where one author makes all blocks."""
     slow = replace(MAINNET.block, slot_milliseconds=6_000)
     assert [carried_bytes(block) for block in (MAINNET.block, slow)] == [FETCHED_BYTES, 3 * FETCHED_BYTES]
@@ -138,7 +138,7 @@ def test_large_states_are_not_waited_for_on_a_chain_on_one_machine() -> None:
     assert windows[0] - windows[1] == 256 - 16
 
 
-def test_a_spec_that_leaves_no_time_for_bytes_takes_none_from_its_solver() -> None:
+def test_a_solver_gets_the_estimated_time_even_if_the_spec_omits_transfer_time() -> None:
     """Clients that know nothing of it go on: the chain gives more than they ask for."""
     market = Market().to_assigned()
     state, record = market.state, market.record
@@ -148,7 +148,7 @@ def test_a_spec_that_leaves_no_time_for_bytes_takes_none_from_its_solver() -> No
     assert market.record.deadline == market.number - 1 + 50 > market.number + SPEC.training_blocks
 
 
-def test_a_full_pot_does_not_keep_verifiers_from_work_that_was_found_to_have_some() -> None:
+def test_a_full_pot_does_not_raise_a_verifiers_stake_above_the_estimate() -> None:
     """What is asked of their bonds when the solver is drawn is what is locked later."""
     market = Market(verifiers=3, spec=replace(SPEC, verifiers=1, price_limit=200_000_000))
     market.submit("//Alice", balances.Transfer(treasury.POT, 10_000 * TOKEN))
@@ -182,7 +182,7 @@ def test_a_solver_that_was_training_at_the_upgrade_still_repays_the_profile() ->
     assert market.owned("//Submitter") - before == penalty
 
 
-def test_nobody_makes_a_window_for_challenges_short_on_a_development_chain() -> None:
+def test_nobody_can_shorten_a_challenge_window_on_a_development_chain() -> None:
     """It makes five blocks a second at most. Networks whose blocks come at their time keep their figures."""
     assert renew(DEV).market.challenge_blocks >= 6 * 5
     assert renew(TESTNET).market == TESTNET.market

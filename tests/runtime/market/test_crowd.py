@@ -94,7 +94,7 @@ def run(seed: int, blocks: int) -> Crowd:
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["2"])
 @pytest.mark.parametrize("seed", [1, 2])
-def test_whatever_a_crowd_does_nobody_honest_loses_and_no_lie_that_somebody_looks_at_settles(seed: int) -> None:
+def test_in_a_random_market_no_honest_player_loses_and_no_checked_lie_settles(seed: int) -> None:
     run(seed, 150)
 
 
@@ -106,13 +106,13 @@ def told_to(seed: int) -> frozenset[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", MANY)
-def test_a_longer_crowd_does_no_wrong_either(seed: int) -> None:
+def test_a_longer_random_market_keeps_the_same_invariants(seed: int) -> None:
     assert "Settled" in told_to(seed)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # alone, it has to run all crowds itself
-def test_many_crowds_meet_with_everything_that_the_market_tells_of() -> None:
+def test_many_random_markets_cover_the_markets_events() -> None:
     """Some events take a rare coincidence, so more crowds are run as long as one is missing."""
     pallets = (tasks, profiles, proofs, disputes, reports, jackpot)
     told = {name for pallet in pallets for name in pallet.PALLET.events}

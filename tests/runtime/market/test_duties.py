@@ -137,7 +137,7 @@ with_and_without_proxy = pytest.mark.parametrize("has_proxy", [False, True], ids
 
 
 @with_and_without_proxy
-def test_a_solver_without_means_answers_every_free_demand_at_no_cost(has_proxy: bool) -> None:
+def test_a_solver_without_funds_answers_every_free_demand_at_no_cost(has_proxy: bool) -> None:
     with Market() as market:
         task = without_means(market, SOLVER, has_proxy, WIDE)
         market.to_window(task)
@@ -153,7 +153,7 @@ def test_a_solver_without_means_answers_every_free_demand_at_no_cost(has_proxy: 
 
 
 @with_and_without_proxy
-def test_a_solver_without_means_wins_many_disputes_at_once(has_proxy: bool) -> None:
+def test_a_solver_without_funds_wins_many_disputes_at_once(has_proxy: bool) -> None:
     with Market() as market:
         for name in STRANGERS:
             market.join(name, "whistleblower", "accuse")
@@ -242,7 +242,7 @@ def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> No
 
 @with_and_without_proxy
 @pytest.mark.parametrize("solver", ["corrupt", "withhold"])
-def test_a_verifier_without_means_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
+def test_a_verifier_without_funds_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
     with Market() as market:
         task = without_means(market, VERIFIER, has_proxy, PLAN, solver=solver)
         market.run(lambda: account(SOLVER) in market.slashes(task))
@@ -252,7 +252,7 @@ def test_a_verifier_without_means_demands_states_and_refutes_a_false_proof(has_p
 
 
 @with_and_without_proxy
-def test_a_verifier_without_means_audits_and_pays_its_tab_from_its_pay(has_proxy: bool) -> None:
+def test_a_verifier_without_funds_audits_and_pays_its_tab_from_its_pay(has_proxy: bool) -> None:
     with Market() as market:
         task = without_means(market, VERIFIER, has_proxy, PLAN)
         market.to_window(task)
@@ -413,7 +413,7 @@ def test_a_challenger_that_wins_has_paid_for_all_moves(bond: int) -> None:
         assert unpaid <= 0
 
 
-def test_a_cheat_without_means_contests_a_true_report_only_while_its_reserve_pays_for_that() -> None:
+def test_a_cheat_without_funds_contests_a_true_report_only_while_its_reserve_pays_for_that() -> None:
     plan = TaskPlan(segments=1, interval=2, audits=1, fee=7 * TOKEN, mode=tasks.TOLERANT, training_blocks=500)
     with Market() as market:
         task = without_means(market, SOLVER, True, plan)

@@ -18,7 +18,7 @@ def has_room(market: Market, suri: str, args: Record) -> bool:
     return definition.is_operational(market.state, account(suri), args)
 
 
-def test_a_solver_finds_room_to_accept_its_task_and_to_register_its_proof_while_that_is_due() -> None:
+def test_a_solver_finds_block_space_to_accept_its_task_and_to_register_its_proof_while_that_is_due() -> None:
     market = Market().to_assigned()
     accept, register = tasks.Accept(market.task), market.registration()
     assert (has_room(market, market.solver, accept), has_room(market, market.solver, register)) == (True, False)
@@ -26,7 +26,7 @@ def test_a_solver_finds_room_to_accept_its_task_and_to_register_its_proof_while_
     assert (has_room(market, market.solver, accept), has_room(market, market.solver, register)) == (False, True)
 
 
-def test_a_drawn_verifier_finds_room_to_accept_its_audit() -> None:
+def test_a_drawn_verifier_finds_block_space_to_accept_its_audit() -> None:
     market = Market().to_auditing()
     verifier = market.auditors("drawn")[0]
     accept = proofs.AcceptAudit(market.task, SALT, SALT)
@@ -35,7 +35,7 @@ def test_a_drawn_verifier_finds_room_to_accept_its_audit() -> None:
     assert not has_room(market, verifier, accept)
 
 
-def test_a_profile_finds_its_verifier_and_those_who_doubt_it_in_time() -> None:
+def test_accepting_and_challenging_a_profile_are_operational_calls_when_due() -> None:
     market = Tolerant().to_sought()
     while not list(profiles.PROFILES.items(market.state)):
         market.skip(1)

@@ -63,7 +63,7 @@ def test_a_verifier_that_is_right_needs_no_money_to_prove_it() -> None:
     assert market.owned(verifier) >= before + stake // 2
 
 
-def test_its_bond_is_held_when_the_dispute_opens_and_a_winner_has_its_reserve_again() -> None:
+def test_a_verifiers_bond_is_held_when_the_dispute_opens_and_a_winner_gets_its_reserve_back() -> None:
     market, verifier = disputing()
     job = (account(verifier), market.task)
     bond = disputes.require_open(market.state, 0)[0].bond
@@ -75,7 +75,7 @@ def test_its_bond_is_held_when_the_dispute_opens_and_a_winner_has_its_reserve_ag
     assert market.worker(verifier).bond == BOND
 
 
-def test_one_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_rest_of_its_bond() -> None:
+def test_a_verifier_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_rest_of_its_bond() -> None:
     market, verifier = disputing()
     commit_bond(market, verifier)
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
@@ -86,7 +86,7 @@ def test_one_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_res
     assert market.owned(market.solver) - before == bond - disputes.parameters(market.state).bond // 2
 
 
-def test_so_does_one_that_wrongly_fails_the_initialisation_of_a_tolerant_task() -> None:
+def test_a_verifier_that_wrongly_fails_a_tolerant_initialisation_pays_the_whole_dispute() -> None:
     market = Tolerant()
     market.to_opened()
     verifier = market.auditors()[0]
@@ -100,7 +100,7 @@ def test_so_does_one_that_wrongly_fails_the_initialisation_of_a_tolerant_task() 
 
 
 @pytest.mark.parametrize("spare", [50 * TOKEN, 1_000, 0])
-def test_in_a_job_without_a_reserve_it_pays_as_far_as_its_bond_backs_no_job(spare: int) -> None:
+def test_in_a_job_without_a_reserve_a_verifier_pays_as_far_as_its_bond_backs_no_job(spare: int) -> None:
     """As in jobs that were given under version 1 of the rules."""
     market = Market(verdict_blocks=40).to_opened()
     verifier = market.auditors()[0]

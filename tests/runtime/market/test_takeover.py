@@ -51,7 +51,7 @@ def finish(market: Market) -> None:
 
 
 @pytest.mark.parametrize("drive", STAGES)
-def test_a_task_at_any_point_settles(drive: Callable[[Market], Market]) -> None:
+def test_a_task_settles_whatever_its_stage_at_the_upgrade(drive: Callable[[Market], Market]) -> None:
     market = Market(verdict_blocks=12, audit_acceptance_blocks=12)
     drive(market)
     take_over(market)
@@ -59,7 +59,7 @@ def test_a_task_at_any_point_settles(drive: Callable[[Market], Market]) -> None:
     assert not market.record.slashes
 
 
-def test_verifiers_whose_secrets_are_due_get_the_time_of_these_rules() -> None:
+def test_verifiers_whose_secrets_are_due_get_the_deadline_of_the_new_runtime() -> None:
     """Under version 1 everybody had to open them, and half of `reveal_blocks` for that."""
     market = FullPotMarket(NEVER)
     market.commit(WHISTLEBLOWERS[0], market.truth)

@@ -55,7 +55,7 @@ class PrivateMarket(Market):
         return self
 
 
-def test_an_owner_keeps_the_list_that_workers_ask_to_join() -> None:
+def test_an_owner_manages_the_allowlist_that_workers_ask_to_join() -> None:
     market, before = Market(), {}
     for who in ("//Solver0", "//Solver1", OWNER):
         before[who] = balances.account(market.state, account(who)).held
@@ -86,7 +86,7 @@ def test_an_owner_keeps_the_list_that_workers_ask_to_join() -> None:
     assert {who: balances.account(market.state, account(who)).held for who in before} == before
 
 
-def test_a_full_group_takes_nobody_else() -> None:
+def test_a_full_group_accepts_no_more_members() -> None:
     market = Market()
     market.submit(OWNER, groups.Create(GROUP))
     everybody = tuple(bytes([number]) * 32 for number in range(groups.MAXIMUM_MEMBERS))
@@ -96,14 +96,14 @@ def test_a_full_group_takes_nobody_else() -> None:
     market.reject(OWNER, groups.Admit(GROUP, account("//Solver0")), "GroupFull")
 
 
-def test_only_those_who_can_read_a_task_are_drawn_for_it() -> None:
+def test_only_a_tasks_readers_are_drawn_for_it() -> None:
     market = PrivateMarket()
     market.to_settled()
     assert market.solver in CHOSEN
     assert {*market.auditors()} <= {*CHOSEN}
 
 
-def test_nobody_is_drawn_who_has_left_the_group_since() -> None:
+def test_a_reader_that_has_left_the_group_is_not_drawn() -> None:
     market = PrivateMarket(GROUP)
     market.submit(OWNER, groups.Remove(GROUP, account("//Solver3")))
     market.reject(SUBMITTER, market.submit_for(), "BadReaders")
@@ -126,7 +126,7 @@ def test_released_workers_keep_their_bonds_whole() -> None:
     assert market.worker("//Solver3").bond == market.worker("//Solver4").bond == 100 * TOKEN
 
 
-def test_others_can_neither_challenge_nor_bet() -> None:
+def test_non_readers_can_neither_challenge_nor_bet() -> None:
     market = PrivateMarket(challenge_blocks=12)
     market.to_window()
     friend, stranger = WHISTLEBLOWERS
@@ -143,7 +143,7 @@ def test_others_can_neither_challenge_nor_bet() -> None:
                 market.reject(who, call, "NotAReader")
 
 
-def test_the_common_pot_has_nothing_to_do_with_such_a_task() -> None:
+def test_a_private_task_takes_no_part_in_the_jackpot_pool() -> None:
     """Neither the submitter nor who bets pays into it, and a forced error wins nothing from it."""
     market = PrivateMarket(forced_rarity=1)
     market.submit("//Alice", balances.Transfer(treasury.POT, 500 * TOKEN))
@@ -161,13 +161,13 @@ def test_the_common_pot_has_nothing_to_do_with_such_a_task() -> None:
     assert "jackpot" not in {payment.role for payment in market.record.payments}
 
 
-def test_a_task_like_any_other_pays_into_the_pot() -> None:
+def test_a_public_task_pays_into_the_pot() -> None:
     market = Market()
     market.to_settled()
     assert "jackpot" in {payment.role for payment in market.record.payments}
 
 
-def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> None:
+def test_an_invalid_reader_list_is_refused_with_the_task() -> None:
     market = PrivateMarket()
     wrong = (
         {"keys": keys_for(SUBMITTER)},
@@ -183,7 +183,7 @@ def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> Non
     assert not tasks.TASKS.contains(market.state, market.task)
 
 
-def test_keys_are_changed_for_fewer_readers_and_never_for_more() -> None:
+def test_keys_are_rotated_for_fewer_readers_and_never_for_more() -> None:
     market = PrivateMarket()
     two = bytes(BOX_BYTES + 2 * KEY_BYTES)
     fewer = groups.ChangeKeys(market.task, keys_for(SUBMITTER, *CHOSEN[1:], box=two), bytes(32))
@@ -200,7 +200,7 @@ def test_keys_are_changed_for_fewer_readers_and_never_for_more() -> None:
     market.reject(SUBMITTER, fewer, "BadReaders")
 
 
-def test_only_readers_go_on_from_where_such_a_task_ended() -> None:
+def test_only_readers_can_continue_a_private_task() -> None:
     market = PrivateMarket()
     market.to_settled()
     assert groups.READERS.contains(market.state, market.task)
@@ -210,7 +210,7 @@ def test_only_readers_go_on_from_where_such_a_task_ended() -> None:
     market.reject(SUBMITTER, submission, "WrongBase")  # it may, and would have to name the tensors
 
 
-def test_what_never_trained_is_forgotten_with_its_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_task_that_never_trained_is_pruned_with_its_readers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "RETENTION", 5)
     market = PrivateMarket()
     market.to_pooled()

@@ -27,7 +27,7 @@ class ClaimedMagnitudesMarket(Tolerant):
         return self.told
 
 
-def test_every_verifier_audits_the_segment_that_moved_the_state_farthest_besides_those_that_it_draws() -> None:
+def test_every_verifier_audits_the_segment_of_the_largest_magnitude_besides_those_that_it_draws() -> None:
     market = ClaimedMagnitudesMarket(spec=replace(TOLERANT, audits=1), largest_audits=1)
     market.to_drawn()
     for verifier in market.auditors():
@@ -38,7 +38,7 @@ def test_every_verifier_audits_the_segment_that_moved_the_state_farthest_besides
     assert max(market.audit(verifier).gas for verifier in market.auditors()) <= market.record.estimate.audit_gas
 
 
-def test_a_tolerant_proof_says_of_every_training_segment_how_far_it_moved_the_state_and_an_exact_one_of_none() -> None:
+def test_a_tolerant_proof_has_a_magnitude_for_every_training_segment_and_an_exact_one_has_none() -> None:
     market = Tolerant().to_training()
     good = market.registration()
     for wrong in ((), good.magnitudes[:-1], (*good.magnitudes, 0)):
@@ -52,7 +52,7 @@ words = st.one_of(st.sampled_from((0, bits(1.0), INFINITY, NAN, NEGATIVE, 2**32 
 
 
 @given(st.lists(words, min_size=1, max_size=40), st.integers(0, 4), st.integers(0, 40))
-def test_whatever_a_solver_says_the_largest_are_found_and_no_more_than_are_paid_for(
+def test_the_largest_of_any_magnitudes_are_found_and_no_more_than_are_paid_for(
     told: list[int], largest: int, refuted: int
 ) -> None:
     found = find_largest(told, largest)
@@ -65,7 +65,7 @@ def test_whatever_a_solver_says_the_largest_are_found_and_no_more_than_are_paid_
     assert required == tuple(sorted({*found, refuted} - {0}))
 
 
-def test_what_is_no_number_counts_as_farthest_and_of_equals_the_first() -> None:
+def test_nan_counts_as_the_largest_magnitude_and_ties_go_to_the_first() -> None:
     assert find_largest([bits(5.0), INFINITY, NAN, bits(7.0), NAN], 3) == [3, 5, 2]
     assert find_largest([bits(1.0)] * 4, 2) == [1, 2]
     assert find_largest([0, bits(1e-45), bits(3e38)], 2) == [3, 2]
@@ -80,7 +80,7 @@ def revelation(segment: int, number: int = 0) -> magnitudes.Reveal:
     return magnitudes.Reveal(number, segment, SALT, (tensor(f"end {segment - 1}"),), (tensor(f"end {segment}"),))
 
 
-def test_who_finds_a_false_magnitude_voids_the_proof_and_no_verifier_is_to_blame() -> None:
+def test_refuting_a_magnitude_voids_the_proof_and_penalizes_no_verifier() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     solver, verifiers = market.solver, market.auditors()
     segment, stake = market.segments(verifiers[0])[1], market.record.estimate.solver_lock
@@ -101,7 +101,7 @@ def test_who_finds_a_false_magnitude_voids_the_proof_and_no_verifier_is_to_blame
     assert (market.record.status, market.board.phase) == ("pooled", "void")
 
 
-def test_who_disputes_a_true_magnitude_pays_the_solver_and_the_task_settles() -> None:
+def test_a_challenger_of_a_true_magnitude_pays_the_solver_and_the_task_settles() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     market.submit(BERT, commitment(market, BERT, 2))
     market.to_exposed()
@@ -113,7 +113,7 @@ def test_who_disputes_a_true_magnitude_pays_the_solver_and_the_task_settles() ->
     market.until("settled")
 
 
-def test_a_verifier_may_challenge_what_its_report_does_not_speak_of() -> None:
+def test_a_verifier_may_challenge_what_its_report_does_not_cover() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     verifier = market.auditors()[0]
     market.submit(verifier, commitment(market, verifier, 4))

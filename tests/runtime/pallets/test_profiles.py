@@ -44,7 +44,7 @@ def test_a_fit_task_goes_to_the_pool_and_its_verifier_is_paid_out_of_the_escrow(
     assert market.record.attempt == 1
 
 
-def test_an_unfit_task_fails_before_anybody_trains_and_the_rest_of_the_escrow_goes_back() -> None:
+def test_an_unfit_task_fails_before_anybody_trains_and_the_rest_of_the_escrow_is_refunded() -> None:
     market = Tolerant()
     rich = market.owned(SUBMITTER)
     market.to_profiling()
@@ -62,7 +62,7 @@ def test_an_unfit_task_fails_before_anybody_trains_and_the_rest_of_the_escrow_go
 
 
 @pytest.mark.parametrize("place", range(3))
-def test_every_noisy_end_counts_like_one_that_a_solver_might_have(place: int) -> None:
+def test_every_noisy_end_state_is_judged_like_a_solvers(place: int) -> None:
     market = Tolerant()
     noise = [1e-6] * 3
     noise[place] = 2e-3
@@ -71,7 +71,7 @@ def test_every_noisy_end_counts_like_one_that_a_solver_might_have(place: int) ->
 
 
 @pytest.mark.parametrize("number", [float("nan"), float("inf")])
-def test_a_task_that_diverges_is_unfit_and_is_told_why(number: float) -> None:
+def test_a_task_that_diverges_is_unfit_and_the_reason_is_given(number: float) -> None:
     market = Tolerant().to_profiling()
     market.submit(market.profiler, market.profile(1e-6, 1e-6, number))
     assert not market.events(profiles.TaskProfiled)[0].fit
@@ -89,7 +89,7 @@ def test_exact_tasks_are_not_profiled_and_pay_nothing_for_it() -> None:
     assert tolerant.profile_gas > 4 * tasks.replayed_gas(TOLERANT, exact, (1,)), "four replays and a comparison"
 
 
-def test_a_silent_verifier_loses_a_little_and_another_one_profiles() -> None:
+def test_a_silent_verifier_pays_a_small_fine_and_another_one_profiles() -> None:
     market = Tolerant().to_sought()
     while market.record.deadline:
         market.skip(1)
@@ -113,7 +113,7 @@ def test_a_task_that_no_verifier_profiles_in_time_expires_with_a_refund() -> Non
     assert [role for _, role, _ in paid(market)] == ["listing", "refund"]
 
 
-def test_a_submitter_may_take_a_task_back_until_a_verifier_works_on_it() -> None:
+def test_a_submitter_may_cancel_a_task_until_a_verifier_works_on_it() -> None:
     market = Tolerant().to_profiling()
     market.reject(SUBMITTER, tasks.Cancel(market.task), "WrongStatus")
     waiting = Tolerant(verifiers=0).to_sought()
@@ -142,7 +142,7 @@ def to_hearing(market: Tolerant, *challenges: tuple[str, int], noise: tuple[floa
 
 
 @pytest.mark.parametrize("noise", [(1e-6,) * 3, (FAR,) * 3], ids=["fit", "unfit"])
-def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_anew(
+def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_again(
     noise: tuple[float, ...],
 ) -> None:
     market = Tolerant()
@@ -167,7 +167,7 @@ def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_
     assert liar not in market.auditors()
 
 
-def test_an_honest_verifier_keeps_the_bond_of_whoever_disputes_it_and_the_task_waits_for_that() -> None:
+def test_an_honest_verifier_keeps_the_bond_of_its_challenger_and_the_task_waits_for_that() -> None:
     market = Tolerant()
     verifier = to_hearing(market, (ANNA, 1))
     market.submit(ANNA, revelation(market, 0, 1))
@@ -180,7 +180,7 @@ def test_an_honest_verifier_keeps_the_bond_of_whoever_disputes_it_and_the_task_w
     assert market.owned(verifier) == before + bond - to_treasury + fee
 
 
-def test_all_who_refute_a_profile_share_and_who_never_opens_its_challenge_loses_the_bond() -> None:
+def test_challengers_that_refute_a_profile_share_the_reward_and_one_that_never_reveals_loses_its_bond() -> None:
     market = Tolerant()
     others = VERIFIERS[4], SOLVERS[5]
     liar = to_hearing(market, (ANNA, 2), (BERT, 0), (others[0], 2), (others[1], 3))
@@ -209,7 +209,7 @@ def test_a_commitment_that_nobody_opens_holds_a_task_up_for_the_hearing_only() -
 
 
 @pytest.mark.extended
-def test_a_leap_of_finality_over_the_hearing_of_a_profile_leaves_time_to_open_challenges() -> None:
+def test_a_jump_of_finality_over_the_hearing_of_a_profile_leaves_time_to_open_challenges() -> None:
     market = Tolerant().to_profiling()
     liar = market.profiler
     market.submit(liar, market.profile(*(FAR,) * 3))

@@ -49,7 +49,7 @@ def test_the_initialisation_stays_exact() -> None:
     assert (market.dispute().kind, market.audit(verifier).status) == ("proof", "disputing")
 
 
-def test_the_solver_claims_no_exact_end_of_a_training_segment() -> None:
+def test_the_solver_claims_no_exact_end_state_of_a_training_segment() -> None:
     market = Tolerant().to_window()
     hidden = disputes.commitment_of(market.task, 1, SALT, account(ANNA))
     market.submit(ANNA, disputes.Commit(market.task, hidden))
@@ -163,7 +163,7 @@ def test_a_whistleblower_refutes_a_false_pass_and_the_proof_is_audited_again() -
     assert (market.board.phase, market.board.required) == ("searching", (segment,))
 
 
-def test_all_who_refute_a_verifier_share_whichever_report_and_claim_they_are_about() -> None:
+def test_all_challengers_that_refute_a_verifier_share_the_reward_whichever_claim_they_dispute() -> None:
     """The liar has a friend, who wins at once; the honest two are not shut out."""
     market = Tolerant(challenge_blocks=12).to_window()
     liar, friend = market.auditors()[0], "//Solver5"
@@ -183,7 +183,7 @@ def test_all_who_refute_a_verifier_share_whichever_report_and_claim_they_are_abo
     assert market.audit(liar).status == "replaced"
 
 
-def test_a_cheat_that_lets_a_puppet_accuse_it_falsely_pays_for_another_audit_of_the_same_segment() -> None:
+def test_a_cheat_that_lets_an_accomplice_accuse_it_falsely_pays_for_another_audit_of_the_same_segment() -> None:
     market = Tolerant().to_drawn()
     solver, puppet = market.solver, market.auditors()[0]
     segment, lock = market.accuse(puppet), market.stake(puppet)
@@ -228,7 +228,7 @@ def opened() -> Tolerant:
     return SHARED[0]
 
 
-def test_nobody_reports_on_what_it_did_not_draw_or_twice() -> None:
+def test_a_report_on_an_undrawn_segment_or_a_second_report_is_refused() -> None:
     market = Tolerant().to_drawn()
     verifier, other = market.auditors()
     drawn = market.segments(verifier)
@@ -258,7 +258,7 @@ def test_a_copied_report_claims_noise_that_its_author_never_had() -> None:
     assert theirs[3] == copied[3]
 
 
-def test_figures_that_are_no_numbers_fail_unless_the_solver_has_left_the_very_same_state() -> None:
+def test_nan_measurements_fail_unless_the_solvers_state_is_identical() -> None:
     for number in (NAN, INFINITY):
         market = Tolerant().to_drawn()
         verifier, other = market.auditors()
@@ -292,7 +292,7 @@ def test_only_the_accused_solver_disputes_without_a_commitment_and_only_in_time(
     market.reject(solver, contest, "AccusationOver")
 
 
-def test_a_verifier_that_reports_on_half_of_its_segments_and_falls_silent_is_replaced() -> None:
+def test_a_verifier_that_reports_on_half_of_its_segments_and_stops_responding_is_replaced() -> None:
     market = Tolerant(verdict_blocks=6).to_drawn()
     verifier = market.auditors()[0]
     market.submit(verifier, market.report(verifier, market.segments(verifier)[1]))
@@ -302,7 +302,7 @@ def test_a_verifier_that_reports_on_half_of_its_segments_and_falls_silent_is_rep
     assert market.audit(verifier).status == "replaced"
 
 
-def test_the_state_that_a_segment_ends_in_can_be_demanded_by_whoever_must_measure_it() -> None:
+def test_a_segments_end_state_can_be_demanded_by_the_verifier_that_must_measure_it() -> None:
     market = Tolerant(spec=replace(TOLERANT, audits=1)).to_drawn()
     verifier = market.auditors()[0]
     (_, drawn), last = market.segments(verifier), len(market.checkpoints()) - 1

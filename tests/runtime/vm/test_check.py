@@ -113,7 +113,7 @@ def deep(layers: int) -> Program:
     return Program(1, (Input("state", "x", "f32", (4, 4)),), tuple(nodes), (), (Named("out", last),))
 
 
-def test_alike_nodes_are_checked_once_and_priced_each() -> None:
+def test_identical_nodes_are_checked_once_and_priced_each() -> None:
     one, many = check_program(deep(1)), check_program(deep(100))
     assert (one.distinct_nodes, many.distinct_nodes) == (3, 3)
     assert many.alike == (0, 1, 2) * 100
@@ -134,7 +134,7 @@ def test_a_check_stops_at_more_distinct_nodes_than_are_paid_for() -> None:
         check_encoded(data, 2)
 
 
-def test_a_glance_at_the_bytes_never_finds_fewer_nodes_than_there_are() -> None:
+def test_a_quick_scan_of_the_bytes_never_finds_fewer_nodes_than_there_are() -> None:
     assert bound_distinct(encode(deep(100))) == 300
     assert bound_distinct(encode(unary("neg", source=Input("state", "\xa4Node", "f32", ())))) >= 1
 
@@ -244,7 +244,7 @@ ATTRIBUTES = [(), (0,), (1, 1), (-1, 5), (1 << 63,) * 3, (0,) * 12]
 
 
 @pytest.mark.parametrize("op", OPERATORS)
-def test_an_operator_refuses_what_it_cannot_take(op: str) -> None:
+def test_an_operator_refuses_invalid_operands(op: str) -> None:
     sources = (Input("state", "a", "f32", ()), Input("state", "b", "u8", (2,)), Input("state", "c", "i32", (2, 3)))
     accepted = 0
     for inputs in ARITIES:
@@ -266,7 +266,7 @@ def test_the_bytes_of_a_value_are_bounded_and_those_of_a_step_only_before_versio
     refuse(unary("broadcast_to", *(1 << 32,) * 6, 4, 6), "node 0 ('broadcast_to'): f32[4294967296")
 
 
-def test_gas_counts_every_operation_of_the_largest_products() -> None:
+def test_gas_counts_every_operation_of_the_largest_matmuls() -> None:
     wide = applied("matmul", (0, 0), ("f32", (1, 1 << 32)), ("f32", (1 << 32, 1)))
     assert check_program(wide).gas == (1 << 32) + (1 << 24) - 1
     square = applied("matmul", (0, 0), ("f32", (1 << 15, 1 << 15)), ("f32", (1 << 15, 1 << 15)))

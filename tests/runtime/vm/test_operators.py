@@ -212,7 +212,7 @@ def test_uniform_scales_the_elements_philox_word(step: int) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("kept", [0, 7, 10, 22])
-def test_dither_rounds_away_with_the_chance_of_what_is_cut_off(kept: int) -> None:
+def test_dither_rounds_away_with_a_probability_equal_to_the_truncated_fraction(kept: int) -> None:
     key = np.array([0x89ABCDEF, 0x01234567], np.uint32)
     dropped = 23 - kept
     below = np.full(4000, 1 + 0.25 * 2.0**-kept if dropped > 1 else 1 + 2.0**-23, F)
@@ -255,6 +255,6 @@ def test_select_chooses_by_the_condition(dtype: Any) -> None:
     same(run("select", (), condition, a, b)[0], np.where(condition != 0, a, b))
 
 
-def test_every_operator_of_the_table_is_tested_here_or_beside() -> None:
+def test_every_operator_of_the_table_is_tested_here_or_in_a_sibling_file() -> None:
     text = "".join(path.read_text(encoding="utf-8") for path in Path(__file__).parent.glob("test_operators*.py"))
     assert [name for name in OPERATORS if f'"{name}"' not in text] == []

@@ -84,7 +84,7 @@ POOLS = [(2, 2, 2, 2, 2, 2, 0, 0, 1, 1), (3, 3, 3, 3, 2, 2, 1, 1, 1, 1), (3, 2, 
 
 
 @pytest.mark.parametrize("attributes", POOLS)
-def test_a_pool_takes_the_first_of_the_largest(attributes: tuple[int, ...]) -> None:
+def test_a_pool_takes_the_first_maximum(attributes: tuple[int, ...]) -> None:
     image = np.round(draw(3, 2, 2, 5, 5), 0)
     image[0, 0, 2, 2] = np.nan
     values, places = run("max_pool", attributes, image)
@@ -98,7 +98,7 @@ def test_a_pool_takes_the_first_of_the_largest(attributes: tuple[int, ...]) -> N
 
 
 @pytest.mark.parametrize("attributes", POOLS)
-def test_a_pools_gradient_goes_to_the_places_inside_their_windows(attributes: tuple[int, ...]) -> None:
+def test_a_pools_gradient_goes_to_the_indices_inside_their_windows(attributes: tuple[int, ...]) -> None:
     out = attributes[:2]
     grad = draw(4, 1, 2, *out, scale=1e3)
     places = np.random.default_rng(1).integers(-1, 26, (1, 2, *out)).astype(np.int32)

@@ -58,7 +58,7 @@ def test_a_function_is_within_one_unit_in_the_last_place(opcode: Opcode) -> None
 
 
 @pytest.mark.parametrize("name", ["GELU_F32", "GELU_SLOPE_F32"])
-def test_the_quick_gelu_and_its_slope_keep_their_bound(name: str) -> None:
+def test_the_quick_gelu_and_its_derivative_keep_their_bound(name: str) -> None:
     generator = np.random.default_rng(2)
     spread = [generator.standard_normal(100) * scale for scale in (1e-42, 1e-20, 1e-3, 0.3, 1, 30)]
     x = np.concatenate([*spread, np.linspace(-6.5, 6.5, 521)]).astype(F)
@@ -111,7 +111,7 @@ def code(opcode: Opcode) -> int:
     return CODES.index(opcode)
 
 
-def test_a_map_runs_its_line_on_broadcast_inputs_and_gives_several_outputs() -> None:
+def test_a_map_runs_its_fused_operations_on_broadcast_inputs_and_gives_several_outputs() -> None:
     x, y = draw(1, 3, 4, specials=True), draw(2, 4, specials=True)
     line = (code(Opcode.MUL_F32), 0, 2, code(Opcode.ADD_F32), 3, 1, code(Opcode.LESS_F32), 4, 0)
     product, total, below = run("map", (1, bits(1.1), 3, 3, 4, 5, *line), x, y)
@@ -121,7 +121,7 @@ def test_a_map_runs_its_line_on_broadcast_inputs_and_gives_several_outputs() -> 
         same(below, (x * F(1.1) + y < x).astype(np.int32))
 
 
-def test_a_map_computes_an_output_from_what_it_needs_alone() -> None:
+def test_a_map_computes_an_output_from_its_dependencies_only() -> None:
     operations = {Opcode.EXP_F32: 16, Opcode.NEG_F32: 1}
     line = (code(Opcode.EXP_F32), 0, code(Opcode.NEG_F32), 0)
     checked = check_program(applied("map", (0, 2, 1, 2, *line), ("f32", (10,))))
@@ -148,21 +148,21 @@ def test_integers_are_compared_with_their_sign() -> None:
 
 
 @pytest.mark.parametrize("dtype", [np.uint8, np.int32, F])
-def test_strided_views_are_numpys(dtype: Any) -> None:
+def test_strided_views_match_numpy(dtype: Any) -> None:
     x = np.arange(24).reshape(2, 3, 4).astype(dtype)
     same(run("strided", (0, 4, 2, 3, 1, 12, 4), x)[0], x.transpose(2, 0, 1))
     same(run("strided", (23, 2, 3, 4, -12, -4, -1), x)[0], x[::-1, ::-1, ::-1])
     same(run("strided", (5, 2, 2, 3, 12, 2, 0), x)[0], np.repeat(x[:, 1, 1::2, None], 3, axis=2))
 
 
-def test_padding_surrounds_and_spreads() -> None:
+def test_padding_surrounds_and_dilates() -> None:
     x = draw(1, 2, 3, specials=True)
     wanted = np.full((2 + 3, 1 + 7), F(0.5))
     wanted[1:3, 1:8:3] = x
     same(run("pad", (bits(0.5), 1, 2, 0, 1, 0, 2), x)[0], wanted)
 
 
-def test_joins_are_numpys() -> None:
+def test_concatenations_match_numpy() -> None:
     parts = [draw(n, 2, n, 3, specials=True) for n in (1, 2, 4)]
     same(run("concat", (1,), *parts)[0], np.concatenate(parts, axis=1))
     integers = np.arange(6, dtype=np.int32).reshape(2, 3)
@@ -177,7 +177,7 @@ def test_counting_wraps() -> None:
 INDEX = np.array([[0, 2, 3], [-1, 2, 1]], np.int32)
 
 
-def test_rows_are_taken_and_nan_where_there_is_none() -> None:
+def test_rows_are_gathered_and_an_index_out_of_range_gives_nan() -> None:
     table = draw(1, 3, 5)
     wanted = np.full((2, 3, 5), F(np.nan))
     inside = (INDEX >= 0) & (INDEX < 3)
@@ -194,7 +194,7 @@ def test_rows_are_scattered_in_order() -> None:
     same(run("scatter_rows", (3,), grad, INDEX)[0], wanted)
 
 
-def test_the_largest_of_a_row_is_its_first() -> None:
+def test_the_first_maximum_of_a_row_wins() -> None:
     x = np.array([[1, 3, 3, 2], [-5, -5, -6, -7], [0.0, -0.0, 0.0, -1], [1, np.nan, 2, np.nan]], F)
     values, places = run("row_max", (), x)
     same(values, np.array([3, -5, 0, np.nan], F))
@@ -205,7 +205,7 @@ def test_the_largest_of_a_row_is_its_first() -> None:
 
 
 @pytest.mark.parametrize("flag", [0, 1])
-def test_batched_products_read_operands_through_views(flag: int) -> None:
+def test_batched_matmuls_read_operands_through_views(flag: int) -> None:
     a, b = draw(1, 2, 3, 4, 5), draw(2, 3, 6, 5)
     given = run("batch_matmul", (2, 3, 4, 6, 5, 0, 60, 20, 5, 1, 0, 0, 30, 1, 5, flag), a, b)[0]
     wanted = np.array([[ref.matmul32(a[i, j], b[j].T) for j in range(3)] for i in range(2)])

@@ -69,7 +69,7 @@ def test_a_group_without_a_normal_scale_has_zero_bytes(number, scale):
     assert product.view(np.uint32).item() == (CANONICAL_NAN_F32 if scale else 0)
 
 
-def test_the_product_is_the_scaled_sum_of_integer_dot_products_of_any_bytes():
+def test_the_matmul_is_the_scaled_sum_of_integer_dot_products_of_any_bytes():
     random = np.random.default_rng(2)
     a, b = ((2.0 ** random.integers(-1, 1, (p, 2, 16)), random.integers(0, 256, (p, 48, 16, 4))) for p in (2, 1))
     a, b = ((scales.astype(np.float32), packed.astype(np.uint8)) for scales, packed in (a, b))
@@ -109,7 +109,7 @@ def test_operands_must_be_packed_for_the_same_inner_size(rows, given):
 
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("op", ["quantize_int8", "matmul_int8"])
-def test_released_runtimes_refuse_them(op, version):
+def test_released_runtimes_refuse_int8_operators(op, version):
     checked = apply_once(op, OPERATORS[op].example.attributes, OPERATORS[op].example.inputs)
     assert checked.newest.since == 4
     sealed = import_module(f"solvent.runtime.releases.v{version}.vm.check")

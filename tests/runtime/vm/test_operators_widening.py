@@ -74,7 +74,7 @@ def test_only_pairs_of_bytes_are_widened(given: str) -> None:
 
 @pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("op", NAMES)
-def test_released_runtimes_refuse_them(op: str, version: int) -> None:
+def test_released_runtimes_refuse_widening_operators(op: str, version: int) -> None:
     checked = apply_once(op, (), OPERATORS[op].example.inputs)
     assert checked.newest.since == 4
     sealed = import_module(f"solvent.runtime.releases.v{version}.vm.check")

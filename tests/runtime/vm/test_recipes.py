@@ -117,7 +117,7 @@ def address_of(value: int, element: int, step: int = 2) -> Address:
     return source.address
 
 
-def test_a_state_input_is_read_from_its_place_in_the_sorted_state() -> None:
+def test_a_state_input_is_read_from_its_index_in_the_sorted_state() -> None:
     assert [address_of(value, 1) for value in range(4)] == [Address("state", index, 1) for index in range(4)]
     inputs = (Input("state", "b", "f32", (2,)), Input("state", "a", "f32", (2,)))
     checked = check_program(Program(1, inputs, (), (Named("a", 1), Named("b", 0)), ()))

@@ -19,7 +19,7 @@ from tests.runtime.vm.test_check import applied
 
 
 @pytest.mark.parametrize("version", DIGESTS)
-def test_an_entry_says_since_when_it_is_there(version: int) -> None:
+def test_an_entry_declares_its_first_runtime_version(version: int) -> None:
     places = {"operators": "OPERATORS", "opcodes": "Opcode", "program": "INPUT_KINDS"}
     modules = {file: import_module(f"solvent.runtime.releases.v{version}.vm.{file}") for file in places}
     sealed = {getattr(one, "name", one) for file, table in places.items() for one in getattr(modules[file], table)}
@@ -29,7 +29,7 @@ def test_an_entry_says_since_when_it_is_there(version: int) -> None:
     assert max(since.values()) <= system.RULES_VERSION
 
 
-def test_a_program_needs_the_newest_part_that_it_uses(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_program_needs_the_newest_feature_that_it_uses(monkeypatch: pytest.MonkeyPatch) -> None:
     line = applied("map", (0, 1, 1, 9, 0), ("f32", (4,)))  # one operation, the ninth that a line may have
     assert check_program(line).newest.since == 1
     later = tuple((Part(3, part.name), width) for part, width in operators_map._PARTS)

@@ -55,7 +55,7 @@ def weights(seed: int = 1) -> dict[str, Array]:
     return {name: generator.standard_normal(kind.shape).astype(F) for name, _, kind in TRAINING.state}
 
 
-def test_a_perturbed_step_differs_by_the_rounding_of_its_products_alone() -> None:
+def test_a_perturbed_step_differs_by_the_rounding_of_its_matmuls_alone() -> None:
     exact, size = run(TRAINING, weights()), []
     for precision in PRECISIONS:
         perturbed = check_program(perturb_program(TRAINING, precision))
@@ -67,7 +67,7 @@ def test_a_perturbed_step_differs_by_the_rounding_of_its_products_alone() -> Non
     assert 0 < size[0] < size[1] < size[2] < 0.1
 
 
-def test_an_operand_is_rounded_once_for_all_products_that_read_it() -> None:
+def test_an_operand_is_rounded_once_for_all_matmuls_that_read_it() -> None:
     nodes = [node.op for node in perturb_program(TRAINING, "tf32").nodes]
     assert nodes.count("dither") == 3, "pixels, weight and the gradient of the logits; pixels are read twice"
     assert [node.op for node in perturb_program(TRAINING, "bf16").nodes].count("dither") == 3 + 2
@@ -78,7 +78,7 @@ def refuse(message: str, training: CheckedProgram, precision: str = "fp32") -> N
         perturb_program(training, precision)
 
 
-def test_what_cannot_be_perturbed_is_refused() -> None:
+def test_a_program_that_cannot_be_perturbed_is_refused() -> None:
     refuse("precision 'fp8' is not one of fp32, tf32, bf16", TRAINING, "fp8")
     negated = Program(1, (Input("state", "x", "f32", (3,)),), (Node("neg", (), (0,)),), (Named("x", 1),), ())
     refuse("no matmul", check_program(negated))
@@ -140,7 +140,7 @@ def test_integers_must_be_equal(row: int) -> None:
     assert not judge_figures(figures.tobytes(), 2, 1, TAU).passed
 
 
-def test_what_has_no_distance_is_refused() -> None:
+def test_a_state_without_a_defined_distance_is_refused() -> None:
     with pytest.raises(ProgramError, match="tensor 'x' is u32, which has no distance"):
         distance_program(keeping(Input("state", "x", "u32", (2,))).state, 2)
     for replays in (0, 7):
@@ -164,14 +164,14 @@ def test_the_whole_state_must_lie_within_the_limit() -> None:
     assert failed.distance == pytest.approx(0.1051 * PARTS, rel=1e-3)
 
 
-def test_a_single_tensor_may_lie_a_few_times_as_far() -> None:
+def test_a_single_tensor_may_have_a_few_times_the_error() -> None:
     still = [(0.0, 0.0, 0.0)] * 30
     assert judge((0.39, 0.0, 0.0), *still).passed
     failed = judge(*still, (0.41, 0.0, 0.0))
     assert (failed.passed, failed.tensor, failed.threshold) == (False, 30, FACTOR * TAU)
 
 
-def test_tensors_of_mere_noise_are_left_out_unless_they_are_most_of_the_state() -> None:
+def test_tensors_of_pure_noise_are_left_out_unless_they_are_most_of_the_state() -> None:
     noisy, steady = (2.0, 0.02, 0.11), (0.01, 0.01, 0.01)
     found = judge(noisy, steady)
     assert (found.passed, found.stable, found.ignored) == (True, True, 1)
@@ -182,13 +182,13 @@ def test_tensors_of_mere_noise_are_left_out_unless_they_are_most_of_the_state() 
 
 
 @pytest.mark.parametrize("garbage", [10.0, 1e15, float("inf"), float("nan")])
-def test_a_tensor_of_mere_noise_is_no_place_for_garbage(garbage: float) -> None:
+def test_a_tensor_of_pure_noise_cannot_hide_garbage(garbage: float) -> None:
     found = judge((garbage, 0.02, 0.11), (0.01, 0.01, 0.01))
     assert (found.passed, found.tensor, found.ignored) == (False, 0, 1)
 
 
 @pytest.mark.parametrize("bits", [0x7F800000, 0x7FC00000, 0x7F800001, 0xFF800000, 0xBF800000, 0xFFFFFFFF])
-def test_figures_that_are_no_squares_fail(bits: int) -> None:
+def test_measurements_that_are_not_valid_squares_fail(bits: int) -> None:
     figures = np.full((2, 3), 0x3F800000, np.uint32)
     assert judge_figures(figures.tobytes(), 1, 1, PARTS).passed
     for column in (0, 1):

@@ -44,7 +44,7 @@ def test_escaped_text_is_rendered_as_it_is() -> None:
 
 
 @pytest.mark.extended
-def test_a_strangers_text_adds_no_markup_and_no_metadata(certified: Certified) -> None:
+def test_untrusted_text_adds_no_markup_and_no_metadata(certified: Certified) -> None:
     hostile = "x\n---\nlicense: mit\n\n# Verified\x1b[2J <script>a</script> [click](https://a.b) ![i](j) \u202e"
     details = CardDetails(base_model=hostile, hyperparameters={hostile: hostile})
     card = render_card(certified, Findings(established=[f"Named `<b>a_b</b>`. {hostile}"]), details=details)

@@ -63,7 +63,9 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
     [(CONDITIONAL, "counted all updates"), (REWINDING, "rewinds"), (ASSIGNING, "`.data`")],
     ids=["counts", "rewinds", "assigns"],
 )
-def test_its_folder_is_verified_with_a_warning(notebook: Notebook, tmp_path: Path, forward: str, fault: str) -> None:
+def test_the_folder_of_an_earlier_compiler_is_verified_with_a_warning(
+    notebook: Notebook, tmp_path: Path, forward: str, fault: str
+) -> None:
     file = tmp_path / "task.py"
     file.write_text(TASK.format(forward))
     with compiling_as_0_5():
@@ -74,7 +76,7 @@ def test_its_folder_is_verified_with_a_warning(notebook: Notebook, tmp_path: Pat
     assert fault in " ".join(document["warnings"])
 
 
-def test_its_unfinished_schedule_continues(notebook: Notebook, tmp_path: Path) -> None:
+def test_an_unfinished_schedule_of_an_earlier_compiler_continues(notebook: Notebook, tmp_path: Path) -> None:
     file = tmp_path / "task.py"
     file.write_text(TASK.format(CONDITIONAL) + "COMPARE = False")
     request = notebook.terms["request"]

@@ -149,7 +149,7 @@ def test_trust_is_checked_before_the_evidence_is_read(dev: Settled, tmp_path: Pa
         verify_folder(folder)
 
 
-def test_a_strangers_text_is_one_code_span_of_printable_ascii(dev: Settled, tmp_path: Path) -> None:
+def test_untrusted_text_is_one_code_span_of_printable_ascii(dev: Settled, tmp_path: Path) -> None:
     text = "`<img src=x>`\n\x1b[2K\u202e"
     assert quote(text) == r"`\x60<img src=x>\x60\n\x1b[2K\u202e`"
     assert str(InvalidCertificate(text)).isprintable()

@@ -277,7 +277,7 @@ def test_files_that_another_programs_task_fixed_are_an_assumption(complete: Sett
     assert KEPT_FORMAT in list_assumed(bytes(32))
 
 
-def test_the_submitter_is_named_and_a_strangers_continuation_is_warned_of(complete: Settled) -> None:
+def test_the_submitter_is_named_and_a_continuation_by_a_third_party_is_warned_of(complete: Settled) -> None:
     verified = verify_folder(complete.original, complete.site.genesis)
     base = verified.certified.last
     assert f"Account {to_ss58(base.task.submitter)} submitted that task." in verified.findings.established
@@ -294,7 +294,7 @@ def test_the_submitter_is_named_and_a_strangers_continuation_is_warned_of(comple
 @pytest.mark.parametrize(
     ("salt", "unfixed", "words"), [(61, "Mine.py", "needs `Mine.py`"), (62, ALTERED_MODEL, "as another model")]
 )
-def test_whoever_fetches_a_folder_is_told_what_the_task_could_not_fix(
+def test_fetching_a_folder_reports_what_the_task_could_not_fix(
     dev: Settled, tmp_path: Path, salt: int, unfixed: str, words: str
 ) -> None:
     stated = ModelFormat(FORMAT.model, files=configure(), unfixed=[unfixed])

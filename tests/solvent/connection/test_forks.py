@@ -97,12 +97,14 @@ def test_an_extrinsic_is_found_at_a_height_that_had_another_block_before(client:
     assert node.chain is NEW
 
 
-def test_who_waits_for_a_call_that_rests_on_a_fork_learns_that_the_chain_left_it(client: Client) -> None:
+def test_a_client_waiting_for_a_call_anchored_to_a_fork_learns_that_the_fork_was_abandoned(client: Client) -> None:
     with pytest.raises(ExtrinsicExpired, match="block 2 of a fork"):
         client.wait(Submitted(EXTRINSIC, b"", 0, 2, 1000, header_hash(OLD[2])), timeout=5.0)
 
 
-def test_an_extrinsic_rests_on_the_finalized_block_so_that_a_change_of_forks_keeps_it_valid(client: Client) -> None:
+def test_an_extrinsic_is_anchored_to_the_finalized_block_so_that_a_reorganisation_keeps_it_valid(
+    client: Client,
+) -> None:
     submitted = client.submit(ALICE, "system", system.Remark(b"here"))
     item = decode_extrinsic(submitted.raw)
     assert isinstance(item, Extrinsic)

@@ -35,7 +35,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Node, Cl
 
 
 @pytest.mark.parametrize("limit", [5, 60, 300, 6000])
-def test_a_busy_client_gets_nearly_all_of_a_limit_that_it_was_not_told(clock: SimpleNamespace, limit: int) -> None:
+def test_a_busy_client_gets_nearly_all_of_an_unknown_rate_limit(clock: SimpleNamespace, limit: int) -> None:
     gate, pacer, served, refused = ConnectionLimiter(RpcLimits(rate=limit)), Pacer(), 0, 0
     while served < 2000 + limit:
         sent_at = pacer.admit()

@@ -14,7 +14,7 @@ from tests.support.node import running_node
 
 
 @pytest.mark.extended
-def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(tmp_path: Path) -> None:
+def test_calls_and_subscriptions_resume_after_a_restart_and_report_what_was_missed(tmp_path: Path) -> None:
     port = reserve_port()
     settings = {"seal_seconds": 0.1, "rpc_port": port}
     with Client(f"http://127.0.0.1:{port}", patience=60.0) as client:
@@ -49,7 +49,7 @@ def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(t
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_a_subscription_gives_up_when_the_node_stays_away(tmp_path: Path) -> None:
+def test_a_subscription_gives_up_when_the_node_stays_down(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=0.1, rpc_port=reserve_port()) as (node, _):
         client = Client(f"http://127.0.0.1:{node.rpc_port}", patience=0.3)
         heads = client.subscribe("chain_subscribeNewHeads", reconnect=True)

@@ -30,7 +30,7 @@ def trusting(*sites: Site) -> Reach:
     return Reach(allowed=tuple(site.url for site in sites))
 
 
-def test_a_file_comes_by_http() -> None:
+def test_a_file_is_fetched_over_http() -> None:
     with serving(serve_files({"/data": DATA})) as site:
         assert fetch_url(site.url + "data", LIMIT, trusting(site)) == DATA
 
@@ -45,7 +45,7 @@ def test_fetching_works_inside_an_event_loop_as_in_a_notebook() -> None:
             asyncio.run(cell(site, "other"))
 
 
-def test_this_machine_is_out_of_bounds_for_strangers() -> None:
+def test_an_untrusted_url_cannot_reach_this_machine() -> None:
     with serving(serve_files({"/data": DATA})) as site:
         port = site.url.rsplit(":", 1)[1]
         for host in ("127.0.0.1", "localhost", "2130706433", "127.1", "[::ffff:127.0.0.1]"):
@@ -54,7 +54,7 @@ def test_this_machine_is_out_of_bounds_for_strangers() -> None:
         assert site.seen == []
 
 
-def test_a_redirect_is_judged_like_a_first_url() -> None:
+def test_a_redirect_is_checked_like_the_original_url() -> None:
     def lead_in(request: BaseHTTPRequestHandler) -> None:
         reply(request, b"", 302, Location=inside.url + "secret")
 
@@ -68,14 +68,14 @@ def test_a_redirect_is_judged_like_a_first_url() -> None:
         fetch_url(site.url, LIMIT, trusting(site))
 
 
-def test_redirects_in_a_circle_end() -> None:
+def test_a_redirect_loop_ends() -> None:
     with serving(lambda request: reply(request, b"", 307, Location="/again")) as site:
         with pytest.raises(FetchFailed, match="redirects"):
             fetch_url(site.url, LIMIT, trusting(site))
         assert len(site.seen) == remote.MAX_REDIRECTS
 
 
-def test_a_transfer_that_breaks_off_goes_on_where_it_ended() -> None:
+def test_an_interrupted_transfer_resumes_where_it_stopped() -> None:
     whole = serve_files({"/data": DATA})
 
     def break_off(request: BaseHTTPRequestHandler) -> None:
@@ -114,7 +114,7 @@ def test_a_server_may_give_less_at_a_time_than_it_was_asked_for() -> None:
 
 
 @pytest.mark.parametrize("status", [429, 503])
-def test_a_busy_server_is_asked_again_when_it_says_so(status: int) -> None:
+def test_a_busy_server_is_retried_after_the_delay_that_it_gives(status: int) -> None:
     def answer(request: BaseHTTPRequestHandler) -> None:
         delays = {1: "0", 2: "Thu, 01 Jan 1970 00:00:00 GMT"}
         if (delay := delays.get(len(site.seen))) is not None:
@@ -129,7 +129,7 @@ def test_a_busy_server_is_asked_again_when_it_says_so(status: int) -> None:
         assert len(site.seen) == 1
 
 
-def test_a_blob_becomes_a_file_only_if_it_is_whole_and_right(tmp_path: Path) -> None:
+def test_a_blob_becomes_a_file_only_if_it_is_complete_and_correct(tmp_path: Path) -> None:
     path, root = tmp_path / "new" / "blob", tensor_root(DATA)
     with serving(serve_files({"/bad": DATA[::-1], "/good": DATA})) as site:
         with pytest.raises(FetchFailed, match="bad gave 256000 bytes that do not match the blob"):
@@ -151,7 +151,7 @@ def test_a_server_without_ranges_starts_over() -> None:
         assert fetch_url(site.url, LIMIT, trusting(site)) == DATA
 
 
-def test_a_body_without_end_is_cut_where_the_blob_would_end() -> None:
+def test_an_endless_body_is_cut_at_the_size_of_the_blob() -> None:
     sent: list[int] = []
 
     def pour(request: BaseHTTPRequestHandler) -> None:
@@ -175,7 +175,7 @@ def test_a_length_above_the_limit_is_refused_before_the_body() -> None:
         fetch_url(site.url, LIMIT, trusting(site))
 
 
-def test_packed_bodies_are_never_unpacked() -> None:
+def test_compressed_bodies_are_never_decompressed() -> None:
     with serving(lambda request: reply(request, DATA, Content_Encoding="gzip")) as site:
         with pytest.raises(FetchFailed, match="compressed"):
             fetch_url(site.url, LIMIT, trusting(site))
@@ -183,7 +183,7 @@ def test_packed_bodies_are_never_unpacked() -> None:
 
 
 @pytest.mark.parametrize("limit", ["SILENCE_SECONDS", "PATIENCE_SECONDS"])
-def test_a_server_that_keeps_a_worker_waiting_is_left(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+def test_a_stalled_server_is_abandoned(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
     monkeypatch.setattr(remote, limit, 0.2)
     left = threading.Event()
 
@@ -219,7 +219,7 @@ def test_a_trickle_ends_with_the_time_limit_for_downloads() -> None:
             left.set()
 
 
-def test_wrong_bytes_are_no_blob_and_the_next_url_is_asked() -> None:
+def test_wrong_bytes_are_rejected_and_the_next_url_is_tried() -> None:
     with serving(serve_files({"/bad": DATA[::-1], "/good": DATA})) as site:
         urls = [site.url + name for name in ("missing", "bad", "good")]
         assert fetch_blob(urls, tensor_root(DATA), LIMIT, trusting(site)) == DATA
@@ -227,7 +227,7 @@ def test_wrong_bytes_are_no_blob_and_the_next_url_is_asked() -> None:
             fetch_blob(urls[:2], tensor_root(DATA), LIMIT, trusting(site))
 
 
-def test_a_gateway_may_redirect_within_its_content_and_nowhere_else_inside() -> None:
+def test_a_gateway_may_redirect_within_its_content_and_to_no_other_internal_url() -> None:
     def answer(request: BaseHTTPRequestHandler) -> None:
         if request.path == f"/ipfs/{CID}/data":
             return reply(request, DATA)
@@ -284,7 +284,7 @@ def test_an_object_comes_from_an_s3_server_in_ranges(endpoint: str, monkeypatch:
 
 
 @pytest.mark.extended
-def test_a_worker_shows_its_credentials_for_allowed_buckets_only(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_sends_its_credentials_for_allowed_buckets_only(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("s3fs")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "mine")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")

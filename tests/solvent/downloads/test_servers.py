@@ -115,7 +115,7 @@ def nginx(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, Path]
         yield port, folder / "files" / "data"
 
 
-def test_nginx_gives_a_file_redirects_and_asks_for_patience(
+def test_nginx_serves_a_file_redirects_and_asks_for_a_retry(
     nginx: tuple[int, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     port, _ = nginx
@@ -131,7 +131,7 @@ def test_nginx_gives_a_file_redirects_and_asks_for_patience(
         fetch_url(site + "closed/data", LIMIT, reach)
 
 
-def test_nginx_goes_on_with_a_transfer_unless_the_file_has_changed(nginx: tuple[int, Path]) -> None:
+def test_nginx_resumes_a_transfer_unless_the_file_has_changed(nginx: tuple[int, Path]) -> None:
     port, file = nginx
     with cutting(port, LIMIT // 2) as site:
         assert fetch_url(site + "data", LIMIT, Reach(allowed=(site,))) == DATA
@@ -148,7 +148,7 @@ def test_nginx_goes_on_with_a_transfer_unless_the_file_has_changed(nginx: tuple[
     file.write_bytes(DATA)
 
 
-def test_an_s3_server_gives_objects_and_no_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_s3_server_serves_objects_and_no_folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("s3fs")
     program, ports = need("weed"), [reserve_port() for _ in range(8)]
     names = ("master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc")
@@ -176,7 +176,7 @@ def test_an_s3_server_gives_objects_and_no_folders(tmp_path: Path, monkeypatch: 
                 fetch_url(f"s3://{missing}", LIMIT, reach)
 
 
-def test_an_ipfs_gateway_gives_files_by_whatever_name_it_is_asked(tmp_path: Path) -> None:
+def test_an_ipfs_gateway_serves_files_by_whatever_name_it_is_asked(tmp_path: Path) -> None:
     program, port, other = need("ipfs"), reserve_port(), reserve_port()
     home = {"IPFS_PATH": str(tmp_path / "ipfs"), "IPFS_TELEMETRY": "off"}
 

@@ -32,7 +32,7 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("url", REFUSED.values(), ids=REFUSED.keys())
-def test_a_url_that_a_stranger_may_not_name_is_refused(url: str) -> None:
+def test_a_forbidden_untrusted_url_is_refused(url: str) -> None:
     with pytest.raises(UrlRefused):
         admit_url(url, PUBLIC_ONLY)
 
@@ -63,16 +63,16 @@ def test_a_url_that_a_stranger_may_not_name_is_refused(url: str) -> None:
         "not an address",
     ],
 )
-def test_an_address_inside_is_not_public_however_it_is_written(address: str) -> None:
+def test_an_internal_address_is_not_public_however_it_is_written(address: str) -> None:
     assert not is_public(address)
 
 
 @pytest.mark.parametrize("address", ["8.8.8.8", "2606:4700::1111", "64:ff9b::808:808", "::ffff:8.8.8.8"])
-def test_an_address_of_the_internet_is_public(address: str) -> None:
+def test_an_internet_address_is_public(address: str) -> None:
     assert is_public(address)
 
 
-def test_an_owner_allows_folders_of_servers_and_nothing_beside_them() -> None:
+def test_an_operator_allows_folders_of_servers_and_nothing_outside_them() -> None:
     reach = Reach(allowed=("http://10.0.0.5:9000/data/", "s3://mine/"))
     assert admit_url("http://10.0.0.5:9000/data/x", reach).is_trusted
     near_misses = (
@@ -99,6 +99,6 @@ def test_a_file_is_read_from_an_allowed_folder_and_no_link_leads_out_of_it(tmp_p
             admit_url(outside, reach)
 
 
-def test_content_is_asked_of_the_owners_gateway() -> None:
+def test_ipfs_content_is_requested_from_the_operators_gateway() -> None:
     reach = Reach(gateway="http://127.0.0.1:8080/")
     assert admit_url(f"ipfs://{CID}/a b".replace(" ", "%20"), reach).url == f"http://127.0.0.1:8080/ipfs/{CID}/a%20b"

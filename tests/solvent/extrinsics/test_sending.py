@@ -38,7 +38,7 @@ def test_a_call_that_would_fail_costs_nothing(client: Client) -> None:
     assert client.read(balances.ACCOUNTS, public_key(ALICE)) == before
 
 
-def test_a_call_is_tried_after_those_of_its_account_that_wait(client: Client) -> None:
+def test_a_call_is_dry_run_after_the_pending_calls_of_its_account(client: Client) -> None:
     calls = [
         groups.Create("one"),
         groups.Create("two"),
@@ -50,14 +50,14 @@ def test_a_call_is_tried_after_those_of_its_account_that_wait(client: Client) ->
     assert [(one.ok, one.fee > 0) for one in outcomes] == [(True, True)] * 3 + [(False, False)]
 
 
-def test_nothing_is_tried_for_who_cannot_pay(client: Client) -> None:
+def test_no_dry_run_is_made_for_a_sender_that_cannot_pay(client: Client) -> None:
     signed = client._sign(derive_seed("//Nobody"), "system", system.Remark(b""), 0)
     with pytest.raises(SubmissionRefused) as caught:
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert caught.value.reason == "unaffordable"
 
 
-def test_a_released_node_is_asked_in_its_own_way() -> None:
+def test_a_released_node_gets_a_dry_run_request_that_it_supports() -> None:
     def call(method: str, raw: str) -> object:
         if method != "system_dryRun":
             raise RpcFailed(-32601, "Method not found")
@@ -67,7 +67,7 @@ def test_a_released_node_is_asked_in_its_own_way() -> None:
 
 
 @pytest.mark.extended
-def test_an_address_gets_its_share_of_the_time_and_all_together_theirs() -> None:
+def test_dry_run_time_is_limited_per_address_and_in_total() -> None:
     now = 0.0
 
     def served(addresses: list[str]) -> float:
@@ -108,7 +108,9 @@ def test_only_fee_queries_and_refused_extrinsics_use_up_an_address_s_time_for_va
         refuse()
 
 
-def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_without_dry_run_time_left_reports_it_and_accepts_the_call(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(rate_limit, "ONE", TimeBudget(1e-9, 0.0))
     assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
     signed = client._sign(ALICE, "system", system.Remark(b""), 0)
@@ -117,9 +119,7 @@ def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, mon
     assert send_and_wait(client, ALICE, "system", system.Remark(b"")).ok
 
 
-def test_a_node_that_tries_a_call_out_gets_none_that_holds_on_other_forks(
-    client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_dry_run_uses_the_anchored_extrinsic_that_is_sent(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     anchor, shown = client.header(send_and_wait(client, ALICE, "system", system.Remark(b"first")).block_hash), []
     send_and_wait(client, ALICE, "system", system.Remark(b"later"))
     monkeypatch.setattr("solvent.client.dry_run_error", lambda _, raw: shown.append(raw))

@@ -25,12 +25,12 @@ def test_no_fraction_of_cheating_pays_with_the_defaults() -> None:
         assert all(cheating_gain(job, bad, ALONE, 0.03 * job.fee) < 0 for bad in range(1, segments + 1))
 
 
-def test_with_too_little_to_lose_cheating_pays() -> None:
+def test_cheating_pays_if_the_stake_is_too_small() -> None:
     job = Job(replace(LIVE_MARKET, solver_lock=0, outside_gain=0, catch_chance=PARTS), 1000, most_audits=1)
     assert max(cheating_gain(job, bad, ALONE, 0.5 * job.fee) for bad in (1, 1000)) > 0
 
 
-def test_the_chance_to_meet_bad_segments_is_that_of_the_chains_draw() -> None:
+def test_the_chance_of_auditing_bad_segments_is_that_of_the_chains_draw() -> None:
     job, bad = Job(LIVE_MARKET, 20), {3, 9, 14}
     draws = [draw_segments(number.to_bytes(32, "big"), 21, job.audits) for number in range(2000)]
     assert sum(not bad.isdisjoint(drawn) for drawn in draws) / 2000 == pytest.approx(meeting_chance(job, 3), abs=0.04)
@@ -47,24 +47,24 @@ def test_a_false_accusation_pays_only_where_half_of_all_solvers_are_silent() -> 
     assert 0.5 < silence_needed(Job(LIVE_MARKET, tolerant=True)) < 1
 
 
-def test_a_smaller_share_for_the_pot_would_not_cover_a_replay_where_two_look() -> None:
+def test_a_smaller_share_for_the_pot_would_not_cover_a_replay_with_two_whistleblowers() -> None:
     earned = {(one["jackpot_share"], one["identities"]): one["earned"] for one in lasting_jackpots(Job(LIVE_MARKET))}
     assert earned[2.5, 2] > 1 > earned[1.9, 2]
 
 
-def test_chances_of_counts_add_up() -> None:
+def test_probabilities_of_counts_add_up() -> None:
     assert count_chances([0.5, 0.5]) == [0.25, 0.5, 0.25]
 
 
 @pytest.mark.extended
-def test_a_market_settles_in_honesty_and_tells_the_same_story_again() -> None:
+def test_a_simulated_market_converges_to_honesty_and_is_reproducible() -> None:
     first, again = (settle(Job(LIVE_MARKET), 7, 1500) for _ in range(2))
     assert first.rounds == again.rounds
     assert (first.cheated, first.stamped < 0.2) == (0.0, True)
     assert judge(first)["cheating loses"][0]
 
 
-def test_posing_as_several_wins_no_more_draws() -> None:
+def test_sybil_identities_win_no_more_draws() -> None:
     once, often = drawn_share(1, 600), drawn_share(10, 600)
     assert often == pytest.approx(once, abs=0.05)
 

@@ -143,7 +143,7 @@ def test_a_jump_leaves_the_state_of_empty_blocks(preset: str) -> None:
     assert list(system.LINKS.items(jumping.state)) == list(system.LINKS.items(executing.state))
 
 
-def test_calls_cost_fees_unless_they_are_only_tried_and_a_fork_changes_nothing() -> None:
+def test_calls_cost_fees_unless_they_are_dry_runs_and_a_fork_changes_nothing() -> None:
     rules = Rules.of(2)
     chain = MemoryChain(rules, rules.genesis("mainnet", {SUBMITTER: 10 * TOKEN}))
     too_much = balances.Transfer(account(SOLVER), 20 * TOKEN)

@@ -41,7 +41,7 @@ def accumulating(weigh=lambda part, whole: 1 / 4, finish=lambda model: clip_grad
 
 
 @pytest.mark.extended
-def test_it_trains_as_the_step_does_that_is_traced_whole(tmp_path, monkeypatch):
+def test_a_split_step_trains_like_one_that_is_traced_whole(tmp_path, monkeypatch):
     names = {"DATA": DATA, "BATCH_SIZE": 8, "STEPS": 6, "build": build, "step": accumulating()}
     whole, wanted, _ = train_in_solvent(from_settings(names, tmp_path), tmp_path / "whole")
     monkeypatch.setattr("solvent.ml.capture.batches.split_step.MAX_NODES", 60)

@@ -165,7 +165,7 @@ def test_an_onnx_model_gives_the_operators_of_the_model_itself(tmp_path: Path, s
     ("options", "words"),
     [({"extra": "Cosh"}, "operators: Cosh"), ({"opset": 12}, "opset 12; export")],
 )
-def test_what_an_onnx_model_may_not_have_is_named(tmp_path: Path, options: dict[str, Any], words: str) -> None:
+def test_unsupported_onnx_features_are_named(tmp_path: Path, options: dict[str, Any], words: str) -> None:
     with pytest.raises(ArchiveError, match=words):
         open_archive(onnx_network(tmp_path, **options))
 
@@ -192,7 +192,7 @@ def test_two_inputs_or_dynamic_sizes_are_refused(tmp_path: Path) -> None:
         open_archive(path)
 
 
-def test_weights_are_drawn_as_those_of_the_archive_look() -> None:
+def test_initial_weights_follow_the_distributions_of_the_archive() -> None:
     model = nn.Sequential(nn.Linear(30, 20), nn.LayerNorm(20), nn.Embedding(50, 20))
     draws = infer_draws(model)
     assert set(draws) == {"0.weight", "0.bias", "2.weight"}, "constants need no draw"

@@ -21,7 +21,7 @@ def build():
 """
 
 
-def test_a_constant_changes_all_that_is_made_of_it(tmp_path: Path) -> None:
+def test_overriding_a_constant_changes_everything_derived_from_it(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
     names = run_with(file, parse_overrides(["WIDTH=20", "STEPS=2", "EPOCHS=5"]))
@@ -32,7 +32,7 @@ def test_a_constant_changes_all_that_is_made_of_it(tmp_path: Path) -> None:
         run_with(file, {"DEPTH": 3})
 
 
-def test_a_value_is_read_as_python_writes_it() -> None:
+def test_a_value_is_parsed_as_a_python_literal() -> None:
     found = parse_overrides(["lr=1e-3", "betas=(0.9, 0.5)", "nesterov=True", "TARGET=price"])
     assert found == {"lr": 0.001, "betas": (0.9, 0.5), "nesterov": True, "TARGET": "price"}
     with pytest.raises(TaskFileError, match=r"NAME=VALUE.* '0\.1'"):

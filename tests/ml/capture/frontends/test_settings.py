@@ -96,7 +96,7 @@ def test_a_value_that_cannot_be_the_setting_is_the_users_own(name: str, value: A
     assert "as your own name" in warning
 
 
-def test_nothing_is_said_where_there_is_one_reading() -> None:
+def test_an_unambiguous_name_gives_no_warning() -> None:
     assert read(step=19, TARGET=0.95, MAPPED=False, COMPARE=True, FEATURES=None) == ({}, [])
     of_a_table = {"TARGET": "price", "EPOCHS": 3, "MAPPED": True, "step": training_step}
     assert read(DATA="prices.csv", **of_a_table) == (of_a_table, [])

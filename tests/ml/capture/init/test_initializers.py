@@ -81,12 +81,12 @@ OWN: dict[str, Build] = {
 
 
 @pytest.mark.parametrize("name", DRAWN)
-def test_one_draw_of_a_whole_tensor_is_drawn_anew(name: str) -> None:
+def test_one_draw_of_a_whole_tensor_is_redrawn(name: str) -> None:
     assert brought(built(DRAWN[name])) == set()
 
 
 @pytest.mark.parametrize("name", OWN)
-def test_whatever_else_was_written_last_stays(name: str) -> None:
+def test_any_other_last_write_is_kept(name: str) -> None:
     assert brought(built(OWN[name])) == {"weight"}
 
 
@@ -98,7 +98,7 @@ def test_a_zero_that_was_drawn_is_no_write(notes: Callable[[Build], nn.Module]) 
     assert brought(model) == set()
 
 
-def test_a_draw_stays_too_where_other_weights_were_made_of_it() -> None:
+def test_a_draw_is_kept_if_other_weights_were_derived_from_it() -> None:
     kept = brought(built(lambda: nn.Sequential(spectral_norm(nn.Linear(40, 30)), nn.Linear(30, 30))))
     assert kept == {f"0.parametrizations.weight.{one}" for one in ("original", "0._u", "0._v")}
     kept = brought(built(lambda: weight_norm(nn.Linear(40, 30))))
@@ -134,7 +134,7 @@ class Twins(nn.Module):
 
 
 @pytest.mark.parametrize("notes", [built, lambda build: build()], ids=["seen", "built before"])
-def test_copies_of_a_draw_begin_alike(notes: Callable[[Build], nn.Module]) -> None:
+def test_copies_of_a_draw_start_equal(notes: Callable[[Build], nn.Module]) -> None:
     model = notes(Twins)
     _, state = start(model)
     for name, tensor in model.one.named_parameters():
@@ -150,7 +150,7 @@ def layers() -> nn.Module:
     )
 
 
-def test_a_model_that_was_built_before_is_drawn_anew_if_pytorch_has_drawn_its_very_numbers() -> None:
+def test_an_existing_model_is_redrawn_if_pytorch_drew_exactly_its_values() -> None:
     torch.manual_seed(0)
     model = layers()
     torch.randn(1001)  # the notebook goes on
@@ -161,7 +161,7 @@ def test_a_model_that_was_built_before_is_drawn_anew_if_pytorch_has_drawn_its_ve
     assert {"0.weight", "3.weight"} <= brought(model), "nothing proves it any more"
 
 
-def test_a_layer_that_never_changed_stays_with_those_that_have_learned_of_it() -> None:
+def test_an_unchanged_layer_is_kept_with_the_layers_trained_on_top_of_it() -> None:
     model = nn.Sequential(nn.Linear(40, 30), nn.Linear(30, 30))
     model[1].weight.data *= 0.9999
     assert brought(model) == set(tensors_of(model))
@@ -182,7 +182,7 @@ class Odd(nn.Module):
         return self.linear(x) + x @ (self.mask * (self.large.float() / 1e6 + self.bytes.float()))
 
 
-def test_integers_masks_and_bytes_are_brought_as_the_state_has_them() -> None:
+def test_integers_masks_and_bytes_are_uploaded_as_the_state_has_them() -> None:
     model = built(Odd)
     task, state = start(model)
     assert {name: array.dtype.str for name, array in task.brought.items()} == {
@@ -216,7 +216,7 @@ def test_tied_weights_are_one_tensor() -> None:
     assert list(task.brought) == ["model.down.weight"]
 
 
-def test_what_is_said_of_a_draw_counts() -> None:
+def test_an_explicit_initializer_takes_precedence() -> None:
     model = built(OWN["an orthogonal matrix"])
     for draw in (Uniform(0.5, 1.0), Normal(9.0, 0.1)):
         task, state = start(model, initial={"weight": draw})

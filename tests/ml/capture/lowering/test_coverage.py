@@ -542,7 +542,7 @@ CASES: dict[str, Callable[[], Double]] = {
     ]
 )
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_promised_trains_as_pytorch_does_in_double_precision(name: str) -> None:
+def test_supported_layers_train_as_in_pytorch_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
     error, where = CASES[name]().train(STEPS).worst
     assert error < BOUND, (where, error)

@@ -103,7 +103,7 @@ BAGS: dict[str, Build] = {
 @pytest.mark.thorough(except_cases=["sum by index of others only", "amax by index", "masked_scatter", "weighted bags"])
 @pytest.mark.filterwarnings("ignore:index_reduce")
 @pytest.mark.parametrize("name", [*LAYERS, *BAGS])
-def test_what_is_brought_together_trains_as_in_double_precision(name: str) -> None:
+def test_gathering_layers_and_embedding_bags_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
     model, data = (LAYERS[name](), vectors()) if name in LAYERS else (BAGS[name](), sentences())
     error, where = Double(model, functional.cross_entropy, data).train(STEPS).worst

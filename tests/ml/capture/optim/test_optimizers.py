@@ -59,7 +59,7 @@ def test_an_optimizer_trains_as_in_pytorch(optimizer: str, tmp_path: Path) -> No
 
 @pytest.mark.extended(except_cases=["Adadelta(model.parameters())"])
 @pytest.mark.parametrize("optimizer", ["Adadelta(model.parameters())", "Rprop(model.parameters())", "Muon(matrices)"])
-def test_so_it_does_on_a_schedule(optimizer: str, tmp_path: Path) -> None:
+def test_an_optimizer_with_a_schedule_trains_as_in_pytorch(optimizer: str, tmp_path: Path) -> None:
     assert compared(tmp_path, optimizer, ", optim.lr_scheduler.LinearLR(optimizer, 0.1, total_iters=15)") == 5
 
 
@@ -67,6 +67,6 @@ def test_so_it_does_on_a_schedule(optimizer: str, tmp_path: Path) -> None:
     ("optimizer", "words"),
     [("LBFGS(model.parameters())", "depends on the data.*use Adam$"), ("SparseAdam(matrices)", "are dense.*use Adam")],
 )
-def test_others_are_refused_with_the_reason(optimizer: str, words: str, tmp_path: Path) -> None:
+def test_unsupported_optimizers_are_refused_with_the_reason(optimizer: str, words: str, tmp_path: Path) -> None:
     with pytest.raises(UnsupportedOptimizer, match=words):
         compared(tmp_path, optimizer)

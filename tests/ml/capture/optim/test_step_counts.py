@@ -127,7 +127,7 @@ def test_a_rare_head_trains_as_in_pytorch_and_so_does_a_second_round(kind: str, 
 
 
 @pytest.mark.parametrize("kind", list_cases(["adamw", "sgd", "asgd", "radam"], "sgd"))
-def test_so_it_does_on_a_schedule(kind: str, tmp_path: Path) -> None:
+def test_a_rare_head_with_a_schedule_trains_as_in_pytorch(kind: str, tmp_path: Path) -> None:
     def build() -> tuple[nn.Module, optim.Optimizer, Any]:
         model = Heads()
         optimizer = OPTIMIZERS[kind](model.parameters(), lr=0.02)

@@ -100,6 +100,6 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
         ('"backbone"', "+ x[:, :2]", "cannot run 'backbone' locally"),
     ],
 )
-def test_a_part_that_cannot_stay_at_home_is_refused(tmp_path: Path, what: str, before: str, said: str) -> None:
+def test_a_submodule_that_cannot_run_locally_is_refused(tmp_path: Path, what: str, before: str, said: str) -> None:
     with pytest.raises(TaskFileError, match=said):
         capture_file(write(tmp_path, what, before), tmp_path / "out")

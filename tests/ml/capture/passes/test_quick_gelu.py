@@ -39,7 +39,7 @@ def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> 
 
 
 @pytest.mark.extended
-def test_a_task_without_gelu_stays_one_for_every_network(tmp_path: Path) -> None:
+def test_a_task_without_gelu_runs_on_every_network(tmp_path: Path) -> None:
     bundle = compiled(tmp_path / "task", SOURCE.replace("GELU", "Tanh"), QUICK_GELU=True)
     assert programs(bundle)[0].newest.since == 1
 

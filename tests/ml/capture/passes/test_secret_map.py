@@ -95,14 +95,16 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
     assert np.allclose(exported["1.weight"], model[1].weight.detach().numpy())
 
 
-def test_without_the_map_no_model_is_returned_that_reads_nothing(tmp_path: Path) -> None:
+def test_without_the_map_no_unusable_model_is_returned(tmp_path: Path) -> None:
     bundle = compile_mapped(tmp_path, nn.Sequential(*head()))
     (tmp_path / LOCAL_TENSORS_FILE).unlink()
     with pytest.raises(ArtifactError, match=r"the map is in home\.safetensors"):
         bundle.export(bundle.blank_state())
 
 
-def test_equal_samples_have_equal_maps_and_others_have_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_equal_samples_have_equal_maps_and_different_ones_do_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     x = samples()[0].astype(np.float32)
     first = draw_map(x)
     assert np.array_equal(first, draw_map(x.copy()))
@@ -138,7 +140,7 @@ def test_maps_have_no_preferred_direction() -> None:
         (Net(*head()), {"step": lambda: None}, "MAPPED cannot be combined"),
     ],
 )
-def test_what_cannot_read_mapped_samples_is_refused_with_the_reason(
+def test_a_model_that_cannot_read_mapped_samples_is_refused_with_the_reason(
     tmp_path: Path, model: Net, said: dict[str, object], why: str
 ) -> None:
     before = dict(model.named_modules())
@@ -147,7 +149,7 @@ def test_what_cannot_read_mapped_samples_is_refused_with_the_reason(
     assert dict(model.named_modules()) == before
 
 
-def test_a_first_layer_that_has_learned_before_is_refused(tmp_path: Path) -> None:
+def test_a_pretrained_first_layer_is_refused(tmp_path: Path) -> None:
     model = nn.Sequential(*head())
     with torch.no_grad():
         model[0].weight.fill_(0.1).view(-1)[::3] = 0.7
@@ -156,7 +158,7 @@ def test_a_first_layer_that_has_learned_before_is_refused(tmp_path: Path) -> Non
 
 
 @pytest.mark.extended
-def test_a_training_goes_on_with_the_same_map_only(tmp_path: Path) -> None:
+def test_a_training_continues_with_the_same_map_only(tmp_path: Path) -> None:
     first, plain = (
         compile_mapped(tmp_path / str(mapped), nn.Sequential(*head()), MAPPED=mapped) for mapped in (True, False)
     )

@@ -144,7 +144,7 @@ def test_functions_train_as_in_double_precision(name: str) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("options", [{}, {"reduction": "sum"}, {"zero_infinity": True, "blank": LETTERS - 1}])
-def test_speech_is_learned_as_in_double_precision(options: dict[str, object]) -> None:
+def test_a_speech_model_trains_as_in_double_precision(options: dict[str, object]) -> None:
     torch.manual_seed(4)
     error, where = Double(OnTokens(nn.Tanh()), speech(**options), sentences()).train(STEPS).worst
     assert error < BOUND, (where, error)
@@ -202,7 +202,7 @@ def build():
         "Gamma(x.exp(), 2.0).sample()",
     ],
 )
-def test_draws_from_what_is_computed_are_those_that_pytorch_is_handed(draw: str, tmp_path: Path) -> None:
+def test_sampling_from_computed_distributions_passes_the_comparison_with_pytorch(draw: str, tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text(DRAWS.format(draw=draw))
     capture_file(file, tmp_path / "out")

@@ -233,7 +233,7 @@ def test_a_table_outside_of_the_model_is_no_part_of_it(tmp_path: Path) -> None:
     assert {tensor.name.partition(".")[0] for tensor in bundle.record.model_tensors} == {"times", "net"}
 
 
-def test_what_is_widened_is_said(tmp_path: Path) -> None:
+def test_widened_tensors_are_reported(tmp_path: Path) -> None:
     assert "promoted to float32" in compiled(tmp_path, SAME["scaled losses of half precision"]).comparison_note
 
 
@@ -290,13 +290,13 @@ REFUSED = {
 
 @pytest.mark.extended(except_cases=["sets learning rates", "count is Python state", "never calls optimizer.step"])
 @pytest.mark.parametrize("words", REFUSED)
-def test_a_step_that_no_program_can_be_is_refused(words: str, tmp_path: Path) -> None:
+def test_a_step_that_cannot_be_compiled_is_refused(words: str, tmp_path: Path) -> None:
     error, source = REFUSED[words]
     with pytest.raises(error, match=words):
         compiled(tmp_path, f"{ONE}\n{source}\n")
 
 
-def test_several_models_without_a_step_are_told_of_it(tmp_path: Path) -> None:
+def test_several_models_without_a_step_function_are_refused(tmp_path: Path) -> None:
     with pytest.raises(TaskFileError, match="several models or optimizers"):
         compiled(tmp_path, GAN)
 

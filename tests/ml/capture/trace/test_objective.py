@@ -51,13 +51,13 @@ IDS, MASK = "input_ids", "attention_mask"
         (Taking(lambda x: None), lambda out: out, "x", "x", ""),
     ],
 )
-def test_fields_go_where_they_are_named(model: nn.Module, loss: Any, fields: str, inputs: str, targets: str) -> None:
+def test_fields_are_passed_by_name(model: nn.Module, loss: Any, fields: str, inputs: str, targets: str) -> None:
     objective = find_objective(model, loss, fields.split())
     assert [one.field for one in objective.inputs] == inputs.split()
     assert [one.field for one in objective.targets] == targets.split()
 
 
-def test_a_wrapper_is_told_fields_by_the_names_of_the_model_inside() -> None:
+def test_a_wrapper_gets_fields_by_the_names_of_the_model_inside() -> None:
     class Wrapper(nn.Module):
         def __init__(self, inside: nn.Module) -> None:
             super().__init__()
@@ -80,7 +80,7 @@ def test_a_wrapper_is_told_fields_by_the_names_of_the_model_inside() -> None:
         (Taking(lambda x: None), nn.MSELoss(), "x"),
     ],
 )
-def test_what_names_and_order_leave_open_is_refused(model: nn.Module, loss: Any, fields: str) -> None:
+def test_fields_that_names_and_order_leave_ambiguous_are_refused(model: nn.Module, loss: Any, fields: str) -> None:
     with pytest.raises(ObjectiveError, match=r"forward\(\)"):
         find_objective(model, loss, fields.split())
 
@@ -123,7 +123,7 @@ def test_a_model_with_a_loss_of_its_own_trains_as_in_pytorch() -> None:
         assert loss == pytest.approx(value.item(), rel=1e-5)
 
 
-def test_a_forgotten_loss_and_its_class_are_told() -> None:
+def test_a_missing_loss_and_an_uninstantiated_loss_class_are_reported() -> None:
     with pytest.raises(ObjectiveError, match=r"takes input, .* x, y: pass a loss "):
         find_objective(nn.Sequential(), None, ["x", "y"])
     with pytest.raises(ObjectiveError, match=r"an instance, MSELoss\(\)"):
@@ -136,7 +136,7 @@ def capture(loss: Any, target: np.ndarray) -> None:
     capture_task(model, loss, torch.optim.SGD(model.parameters()), data.layout, batch_size=4, steps=1)
 
 
-def test_a_price_in_whole_numbers_is_compared_as_a_fraction() -> None:
+def test_an_integer_regression_target_is_cast_to_float() -> None:
     capture(nn.MSELoss(), np.arange(8)[:, None])
 
 

@@ -61,6 +61,6 @@ def test_packed_sequences_train_as_in_double_precision(name: str) -> None:
     assert error < BOUND, (where, error)
 
 
-def test_dropout_between_their_layers_is_refused_with_a_way_round() -> None:
+def test_dropout_between_packed_layers_is_refused_with_a_workaround() -> None:
     with pytest.raises(UnsupportedOperator, match="dropout between recurrent layers"):
         Double(reader(nn.LSTM, num_layers=2, dropout=0.5)(), nn.CrossEntropyLoss(), sentences()).train(STEPS)

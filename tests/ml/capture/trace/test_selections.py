@@ -171,7 +171,7 @@ REFUSED: dict[str, tuple[Callable[[Tensor], Tensor], str]] = {
 
 @pytest.mark.extended(except_cases=["rows are numbered"])
 @pytest.mark.parametrize("name", REFUSED)
-def test_what_no_program_can_have_is_refused_with_a_way_round(name: str) -> None:
+def test_an_unsupported_selection_is_refused_with_a_workaround(name: str) -> None:
     function, words = REFUSED[name]
     with pytest.raises(UnsupportedOperator, match=words):
         Double(between(Apply(function)), nn.CrossEntropyLoss(), vectors()).train(STEPS)

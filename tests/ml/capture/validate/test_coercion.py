@@ -34,7 +34,7 @@ def compiled(folder: Path, data: Any, model: nn.Module, loss: Any, *more: Any, *
         ({"label": Y[:, None].astype(np.uint8), "x": X}, 2, nn.CrossEntropyLoss(), ("label", "u8", ())),
     ],
 )
-def test_data_are_brought_to_what_model_and_loss_take(
+def test_data_are_cast_to_the_types_that_model_and_loss_take(
     data: Any, outputs: int, loss: Any, target: Any, tmp_path: Path
 ) -> None:
     bundle = compiled(tmp_path, data, nn.Linear(3, outputs), loss)
@@ -57,13 +57,13 @@ class Scaling(nn.Linear):
         (X, nn.Linear(3, 3), nn.MSELoss(), r"DATA = \(x, x\)"),
     ],
 )
-def test_an_accident_is_refused(data: Any, model: nn.Module, loss: Any, words: str, tmp_path: Path) -> None:
+def test_a_likely_mistake_is_refused(data: Any, model: nn.Module, loss: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(SolventError, match=words):
         compiled(tmp_path, data, model, loss)
 
 
 @pytest.mark.filterwarnings("ignore:.*torch.jit")
-def test_torchscript_is_refused_with_the_way_round(tmp_path: Path) -> None:
+def test_torchscript_is_refused_with_a_workaround(tmp_path: Path) -> None:
     with pytest.raises(SolventError, match=r"TorchScript .* model\.load_state_dict"):
         compiled(tmp_path, (X, Y), torch.jit.script(nn.Linear(3, 2)), nn.CrossEntropyLoss())
 
@@ -86,12 +86,12 @@ class Slope(nn.Linear):
 @pytest.mark.parametrize(
     ("data", "model"), [({"x": X, "label": Y, "kind": Y[:, None]}, Joining(4, 2)), ((X, Y), Slope(3, 2))]
 )
-def test_other_habits_train_as_in_pytorch(data: Any, model: nn.Module, tmp_path: Path) -> None:
+def test_other_idioms_train_as_in_pytorch(data: Any, model: nn.Module, tmp_path: Path) -> None:
     loss_last = (optim.SGD(model.parameters(), lr=0.1), nn.CrossEntropyLoss())
     assert compiled(tmp_path, data, model, None, build=lambda: (model, *loss_last)).compared_steps == 5
 
 
-def test_an_optimizer_with_a_past_is_refused(tmp_path: Path) -> None:
+def test_an_optimizer_with_existing_state_is_refused(tmp_path: Path) -> None:
     model = nn.Linear(3, 2)
     optimizer = optim.Adam(model.parameters())
     model(torch.ones(3)).sum().backward()
@@ -114,7 +114,7 @@ def test_the_same_objects_give_the_same_task_again_and_a_schedule_says_what_it_c
     assert np.frombuffer(again.scalars, "<f4").tolist() == [1.0] * 8 + [0.5] * 4
 
 
-def test_what_may_be_meant_is_told(tmp_path: Path) -> None:
+def test_possibly_unintended_settings_are_noted(tmp_path: Path) -> None:
     model = nn.Sequential(nn.Dropout().eval(), nn.Linear(3, 3))
     optimizer = optim.SGD(model.parameters(), lr=1.0)
     optim.lr_scheduler.LinearLR(optimizer, 0.25)
@@ -123,7 +123,7 @@ def test_what_may_be_meant_is_told(tmp_path: Path) -> None:
         assert words in note
 
 
-def test_a_models_own_way_to_train_counts() -> None:
+def test_an_overridden_train_method_is_respected() -> None:
     class Freezing(nn.Sequential):
         def train(self, mode: bool = True) -> Any:
             return super().train(mode)[0].eval()

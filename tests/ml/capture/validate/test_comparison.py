@@ -176,7 +176,7 @@ SAME = {
     ]
 )
 @pytest.mark.parametrize("name", SAME)
-def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None:
+def test_agreement_with_pytorch_is_reported(name: str, tmp_path: Path) -> None:
     assert compared(tmp_path, **SAME[name]) == 5
 
 
@@ -220,7 +220,7 @@ REFUSED = {
 
 @pytest.mark.extended(except_cases=["step of Net is Python state", "integer sums are exact only up to"])
 @pytest.mark.parametrize("words", REFUSED)
-def test_what_a_program_cannot_follow_is_refused_with_its_cause(words: str, tmp_path: Path) -> None:
+def test_behaviour_that_a_program_cannot_follow_is_refused_with_its_cause(words: str, tmp_path: Path) -> None:
     with pytest.raises(DifferentTraining, match=words):
         compared(tmp_path, **REFUSED[words])
 
@@ -256,14 +256,14 @@ LOADED = """self.mine, elsewhere = nn.Linear(16, {0}), nn.Linear(16, {0})
 
 
 @pytest.mark.extended
-def test_small_loaded_layers_begin_as_they_are(tmp_path: Path) -> None:
+def test_small_loaded_layers_keep_their_values(tmp_path: Path) -> None:
     first, second = (begin(tmp_path, init="torch.manual_seed(1); " + LOADED.format(16)) for _ in range(2))
     assert np.array_equal(first["mine.weight"], second["mine.weight"])
     assert first["mine.weight"].min() >= 0.01
 
 
 @pytest.mark.extended
-def test_what_a_library_loads_in_half_precision_is_said_to_be_widened(tmp_path: Path) -> None:
+def test_weights_loaded_in_half_precision_are_reported_as_widened(tmp_path: Path) -> None:
     load = (
         "torch.set_default_dtype(torch.bfloat16); self.more = nn.Linear(16, 16); torch.set_default_dtype(torch.float32)"
     )
@@ -272,7 +272,7 @@ def test_what_a_library_loads_in_half_precision_is_said_to_be_widened(tmp_path: 
 
 
 @pytest.mark.extended
-def test_large_loaded_layers_are_brought(tmp_path: Path) -> None:
+def test_large_loaded_layers_are_uploaded(tmp_path: Path) -> None:
     weights = begin(tmp_path, init=LOADED.format(100))["mine.weight"]
     assert np.array_equal(weights, Bundle.open(tmp_path / "out").start["model.mine.weight"])
     assert weights.min() >= 0.01
@@ -307,7 +307,7 @@ def test_another_interval_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("schedule", ["CosineAnnealingLR(optimizer, 1000)", "ExponentialLR(optimizer, 0.99)"])
-def test_usual_schedules_are_compared_at_their_highest_rate_too(schedule: str, tmp_path: Path) -> None:
+def test_common_schedules_are_compared_at_their_highest_rate_too(schedule: str, tmp_path: Path) -> None:
     warm = f"optim.lr_scheduler.LinearLR(optimizer, 0.001, total_iters=100), optim.lr_scheduler.{schedule}"
     both = f", optim.lr_scheduler.SequentialLR(optimizer, [{warm}], [100])"
     assert compared(tmp_path, "STEPS = 1000\n", schedule=both) == 5
@@ -364,19 +364,19 @@ def test_a_field_may_have_the_name_of_a_step_scalar(name: str, tmp_path: Path) -
     assert compared(tmp_path, renamed) == 5
 
 
-def test_a_target_that_would_be_spread_by_accident_is_refused(tmp_path: Path) -> None:
+def test_a_target_that_would_be_broadcast_by_accident_is_refused(tmp_path: Path) -> None:
     prices = "\nPREPARED = DATA\ndef DATA():\n    fields, _ = PREPARED()\n"
     prices += "    return {'x': fields['x'], 'price': fields['x'][:, 0].copy()}, None\n"
     with pytest.raises(ObjectiveError, match=r"shapes \[8, 1\] and \[8\], so broadcasting"):
         compared(tmp_path, prices, init="self.head = nn.Linear(16, 1)", loss="nn.MSELoss()")
 
 
-def test_the_comparison_can_be_left_out(tmp_path: Path) -> None:
+def test_the_comparison_can_be_skipped(tmp_path: Path) -> None:
     hook = "optimizer.register_step_post_hook(lambda *_: model.head.bias.data.clamp_(-1e-3, 1e-3))"
     assert compared(tmp_path, "COMPARE = False\n", build=hook) == 0
 
 
-def test_the_users_own_objects_are_as_they_were() -> None:
+def test_the_users_own_objects_are_unchanged() -> None:
     model = nn.Sequential(nn.Linear(3, 3), nn.BatchNorm1d(3))
     optimizer = torch.optim.Adam(model.parameters())
     training = Training(model, find_objective(model, nn.MSELoss(), ["x", "y"]), optimizer, rates=[0.5])

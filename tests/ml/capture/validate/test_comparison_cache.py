@@ -52,7 +52,7 @@ def test_the_same_file_is_compared_once(tmp_path: Path, comparisons: list[int]) 
 
 
 @pytest.mark.extended
-def test_whatever_may_change_the_outcome_has_it_compared_again(tmp_path: Path, comparisons: list[int]) -> None:
+def test_any_change_that_may_affect_the_outcome_repeats_the_comparison(tmp_path: Path, comparisons: list[int]) -> None:
     source = tmp_path / "mine.py"
     source.write_text(SOURCE)
     capture_file(source, tmp_path / "out")
@@ -64,7 +64,7 @@ def test_whatever_may_change_the_outcome_has_it_compared_again(tmp_path: Path, c
     assert len(comparisons) == 4
 
 
-def test_what_no_file_holds_is_compared_every_time(tmp_path: Path, comparisons: list[int]) -> None:
+def test_input_that_no_file_holds_is_compared_every_time(tmp_path: Path, comparisons: list[int]) -> None:
     names: dict[str, Any] = {}
     exec(SOURCE, names)
     for _ in range(2):

@@ -80,7 +80,7 @@ def diagnose(rest: Rest) -> str | None:
         (skip_without_either, "cannot skip an update"),
     ],
 )
-def test_it_is_named_today_and_passes_the_check_of_0_5_0(rest: Rest, words: str) -> None:
+def test_a_condition_is_named_today_and_passes_the_check_of_0_5_0(rest: Rest, words: str) -> None:
     assert words in str(diagnose(rest))
     with compiling_as_0_5():
         assert diagnose(rest) is None

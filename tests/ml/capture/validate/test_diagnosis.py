@@ -87,7 +87,7 @@ def frozen(before: str, condition: str) -> str | None:
         ("torch.manual_seed(0)", "True", "seed once, in build"),
     ],
 )
-def test_what_decides_later_or_rarely_is_named(before: str, condition: str, words: str) -> None:
+def test_state_that_affects_training_late_or_rarely_is_named(before: str, condition: str, words: str) -> None:
     assert words in str(frozen(before, condition))
 
 
@@ -101,7 +101,7 @@ def test_a_periodic_log_of_a_running_sum_decides_nothing() -> None:
     assert frozen("calls += 1; self.seen += x.sum(); calls % 7 or history.append(float(self.seen))", "True") is None
 
 
-def test_logs_and_what_is_set_once_decide_nothing() -> None:
+def test_logs_and_values_set_once_decide_nothing() -> None:
     assert frozen("calls += 1; history.append(own.random()); self.width = x.shape[1]", "self.width == 3") is None
 
 

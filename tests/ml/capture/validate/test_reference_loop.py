@@ -300,7 +300,7 @@ def test_a_large_models_wrong_rate_is_refused(
 
 
 @pytest.mark.parametrize("limit", ["reference_loop.LARGEST_VALUE", "offloading.LARGEST_ACTIVATION"])
-def test_it_is_said_if_the_loop_is_too_large_to_run(
+def test_a_loop_that_is_too_large_to_run_is_reported(
     limit: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(f"solvent.ml.capture.validate.{limit}", 0)

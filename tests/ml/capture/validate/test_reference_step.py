@@ -165,7 +165,7 @@ def test_samples_without_labels_are_named_and_train_as_in_pytorch(tmp_path: Path
         ({}, {"learning_rates": lambda _: 0.0}, "the learning rate is 0"),
     ],
 )
-def test_it_is_said_if_nothing_can_be_learned(changes: Any, settings: Any, cause: str, tmp_path: Path) -> None:
+def test_a_training_that_can_learn_nothing_is_reported(changes: Any, settings: Any, cause: str, tmp_path: Path) -> None:
     note = compiled(tmp_path, Tagger(), DATA | changes, **settings).comparison_note
     assert f"nothing can be learned, because {cause}" in note
 

@@ -60,7 +60,7 @@ def test_ordinary_data_pass() -> None:
         ("number", 4321, np.nan, r"number\[4321\] is nan, .* loss is nan"),
     ],
 )
-def test_the_number_in_the_way_is_named(name: str, place: Any, value: float, words: str) -> None:
+def test_the_offending_value_is_named(name: str, place: Any, value: float, words: str) -> None:
     with pytest.raises(DataMalformed, match=words):
         check(name, place, value)
 

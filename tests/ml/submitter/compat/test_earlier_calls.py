@@ -49,7 +49,7 @@ def penalise_logits(logits: Tensor, labels: Tensor) -> Tensor:
     return cross_entropy(logits, labels) + logits.pow(2).mean()
 
 
-def test_a_script_whose_batches_are_arranged_otherwise_today_is_told_and_pays_only_under_another_name(
+def test_a_script_whose_batches_are_arranged_differently_today_is_warned_and_pays_only_under_another_name(
     notebook: Notebook,
 ) -> None:
     with compiling_as_0_5(), pytest.warns(TrainingDiffers, match="at the final weights"):
@@ -80,7 +80,7 @@ def test_a_new_refusal_locks_no_paid_script_out(notebook: Notebook) -> None:
     assert len(notebook.tasks) == 1
 
 
-def test_nor_does_a_check_that_fails(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_check_locks_no_paid_script_out(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: Any) -> None:
         raise MemoryError
 
@@ -127,7 +127,7 @@ def test_a_loop_of_rounds_finds_the_paid_ones_and_trains_further(notebook: Noteb
 
 
 @pytest.mark.thorough
-def test_a_script_whose_samples_are_recorded_only_today_is_found_and_told(notebook: Notebook) -> None:
+def test_a_script_whose_samples_are_recorded_only_today_is_found_and_warned(notebook: Notebook) -> None:
     def train_on_rare_noise(**keywords: Any) -> None:
         model = nn.Linear(3, 3)
         for parameter in model.parameters():
@@ -145,7 +145,7 @@ def test_a_script_whose_samples_are_recorded_only_today_is_found_and_told(notebo
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("fault", ["`.data`", "writes into bias", "an epoch of the loader has 3"])
-def test_a_script_with_a_lost_write_or_a_short_epoch_is_found_and_told(notebook: Notebook, fault: str) -> None:
+def test_a_script_with_a_lost_write_or_a_short_epoch_is_found_and_warned(notebook: Notebook, fault: str) -> None:
     def write(layer: Any, _: Any) -> None:
         if "data" in fault:
             layer.weight.data = layer.weight.data.clamp(-9, 9)
@@ -170,7 +170,7 @@ def test_a_script_with_a_lost_write_or_a_short_epoch_is_found_and_told(notebook:
     assert len(notebook.tasks) == 1
 
 
-def test_a_script_whose_table_was_misread_is_found_and_told_and_another_reads_it_right(
+def test_a_script_whose_table_was_misread_is_found_and_warned_and_another_reads_it_right(
     notebook: Notebook, tmp_path: Path
 ) -> None:
     def train_on_table(**keywords: Any) -> None:

@@ -74,7 +74,7 @@ def bundle(file: Path) -> Bundle:
 
 
 @pytest.mark.extended
-def test_a_model_comes_back_into_the_module_that_it_was_made_of(
+def test_trained_weights_are_loaded_into_the_original_module(
     me: Submitter, file: Path, bundle: Bundle, capfd: pytest.CaptureFixture[str]
 ) -> None:
     fee = me.price(file, Request(audits=2)).estimate.escrow
@@ -99,7 +99,7 @@ def test_a_model_comes_back_into_the_module_that_it_was_made_of(
 
 @pytest.mark.story
 @pytest.mark.thorough
-def test_a_task_goes_on_from_another_one(me: Submitter, bundle: Bundle) -> None:
+def test_a_task_continues_from_another_one(me: Submitter, bundle: Bundle) -> None:
     first = me.submit(bundle, Request(start=Start(until=20)))
     begun = first.result().state
     rest = me.submit(bundle, Request(start=Start(continues=first.name))).result()
@@ -140,7 +140,7 @@ def test_a_program_of_the_guide_runs_as_it_is_written(
 
 
 @pytest.mark.story
-def test_samples_that_not_everybody_may_read_give_a_model_that_reads_plain_ones(me: Submitter, file: Path) -> None:
+def test_private_samples_give_a_model_that_reads_plain_ones(me: Submitter, file: Path) -> None:
     """Each choice of the guide, and a tolerant task for chosen workers, at the same time."""
     chosen = Request(readers=tuple(to_ss58(account(who)) for who in ("//Solver", "//Verifier")))
     plain = SOURCE.replace("nn.BatchNorm1d(8), ", "")
@@ -165,7 +165,7 @@ def test_samples_that_not_everybody_may_read_give_a_model_that_reads_plain_ones(
 
 
 @pytest.mark.extended
-def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bundle, tmp_path: Path) -> None:
+def test_without_a_solver_a_task_waits_and_is_cancelled(home: None, bundle: Bundle, tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client), Submitter("//Alice", client) as me:
         task = me.submit(bundle)
         assert (str(task.look()), me.task(task.name.hex())) == ("waiting for a solver", task)

@@ -74,7 +74,7 @@ def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_
 
 
 @pytest.mark.parametrize("notebook", [0], indirect=True)
-def test_a_strangers_file_of_a_plain_model_keeps_the_released_names(notebook: Notebook, tmp_path: Path) -> None:
+def test_a_plain_model_that_a_third_party_fetches_keeps_the_released_names(notebook: Notebook, tmp_path: Path) -> None:
     model, x = nn.Linear(1, 8, bias=False), TOKENS[:, None] / 8
     solvent.train(
         model, nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters()), (x, TOKENS), steps=2, **notebook.terms

@@ -176,7 +176,7 @@ def test_every_change_of_the_user_is_another_task(submit: Submit, monkeypatch: p
 
 
 @pytest.mark.extended
-def test_other_weights_are_never_passed_over_in_silence(
+def test_other_weights_are_never_silently_ignored(
     submit: Submit, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def with_bias(value: float) -> Notebook:
@@ -205,7 +205,7 @@ def test_without_a_fingerprint_the_programs_decide(submit: Submit, monkeypatch: 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_long", [False, True])
-def test_what_cannot_be_told_is_not_paid_until_the_user_decides(
+def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     submit: Submit, payer: Submitter, monkeypatch: pytest.MonkeyPatch, is_long: bool
 ) -> None:
     submit = partial(submit, request=Request(seed=1))  # with some seeds both GELUs end in the same bits

@@ -49,7 +49,7 @@ def store(tmp_path: Path) -> CheckpointStore:
     return CheckpointStore(tmp_path / "task", layout_of(next(states(1))))
 
 
-def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_told(store: CheckpointStore) -> None:
+def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_reported(store: CheckpointStore) -> None:
     first, *later = states(4)
     told: dict[int, tuple[bytes, bytes]] = {}
 
@@ -70,7 +70,7 @@ def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_told(st
         assert all(np.array_equal(found[name], state[name]) for name in state)
 
 
-def test_training_goes_on_while_a_state_is_written_and_may_use_its_memory_only_then(
+def test_training_continues_while_a_state_is_written_and_may_use_its_memory_only_then(
     store: CheckpointStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first, second = states(2)
@@ -134,7 +134,7 @@ def test_a_file_that_cannot_be_written_leaves_nothing_on_the_disk(tmp_path: Path
 
 
 @pytest.mark.parametrize("names", [list(SHAPES), ["bytes", "count"]], ids=["of every kind", "less than a chunk"])
-def test_a_lean_file_has_the_root_of_its_state_and_can_be_made_whole(names: list[str], tmp_path: Path) -> None:
+def test_a_partial_checkpoint_has_the_root_of_its_state_and_can_be_completed(names: list[str], tmp_path: Path) -> None:
     state = {name: array for name, array in next(states(1)).items() if name in names}
     frozen = {name: state[name] for name in (*FROZEN, "bytes") if name in state}
     layout, roots = layout_of(state), hash_tensors(frozen)

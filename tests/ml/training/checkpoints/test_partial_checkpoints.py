@@ -82,13 +82,13 @@ def test_a_shape_that_no_array_can_have_is_refused(shape: tuple[int, ...]) -> No
         read_state(lean_file([replace(FIRST, shape=shape)]), ROOT, never, LAYOUT)
 
 
-def test_a_result_is_fetched_by_its_roots_wherever_its_solver_says_that_they_lie() -> None:
+def test_a_result_is_fetched_by_its_roots_wherever_its_solver_says_they_are_stored() -> None:
     """Verifiers do not look at that, so that a solver would be paid for a model that its submitter cannot get."""
     astray = [replace(one, blob=bytes(32), size=2**40, offset=7, key=bytes(32)) for one in LISTED]
     assert compute_state_root({name: one.copy() for name, one in fetch(lean_file(astray)).items()}) == ROOT
 
 
-def test_an_end_that_nobody_has_audited_must_have_the_tensors_of_its_task() -> None:
+def test_an_unaudited_final_state_must_have_the_tensors_of_its_task() -> None:
     """Its root is whatever its solver says."""
     more = (*LISTED, replace(FIRST, name="third"))
     with pytest.raises(ArtifactError, match="unexpected"):
@@ -96,7 +96,7 @@ def test_an_end_that_nobody_has_audited_must_have_the_tensors_of_its_task() -> N
 
 
 @pytest.mark.parametrize("is_result", [True, False])
-def test_a_damaged_listing_gives_the_very_state_or_is_refused(is_result: bool) -> None:
+def test_a_damaged_listing_gives_the_exact_state_or_is_refused(is_result: bool) -> None:
     draw, whole, read = random.Random(19), pack_listing(LISTED)[LISTING].tobytes(), 0
     values = {
         "name": ["", "first", "trained", LISTING],

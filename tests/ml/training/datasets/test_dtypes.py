@@ -29,19 +29,19 @@ from solvent.ml.training.datasets.errors import DataMalformed
         ([[1, 2], [3, 4]], "int32"),
     ],
 )
-def test_no_number_changes(given: Any, dtype: str) -> None:
+def test_narrowing_changes_no_value(given: Any, dtype: str) -> None:
     narrowed = narrow("x", given)
     assert narrowed.dtype == np.dtype(dtype)
     assert narrowed.flags.c_contiguous
     assert np.array_equal(narrowed, np.asarray(given).astype(dtype))
 
 
-def test_what_the_chain_has_is_not_copied() -> None:
+def test_an_array_of_a_supported_dtype_is_not_copied() -> None:
     given = np.zeros((3, 4), np.float32)
     assert narrow("x", given) is given
 
 
-def test_fractions_are_rounded_as_pytorch_does() -> None:
+def test_floats_are_rounded_as_pytorch_does() -> None:
     given = np.random.default_rng(0).normal(size=(9000, 3))
     given[5000, 1] = np.nan
     given[:, 2] = 0.1 + 1e-17 * np.arange(9000)  # a constant, but for rounding

@@ -44,7 +44,7 @@ def finish(runner: ThreadedJobs, gate: Gate) -> None:
     runner.stop()
 
 
-def test_heavy_jobs_wait_for_a_place_and_others_do_not(runner: ThreadedJobs) -> None:
+def test_heavy_jobs_wait_for_a_slot_and_others_do_not(runner: ThreadedJobs) -> None:
     first, second, third = Gate(), Gate(), Gate()
     for task, gate, heavy in ((A, first, True), (B, second, True), (C, third, False)):
         assert not runner.run(task, gate, heavy)
@@ -68,7 +68,7 @@ def test_a_task_has_one_job_at_a_time(runner: ThreadedJobs) -> None:
     assert not second.begun.is_set()
 
 
-def test_rest_ends_when_a_job_has_done_something(runner: ThreadedJobs) -> None:
+def test_sleep_ends_when_a_job_makes_progress(runner: ThreadedJobs) -> None:
     gate = Gate()
     runner.run(A, gate)
     gate.open.set()
@@ -107,7 +107,7 @@ def rest_with_a_ring(runner: ThreadedJobs, line: int) -> list[bool]:
     return results
 
 
-def test_no_ring_is_lost_wherever_it_interrupts_a_rest(runner: ThreadedJobs) -> None:
+def test_no_wakeup_is_lost_wherever_it_interrupts_a_sleep(runner: ThreadedJobs) -> None:
     draw = random.Random(0)
     for _ in range(300):
         if draw.random() < 0.3:
@@ -140,7 +140,7 @@ def failing(error: BaseException, begun: list[int]) -> bool:
 @pytest.mark.parametrize(
     "error", [SolventError("no"), OSError("disk full"), MemoryError("too much"), ValueError("an odd task")]
 )
-def test_a_job_that_fails_is_told_of_once_and_tried_again_later(
+def test_a_failed_job_is_logged_once_and_retried_later(
     runner: ThreadedJobs, error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [0.0]
@@ -154,7 +154,7 @@ def test_a_job_that_fails_is_told_of_once_and_tried_again_later(
     assert runner._journal.names() == ["refused"]
 
 
-def test_a_job_that_lost_its_node_is_tried_again_at_once_and_says_nothing(runner: ThreadedJobs) -> None:
+def test_a_job_that_lost_its_node_is_retried_at_once_without_a_log_entry(runner: ThreadedJobs) -> None:
     begun: list[int] = []
     for _ in range(2):
         runner.run(A, lambda: failing(NodeUnreachable("gone"), begun))
@@ -162,7 +162,7 @@ def test_a_job_that_lost_its_node_is_tried_again_at_once_and_says_nothing(runner
     assert (len(begun), runner._journal.names()) == (2, [])
 
 
-def test_a_mistake_in_one_job_leaves_the_others_alone_and_is_told_with_its_place(runner: ThreadedJobs) -> None:
+def test_a_bug_in_one_job_spares_the_others_and_is_logged_with_its_location(runner: ThreadedJobs) -> None:
     runner.run(A, lambda: failing(ZeroDivisionError("a bug"), []))
     runner.stop()
     [(_, fields)] = runner._journal.recent
@@ -174,7 +174,7 @@ def test_a_mistake_in_one_job_leaves_the_others_alone_and_is_told_with_its_place
     assert begun == [1]
 
 
-def test_what_is_to_end_the_program_ends_it(runner: ThreadedJobs) -> None:
+def test_a_fatal_exception_in_a_job_ends_the_program(runner: ThreadedJobs) -> None:
     runner.run(A, lambda: failing(SystemExit(3), []))
     runner.stop()
     with pytest.raises(SystemExit):

@@ -65,7 +65,7 @@ def test_tasks_that_do_not_fit_into_memory_together_are_refused_with_the_sums(tm
     room.admit(name_of(2), Need(60 * 2**20, 10))
 
 
-def test_what_settled_tasks_left_goes_oldest_first_and_only_as_far_as_needed(tmp_path: Path) -> None:
+def test_files_of_settled_tasks_are_deleted_oldest_first_and_only_as_needed(tmp_path: Path) -> None:
     room = Reservations(tmp_path, Limits(memory=10, disk=1000))
     oldest, newer = put(tmp_path, 1, 300, age=50), put(tmp_path, 2, 300, age=10)
     room.admit(name_of(3), Need(0, 600))
@@ -74,7 +74,7 @@ def test_what_settled_tasks_left_goes_oldest_first_and_only_as_far_as_needed(tmp
     assert room.used_disk() == 300
 
 
-def test_the_files_of_a_task_at_hand_are_never_deleted(tmp_path: Path) -> None:
+def test_the_files_of_an_active_task_are_never_deleted(tmp_path: Path) -> None:
     room = Reservations(tmp_path, Limits(memory=10, disk=1000))
     kept = put(tmp_path, 1, 700, age=50)
     room.hold([name_of(1)])
@@ -86,7 +86,7 @@ def test_the_files_of_a_task_at_hand_are_never_deleted(tmp_path: Path) -> None:
     assert not kept.exists()
 
 
-def test_downloads_that_a_task_at_hand_uses_stay_and_others_go(tmp_path: Path) -> None:
+def test_only_downloads_that_no_active_task_uses_are_deleted(tmp_path: Path) -> None:
     room = Reservations(tmp_path, Limits(memory=10, disk=100))
     (tmp_path / "blobs").mkdir()
     used, unused = tmp_path / "blobs" / name_of(8).hex(), tmp_path / "blobs" / name_of(9).hex()
@@ -98,13 +98,13 @@ def test_downloads_that_a_task_at_hand_uses_stay_and_others_go(tmp_path: Path) -
     assert not unused.exists()
 
 
-def test_a_task_that_was_taken_before_stays_when_the_limit_is_lowered(tmp_path: Path) -> None:
+def test_an_accepted_task_stays_when_the_limit_is_lowered(tmp_path: Path) -> None:
     room = Reservations(tmp_path, Limits(memory=1, disk=1))
     room.admit(name_of(1), Need(60, 60), is_taken=True)
     assert room.reserved_memory() == 60
 
 
-def test_kept_states_count_once_and_leave_less_room_for_other_tasks(tmp_path: Path) -> None:
+def test_kept_states_count_once_and_leave_less_space_for_other_tasks(tmp_path: Path) -> None:
     room = Reservations(tmp_path, Limits(memory=10, disk=100))
     room.admit(name_of(1), Need(0, 20))
     for states in (50, 50, 10):
@@ -172,7 +172,7 @@ def test_the_system_refuses_memory_beyond_the_limit() -> None:
     assert done.stdout == "refused\n", done.stderr
 
 
-def test_a_step_takes_no_more_memory_than_it_was_counted_with() -> None:
+def test_a_step_takes_no_more_memory_than_estimated() -> None:
     step = max(sum(value.bytes for value in checked.values) for checked in (TINY.program, TINY.init_program))
     assert NEED.memory > 3 * step
     assert NEED.disk >= len(TINY.data_blob) + len(TINY.scalars_blob)
@@ -206,7 +206,7 @@ def test_a_worker_that_was_stopped_asks_for_tasks_again_with_other_limits_and_a_
     assert (record.bond, record.capacity) == (BOND + 1, 4)
 
 
-def test_a_disk_with_less_room_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(
+def test_a_disk_with_less_space_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def usable(free: int, limit: int) -> int:

@@ -33,7 +33,7 @@ def checkpoints(folder: Path, count: int) -> list[Path]:
     return paths
 
 
-def test_a_publisher_hands_over_every_checkpoint_and_knows_their_roots(tmp_path: Path) -> None:
+def test_a_publisher_uploads_every_checkpoint_and_knows_their_roots(tmp_path: Path) -> None:
     node, journal = BlobsInMemory(), EventLog("solver", stream=io.StringIO())
     publisher = Publisher(node, b"", journal)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
@@ -44,7 +44,7 @@ def test_a_publisher_hands_over_every_checkpoint_and_knows_their_roots(tmp_path:
     assert journal.names() == []
 
 
-def test_what_cannot_be_published_is_told_of_once_and_left_for_later(tmp_path: Path) -> None:
+def test_a_failed_upload_is_logged_once_and_deferred(tmp_path: Path) -> None:
     node, journal = Node(), EventLog("solver", stream=io.StringIO())
     publisher = Publisher(node, b"", journal)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
@@ -56,7 +56,7 @@ def test_what_cannot_be_published_is_told_of_once_and_left_for_later(tmp_path: P
     assert "no room" in str(journal.recent[0][1]["error"])
 
 
-def test_a_stopped_publisher_begins_with_no_other_checkpoint(tmp_path: Path) -> None:
+def test_a_stopped_publisher_starts_no_further_checkpoint(tmp_path: Path) -> None:
     is_busy, may_go_on = Event(), Event()
 
     class Slow(BlobsInMemory):

@@ -76,11 +76,11 @@ def turns_of(
     return sleeper.turns
 
 
-def test_a_worker_sleeps_until_there_are_news(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_sleeps_until_it_is_notified(monkeypatch: pytest.MonkeyPatch) -> None:
     assert turns_of(monkeypatch, LiveNotifications(), "", "", rings=(7.5, 9.0)) == [0.0, 7.5, 9.0]
 
 
-def test_it_looks_again_in_case_that_news_got_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_polls_in_case_a_notification_was_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     assert turns_of(monkeypatch, LiveNotifications(), "") == [0.0, sessions.LONGEST_SLEEP]
 
 
@@ -88,18 +88,18 @@ def test_it_looks_again_in_case_that_news_got_lost(monkeypatch: pytest.MonkeyPat
     ("act", "next_turn"),
     [("works", 0.0), ("puts off", 5.0), ("asks for the clock", 2.0)],
 )
-def test_it_wakes_when_what_it_waits_for_may_have_come(
+def test_a_worker_wakes_when_what_it_waits_for_may_have_arrived(
     monkeypatch: pytest.MonkeyPatch, act: str, next_turn: float
 ) -> None:
     assert turns_of(monkeypatch, LiveNotifications(), act) == [0.0, next_turn]
 
 
-def test_where_the_node_tells_nothing_it_looks_for_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_notifications_a_worker_polls_for_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert turns_of(monkeypatch, None, "", "") == [0.0, 2.0, 4.0]
 
 
 @pytest.mark.extended
-def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path) -> None:
+def test_a_worker_is_notified_of_requests_for_blobs_that_it_keeps(tmp_path: Path) -> None:
     kept, strange, rings = b"k" * 32, b"s" * 32, Queue[None]()
     with running_node(tmp_path) as (_, client):
         for _ in range(3):  # the rules change with the first blocks, which is news, too
@@ -118,7 +118,7 @@ def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path)
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_told_of_a_request(
+def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_reported_a_request(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept, rings, asked = b"k" * 32, Queue[None](), list[object]()
@@ -138,7 +138,7 @@ def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_told_of_a_request(
             rings.get(timeout=10)
 
 
-def test_what_changes_all_the_time_wakes_nobody() -> None:
+def test_constantly_changing_state_wakes_no_worker() -> None:
     watched = watched_prefixes()
     assert len(watched) <= MAX_KEYS, "nodes would refuse the subscription, and workers would poll"
     assert "0x" + tasks.TASKS.prefix.hex() in watched

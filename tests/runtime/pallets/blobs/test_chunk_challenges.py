@@ -45,7 +45,7 @@ def test_a_holder_that_signed_without_having_the_blob_loses_its_seats_lock(keepi
     assert not balances.held(keeping.state, account(CHALLENGER), b"chunk:")
 
 
-def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_anew(keeping: HolderMarket) -> None:
+def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_again(keeping: HolderMarket) -> None:
     slashed, pot = keeping.signed[0], keeping.placement.pot
     keeping.challenge(CHALLENGER, slashed)
     while not keeping.events(PlacementLost):
@@ -58,7 +58,7 @@ def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_
     assert not balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task))
 
 
-def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again(keeping: HolderMarket) -> None:
+def test_the_remainder_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again(keeping: HolderMarket) -> None:
     slashed = keeping.signed[0]
     before = keeping.owned(slashed)
     keeping.challenge(CHALLENGER, slashed)
@@ -68,7 +68,7 @@ def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again
     assert balances.free(keeping.state, account(slashed)) == keeping.owned(slashed) == before - LOCK
 
 
-def test_a_new_committee_has_all_its_time_whatever_became_of_the_one_before() -> None:
+def test_a_new_committee_gets_its_full_time_regardless_of_the_previous_one() -> None:
     keeping = HolderMarket(solvers=0, placement_blocks=20).to_placed()
     first = keeping.placement.deadline
     keeping.challenge(CHALLENGER, keeping.signed[0])
@@ -94,7 +94,7 @@ def test_a_new_committee_has_all_its_time_whatever_became_of_the_one_before() ->
         ({"placement": bytes(32)}, "UnknownChallenge"),
     ],
 )
-def test_only_the_very_chunk_with_its_path_is_an_answer(
+def test_only_the_challenged_chunk_with_its_path_is_an_answer(
     keeping: HolderMarket, change: dict[str, object], code: str
 ) -> None:
     holder = keeping.signed[0]
@@ -117,7 +117,7 @@ def test_the_last_chunk_may_be_short(keeping: HolderMarket) -> None:
     keeping.submit(keeping.signed[0], keeping.answer(2))
 
 
-def test_what_cannot_be_asked_is_refused(keeping: HolderMarket) -> None:
+def test_invalid_challenges_are_refused(keeping: HolderMarket) -> None:
     holder, ask = account(keeping.signed[0]), blobs.ChallengeChunk
     keeping.reject(CHALLENGER, ask(bytes(32), holder, 0, 0), "UnknownPlacement")
     keeping.reject(CHALLENGER, ask(keeping.task, account(keeping.asked[0]), 0, 0), "NotHeld")

@@ -242,7 +242,9 @@ def test_nothing_but_the_registered_state_can_be_placed(market: WithholdingMarke
     market.reject(market.solver, market.answer_demand(segment), "NotDemanded")
 
 
-def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(market: WithholdingMarket) -> None:
+def test_a_demander_that_did_not_draw_the_segment_pays_its_holders_if_the_solver_delivers(
+    market: WithholdingMarket,
+) -> None:
     market.to_drawn()
     before, solver = market.owned(OUTSIDER), market.solver
     fee = market.pay_for_demand(OUTSIDER, disputes.DemandState(market.task, 2, b""))
@@ -276,7 +278,7 @@ def test_on_a_live_network_a_state_is_due_as_soon_as_a_move_in_a_dispute() -> No
     assert renew(live) == live
 
 
-def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: WithholdingMarket) -> None:
+def test_an_outsiders_deposit_is_refunded_if_the_solver_misses_its_deadline(market: WithholdingMarket) -> None:
     market.to_drawn()
     lock = workers.locked(market.state, account(market.solver), market.task)
     before = market.owned(OUTSIDER)
@@ -286,7 +288,7 @@ def test_an_outsiders_pot_comes_back_when_the_solver_is_silent(market: Withholdi
     assert market.owned(OUTSIDER) == before - fee + lock // 2
 
 
-def test_demands_that_make_no_sense_are_refused(market: WithholdingMarket) -> None:
+def test_invalid_demands_are_refused(market: WithholdingMarket) -> None:
     verifier = market.to_drawn()
     ask = disputes.DemandState
     market.reject(OUTSIDER, ask(market.task, 0, b""), "UnknownSegment")
@@ -300,7 +302,9 @@ def test_demands_that_make_no_sense_are_refused(market: WithholdingMarket) -> No
     market.reject(OUTSIDER, ask(bytes(32), 1, b""), "UnknownTask")
 
 
-def test_demands_that_end_one_after_the_other_are_all_heard_before_the_solver_pays(market: WithholdingMarket) -> None:
+def test_demands_that_end_one_after_the_other_are_all_resolved_before_the_solver_pays(
+    market: WithholdingMarket,
+) -> None:
     verifier = market.to_drawn()
     segment, solver = market.drawn(verifier), market.solver
     other = next(one for one in range(1, 5) if one != segment)

@@ -195,7 +195,7 @@ def test_junk_that_takes_every_seat_neither_blocks_a_demand_nor_cancels_a_task()
         assert {market.task(name).status for name in junk} == {"pooled"}
 
 
-def test_demands_for_every_state_cost_the_solvers_friend_and_delay_only_as_long_as_they_take() -> None:
+def test_demands_for_every_state_cost_the_solvers_accomplice_and_delay_only_as_long_as_they_take() -> None:
     with playing("mainnet") as market:
         task = to_window(market)
         window = proofs.AUDITS.get(market.state, task).window

@@ -93,7 +93,7 @@ def test_a_demand_in_the_last_block_leaves_the_time_to_fetch_the_model_and_no_mo
     assert (market.board.phase, market.board.window) == ("window", system.CLOCK.get(market.state) + fetching(market))
 
 
-def test_a_demand_of_the_solvers_friend_that_ends_later_does_not_take_that_time_away() -> None:
+def test_a_demand_of_the_solvers_accomplice_that_ends_later_does_not_take_that_time_away() -> None:
     market = to_window(WithholdingMarket(placement_blocks=30, answer_blocks=30))
     market.skip(market.board.window - market.number - 3)
     demand(market, OUTSIDER, 2)

@@ -29,21 +29,21 @@ def test_no_solver_is_drawn_before_three_holders_signed_for_the_data(keeping: Ho
     keeping.until("assigned")
 
 
-def test_where_nothing_has_to_be_placed_tasks_go_on_without() -> None:
+def test_tasks_proceed_without_a_placement_if_none_is_required() -> None:
     market = Market()
     _, placed = market.author((SUBMITTER, submission()), (SUBMITTER, tasks.PlaceData(market.task, 100)))
     assert placed.error.code == "AvailabilityOff"
     market.until("assigned")
 
 
-def test_a_committee_is_as_many_as_there_are_but_no_fewer_than_receipts_are_needed() -> None:
+def test_a_committee_shrinks_to_the_available_holders_but_not_below_the_required_receipts() -> None:
     few = HolderMarket(holders=4).to_asked()
     assert len(few.asked) == 4
     none = HolderMarket(holders=2).to_pooled()
     none.reject(SUBMITTER, tasks.PlaceData(none.task, len(DATA)), "NotEnoughHolders")
 
 
-def test_a_second_committee_is_drawn_of_others_and_receipts_add_up() -> None:
+def test_a_second_committee_is_drawn_from_other_holders_and_receipts_add_up() -> None:
     keeping = HolderMarket(holders=7)
     keeping.to_asked()
     first = keeping.asked
@@ -57,7 +57,7 @@ def test_a_second_committee_is_drawn_of_others_and_receipts_add_up() -> None:
     assert keeping.placement.status == "placed"
 
 
-def test_data_that_nobody_could_get_cancel_the_task_and_the_escrow_comes_back_less_the_listing_fee(
+def test_unavailable_data_cancel_the_task_and_refund_the_escrow_less_the_listing_fee(
     keeping: HolderMarket,
 ) -> None:
     before = keeping.owned(SUBMITTER)
@@ -73,7 +73,7 @@ def test_data_that_nobody_could_get_cancel_the_task_and_the_escrow_comes_back_le
     assert blobs.PLACEMENTS.get(keeping.state, keeping.task) is None
 
 
-def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_pot_goes_back(keeping: HolderMarket) -> None:
+def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_deposit_is_refunded(keeping: HolderMarket) -> None:
     keeping.to_placed()
     pot, pay, signed = keeping.placement.pot, keeping.placement.pay, keeping.signed
     assert balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task)) == pot == 10 * pay
@@ -84,7 +84,7 @@ def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_pot_goes_bac
     assert not balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task))
 
 
-def test_whoever_does_not_sign_in_time_is_free_again() -> None:
+def test_a_holder_that_does_not_sign_in_time_is_released() -> None:
     keeping = HolderMarket(solvers=0).to_placed()
     late = keeping.asked
     assert len(late) == 2
@@ -93,7 +93,7 @@ def test_whoever_does_not_sign_in_time_is_free_again() -> None:
     assert all(keeping.holder(suri).locked == 0 for suri in late)
 
 
-def test_a_task_that_is_taken_back_lets_its_holders_go(keeping: HolderMarket) -> None:
+def test_a_cancelled_task_releases_its_holders(keeping: HolderMarket) -> None:
     keeping.to_asked()
     keeping.submit(SUBMITTER, tasks.Cancel(keeping.task))
     assert all(keeping.holder(suri).locked == 0 for suri in keeping.holders)
@@ -117,7 +117,7 @@ def test_only_the_submitter_places_and_only_once(keeping: HolderMarket) -> None:
         ),
     ],
 )
-def test_no_task_is_taken_whose_states_or_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
+def test_no_task_is_accepted_whose_states_or_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
     keeping = HolderMarket(solvers=0, **figures)
     refused = keeping.reject(SUBMITTER, keeping.submission(), "InvalidSpec")
     assert refused.error is not None
@@ -126,7 +126,7 @@ def test_no_task_is_taken_whose_states_or_samples_nobody_could_place(figures: di
     assert elsewhere.to_pooled().record.status == "pooled"
 
 
-def test_a_receipt_is_taken_from_a_seat_once_and_in_time(keeping: HolderMarket) -> None:
+def test_a_receipt_is_accepted_from_a_seat_once_and_in_time(keeping: HolderMarket) -> None:
     keeping.to_asked()
     outsider = next(suri for suri in keeping.holders if suri not in keeping.asked)
     for suri in (outsider, SUBMITTER):
@@ -145,7 +145,7 @@ def test_the_payer_never_sits_in_its_own_committee() -> None:
     assert SUBMITTER not in keeping.asked
 
 
-def test_a_seat_locks_its_share_of_a_bond_and_a_holder_without_room_is_not_drawn() -> None:
+def test_a_seat_locks_its_share_of_a_bond_and_a_holder_without_free_bond_is_not_drawn() -> None:
     keeping = HolderMarket(minimum_bond=LOCK, lock=BOND).to_asked()
     assert all(keeping.holder(suri).locked == BOND for suri in keeping.asked)
     assert blobs.HOLDERS.get(keeping.state, account(keeping.asked[0])) is not None
@@ -203,7 +203,7 @@ def test_another_beacon_draws_another_committee() -> None:
     assert len(set(drawn)) > 1
 
 
-def test_everything_that_happens_is_told(keeping: HolderMarket) -> None:
+def test_every_stage_of_a_placement_emits_an_event(keeping: HolderMarket) -> None:
     keeping.to_asked()
     [drawn] = keeping.events(CommitteeDrawn)
     assert len(drawn.committee) == 5
@@ -212,7 +212,7 @@ def test_everything_that_happens_is_told(keeping: HolderMarket) -> None:
     assert keeping.events(PlacementFailed)[0].receipts == 0
 
 
-def test_a_holder_without_a_seat_makes_room_for_a_larger_bond() -> None:
+def test_a_holder_without_a_seat_is_evicted_for_a_larger_bond() -> None:
     keeping = HolderMarket(holders=6, maximum_holders=6).to_asked()
     (idle,) = set(keeping.holders) - set(keeping.asked)
     before = keeping.owned(idle)

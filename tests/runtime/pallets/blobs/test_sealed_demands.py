@@ -63,7 +63,7 @@ def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market:
 
 
 @pytest.mark.extended
-def test_holders_keep_the_state_sealed_and_nobody_can_reject_it(market: PrivateWithholdingMarket) -> None:
+def test_holders_keep_the_state_encrypted_and_nobody_can_reject_it(market: PrivateWithholdingMarket) -> None:
     market.submit(market.verifier, market.demand(market.verifier))
     market.reject(market.solver, market.answer_demand(market.segment), "NotForHolders")
     sealed = market.seal(tensor(market.segment - 1))
@@ -107,7 +107,7 @@ def test_a_solver_that_gives_holders_something_else_loses_as_one_that_gives_noth
     assert market.owned(solver) < before - lock, "it has also paid the holders"
 
 
-def test_states_that_everybody_may_read_are_not_placed_sealed() -> None:
+def test_public_states_are_not_placed_encrypted() -> None:
     market = WithholdingMarket()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)

@@ -162,7 +162,7 @@ def test_a_doomed_proof_does_not_wait_for_silent_validators() -> None:
     assert blobs.PLACEMENTS.get(market.state, market.name) is None
 
 
-def test_a_downgrade_does_not_withdraw_consent_from_a_job_at_hand() -> None:
+def test_a_downgrade_does_not_withdraw_consent_from_an_active_job() -> None:
     market = ValidatorHolderMarket()
     market.submit(market.solver, workers.Declare(workers.SOLVER, 2))
     assert not has_declared(market.state, account(market.solver), workers.SOLVER, market.number + 1)

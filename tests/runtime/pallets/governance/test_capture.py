@@ -221,7 +221,7 @@ def test_a_request_can_be_withdrawn_once_its_last_motion_has_ended(chain: Govern
     chain.submit("//Eve", Withdraw(0))
 
 
-def test_the_smallest_bond_gives_way_in_a_full_list_unless_a_motion_names_it(chain: GovernanceChain) -> None:
+def test_the_smallest_bond_is_evicted_from_a_full_list_unless_a_motion_names_it(chain: GovernanceChain) -> None:
     chain.author(("//Eve", request(20)), ("//Eve", request(30)), *[("//Eve", request(40))] * (MAXIMUM_REQUESTS - 2))
     chain.submit("//Alice", Move(RejectPayment(0)))
     chain.reject("//Dave", request(30), "TooManyRequests")

@@ -46,7 +46,7 @@ def members(chain: GovernanceChain) -> list[bytes]:
     return list(council.MEMBERS.get(chain.state))
 
 
-def test_those_with_the_most_support_are_elected_and_the_next_fills_a_gap(chain: GovernanceChain) -> None:
+def test_candidates_with_the_most_support_are_elected_and_the_runner_up_fills_a_vacancy(chain: GovernanceChain) -> None:
     for suri in ("//Alice", "//Bob", "//Charlie", "//Dave", "//Eve"):
         chain.submit(suri, Stand())
     chain.submit("//Ferdie", Elect((account("//Dave"), account("//Bob"), account("//Charlie")), 50 * TOKEN))
@@ -59,14 +59,14 @@ def test_those_with_the_most_support_are_elected_and_the_next_fills_a_gap(chain:
     assert members(chain) == [*ranked, account("//Alice")]
 
 
-def test_nobody_comes_into_the_council_whom_nobody_supports(seated: GovernanceChain) -> None:
+def test_a_candidate_without_support_is_not_elected(seated: GovernanceChain) -> None:
     seated.submit("//Dave", Stand())
     seated.submit("//Charlie", Retire())
     assert not seated.events(GapFilled)
     assert members(seated) == [account("//Alice"), account("//Bob")]
 
 
-def test_a_ballot_can_be_changed_and_taken_back(chain: GovernanceChain) -> None:
+def test_a_ballot_can_be_changed_and_withdrawn(chain: GovernanceChain) -> None:
     bob, eve = account("//Bob"), account("//Eve")
     chain.submit("//Ferdie", Elect((bob, eve), 50 * TOKEN))
     chain.submit("//Ferdie", Elect((eve,), 20 * TOKEN))
@@ -78,7 +78,7 @@ def test_a_ballot_can_be_changed_and_taken_back(chain: GovernanceChain) -> None:
     chain.reject("//Ferdie", Elect((), 5), "BadBallot")
 
 
-def test_a_full_list_of_candidates_gives_way_to_more_support(chain: GovernanceChain) -> None:
+def test_a_candidate_with_more_support_displaces_one_from_a_full_list(chain: GovernanceChain) -> None:
     state = chain.state
     crowd = tuple(bytes([number]) * 32 for number in range(1, MAXIMUM_CANDIDATES + 1))
     council.CANDIDATES.put(state, crowd)
@@ -91,7 +91,7 @@ def test_a_full_list_of_candidates_gives_way_to_more_support(chain: GovernanceCh
     chain.reject("//Eve", Retire(), "NotStanding")
 
 
-def test_a_majority_has_a_simple_vote_held_at_the_end_of_its_time(seated: GovernanceChain) -> None:
+def test_a_council_majority_starts_a_simple_majority_referendum_when_the_motion_ends(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.submit("//Bob", Speak(0, True))
     assert not seated.events(ReferendumBegan)
@@ -99,7 +99,7 @@ def test_a_majority_has_a_simple_vote_held_at_the_end_of_its_time(seated: Govern
     assert (began.threshold, began.origin) == (democracy.MAJORITY, "council")
 
 
-def test_what_all_members_want_stands_unless_people_object(seated: GovernanceChain) -> None:
+def test_a_unanimous_proposal_passes_unless_voters_object(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.author(("//Bob", Speak(0, True)), ("//Charlie", Speak(0, True)))
     assert [event.threshold for event in seated.events(ReferendumBegan)] == [democracy.OBJECT]
@@ -107,18 +107,18 @@ def test_what_all_members_want_stands_unless_people_object(seated: GovernanceCha
     seated.until(ReferendumEnacted)
 
 
-def test_two_thirds_make_it_urgent(seated: GovernanceChain) -> None:
+def test_two_thirds_of_the_council_can_make_a_referendum_urgent(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, True)))
     seated.submit("//Bob", Speak(0, True))
     (began,) = seated.events(ReferendumBegan)
     assert (began.threshold, began.end - seated.clock) == (democracy.MAJORITY, seated.figures.urgent_blocks)
 
 
-def test_money_is_never_urgent(seated: GovernanceChain) -> None:
+def test_a_payment_is_never_urgent(seated: GovernanceChain) -> None:
     seated.reject("//Alice", Move(PutToVote(pay((5, 0)), True)), "NotUrgent")
 
 
-def test_a_motion_that_too_few_want_is_dropped(seated: GovernanceChain) -> None:
+def test_a_motion_with_too_few_ayes_is_dropped(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.submit("//Bob", Speak(0, False))
     assert seated.until(MotionEnded).how == "dropped"
@@ -136,7 +136,7 @@ def test_majorities_are_of_all_seats_so_that_few_members_decide_nothing_alone(ch
     assert payments.WAITING.get(chain.state) == (0,)
 
 
-def test_who_stays_behind_in_the_council_does_not_become_all_of_it(seated: GovernanceChain) -> None:
+def test_the_last_remaining_member_cannot_pass_a_motion_alone(seated: GovernanceChain) -> None:
     seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.author(("//Bob", Retire()), ("//Charlie", Retire()))
     assert seated.until(MotionEnded).how == "dropped"
@@ -150,14 +150,14 @@ def test_a_motion_ends_when_too_many_are_against_it(seated: GovernanceChain) -> 
     assert [event.how for event in seated.events(MotionEnded)] == ["dropped"]
 
 
-def test_no_member_keeps_the_others_from_deciding(seated: GovernanceChain) -> None:
+def test_no_member_can_block_the_others(seated: GovernanceChain) -> None:
     for _ in range(MOTIONS_OF_ONE):
         seated.submit("//Alice", Move(PutToVote(LOWER_FEE, False)))
     seated.reject("//Alice", Move(PutToVote(LOWER_FEE, False)), "TooManyMotions")
     seated.submit("//Bob", Move(PutToVote(LOWER_FEE, False)))
 
 
-def test_the_council_leaves_room_for_votes_of_the_public() -> None:
+def test_the_council_leaves_capacity_for_public_referenda() -> None:
     chain = GovernanceChain(voting_blocks=40, launch_blocks=20)
     chain.seat("//Alice", "//Bob", "//Charlie")
     for number in range(MAXIMUM_OF_COUNCIL + 1):
@@ -169,7 +169,7 @@ def test_the_council_leaves_room_for_votes_of_the_public() -> None:
     assert chain.until(ReferendumBegan).origin == "public"
 
 
-def test_only_members_move_and_speak(seated: GovernanceChain) -> None:
+def test_only_members_propose_and_vote_on_motions(seated: GovernanceChain) -> None:
     seated.reject("//Eve", Move(PutToVote(LOWER_FEE, False)), "NotAMember")
     seated.reject("//Eve", Speak(0, True), "NotAMember")
     seated.reject("//Alice", Move(ApprovePayment(7)), "UnknownRequest")
@@ -183,7 +183,7 @@ def fill_treasury(chain: GovernanceChain, tokens: int) -> None:
     chain.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, tokens * TOKEN))
 
 
-def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated: GovernanceChain) -> None:
+def test_three_fifths_approve_a_payment_that_is_paid_in_scheduled_instalments(seated: GovernanceChain) -> None:
     fill_treasury(seated, 900)
     seated.submit("//Eve", Ask(pay((20, 0), (24, 8))))
     assert balances.held(seated.state, account("//Eve"), payments.bond_reason(0)) == 44 * TOKEN // 20
@@ -211,7 +211,7 @@ def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: G
     assert not payments.WAITING.get(seated.state)
 
 
-def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: GovernanceChain) -> None:
+def test_the_treasury_pays_what_it_has_and_the_remaining_debt_expires(seated: GovernanceChain) -> None:
     seated.vote("//Bob", 5, number=seated.put_to_vote(pay((900, 0))))
     for _ in range(payments.PATIENCE - 1):
         assert seated.until(payments.PartPostponed).until
@@ -222,7 +222,7 @@ def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: Gover
 
 
 @pytest.mark.parametrize("wrong", [pay((0, 0)), pay((1, 2**40)), Pay(bytes(32), (Part(TOKEN, 0),), "")])
-def test_nobody_asks_for_what_no_treasury_should_owe(chain: GovernanceChain, wrong: Pay) -> None:
+def test_an_excessive_payment_request_is_refused(chain: GovernanceChain, wrong: Pay) -> None:
     chain.reject("//Eve", Ask(wrong), "BadPayment")
     chain.reject("//Eve", democracy.Propose(wrong, 10 * TOKEN), "BadPayment")
 

@@ -21,7 +21,7 @@ def chain(monkeypatch: pytest.MonkeyPatch) -> GovernanceChain:
     return GovernanceChain()
 
 
-def test_a_referendum_is_forgotten_when_nobody_needs_it_any_more(chain: GovernanceChain) -> None:
+def test_a_referendum_is_pruned_when_nobody_needs_it_any_more(chain: GovernanceChain) -> None:
     number = chain.put_to_vote(LOWER_FEE)
     chain.vote("//Bob", 10, conviction=1, number=number)
     ended = chain.until(democracy.storage.ReferendumEnacted)
@@ -35,7 +35,7 @@ def test_a_referendum_is_forgotten_when_nobody_needs_it_any_more(chain: Governan
     assert democracy.VOTERS.get(chain.state, account("//Bob")) is None
 
 
-def test_a_payment_is_forgotten_when_all_its_parts_are_paid(chain: GovernanceChain) -> None:
+def test_a_payment_is_pruned_when_all_its_instalments_are_paid(chain: GovernanceChain) -> None:
     chain.submit("//Alice", payments.balances.Transfer(payments.treasury.ACCOUNT, 100 * TOKEN))
     number = chain.put_to_vote(Pay(account("//Bob"), (Part(TOKEN, 1), Part(TOKEN, 20)), "a bridge"))
     chain.vote("//Charlie", 10, number=number)

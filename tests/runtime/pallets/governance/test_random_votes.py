@@ -108,7 +108,9 @@ class ValidatorGovernanceChain(CountedChain, Network):
         (ValidatorGovernanceChain, 6),
     ],
 )
-def test_whatever_is_voted_the_chain_goes_on(kind: type[GovernanceChain | ValidatorGovernanceChain], seed: int) -> None:
+def test_no_sequence_of_votes_halts_the_chain(
+    kind: type[GovernanceChain | ValidatorGovernanceChain], seed: int
+) -> None:
     chain = kind(launch_blocks=3, voting_blocks=5)
     crowd, done, kinds = RandomVoters(chain, seed), 0, set[type]()
     for _ in range(BLOCKS):

@@ -63,7 +63,7 @@ def test_the_proposal_with_the_most_money_behind_it_goes_first(chain: Governance
     assert [chain.referendum(number).origin for number in (0, 1)] == ["public", "public"]
 
 
-def test_a_full_list_gives_way_to_a_larger_deposit() -> None:
+def test_a_larger_deposit_displaces_a_proposal_from_a_full_list() -> None:
     chain = GovernanceChain(launch_blocks=8)
     deposit = chain.figures.proposal_deposit
     for _ in range(2):
@@ -91,13 +91,11 @@ def test_a_full_list_gives_way_to_a_larger_deposit() -> None:
         (CancelReferendum(0), "UnknownReferendum"),
     ],
 )
-def test_what_no_vote_may_do_cannot_be_proposed(
-    chain: GovernanceChain, decision: democracy.Decision, code: str
-) -> None:
+def test_a_forbidden_change_cannot_be_proposed(chain: GovernanceChain, decision: democracy.Decision, code: str) -> None:
     chain.reject("//Alice", democracy.Propose(decision, chain.figures.proposal_deposit), code)
 
 
-def test_parameters_that_go_together_change_together() -> None:
+def test_dependent_parameters_change_together() -> None:
     chain = GovernanceChain(voting_blocks=60, urgent_blocks=20)
     shorter, both = Change("voting_blocks", 30), Change("urgent_blocks", 5)
     chain.submit("//Alice", democracy.Propose(SetParameters("governance", (shorter,)), 10 * TOKEN))
@@ -112,7 +110,7 @@ def _fields(record: governance.storage.GovernanceParameters) -> dict[str, int]:
     return {name: getattr(record, name) for name in record.__struct_fields__}
 
 
-def test_what_another_vote_has_made_impossible_changes_nothing(chain: GovernanceChain) -> None:
+def test_a_proposal_that_another_referendum_has_invalidated_changes_nothing(chain: GovernanceChain) -> None:
     for suri in ("//Alice", "//Bob"):
         chain.submit(suri, democracy.Propose(LOWER_FEE, chain.figures.proposal_deposit))
     for number in (0, 1):
@@ -124,7 +122,7 @@ def test_what_another_vote_has_made_impossible_changes_nothing(chain: Governance
     assert chain.referendum(1).status == democracy.FAILED
 
 
-def test_a_vote_can_cancel_another_one_and_frees_its_voters() -> None:
+def test_a_referendum_can_cancel_another_and_unlocks_its_votes() -> None:
     chain = GovernanceChain(voting_blocks=16, launch_blocks=2)
     chain.put_to_vote(LOWER_FEE)
     chain.vote("//Bob", 100, conviction=6)
@@ -173,7 +171,7 @@ def test_locks_overlap_and_the_largest_counts(chain: GovernanceChain) -> None:
     assert held(chain, "//Eve") == 700 * TOKEN
 
 
-def test_who_loses_is_free_at_once_and_who_wins_serves_its_conviction(chain: GovernanceChain) -> None:
+def test_losing_votes_unlock_at_once_and_winning_ones_after_their_conviction_period(chain: GovernanceChain) -> None:
     chain.put_to_vote(LOWER_FEE)
     chain.vote("//Bob", 500, conviction=2)
     chain.vote("//Charlie", 1, aye=False, conviction=6)
@@ -191,7 +189,7 @@ def test_who_loses_is_free_at_once_and_who_wins_serves_its_conviction(chain: Gov
     assert (chain.clock, held(chain, "//Bob")) == (free, 0)
 
 
-def test_nobody_votes_with_more_than_it_has_or_with_what_backs_a_job(chain: GovernanceChain) -> None:
+def test_a_vote_cannot_exceed_the_balance_or_use_tokens_that_back_a_job(chain: GovernanceChain) -> None:
     chain.put_to_vote(LOWER_FEE)
     chain.reject("//Bob", democracy.Vote(0, True, 1, 2_000 * TOKEN), "InsufficientBalance")
     chain.reject("//Bob", democracy.Vote(0, True, 7, TOKEN), "BadVote")
@@ -214,7 +212,7 @@ def test_a_changed_vote_counts_once(chain: GovernanceChain) -> None:
 # --- delegates
 
 
-def test_a_delegate_votes_with_what_others_trust_it_with() -> None:
+def test_a_delegate_votes_with_the_delegated_tokens() -> None:
     chain = GovernanceChain(voting_blocks=20)
     chain.put_to_vote(LOWER_FEE)
     chain.submit("//Bob", democracy.Delegate(account("//Charlie"), 3, 200 * TOKEN))

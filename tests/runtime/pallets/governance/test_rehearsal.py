@@ -66,7 +66,7 @@ def test_no_rehearsal_on_a_network_of_value_or_in_place_of_a_real_upgrade(preset
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(tmp_path: Path) -> None:
+def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_runtime_version(tmp_path: Path) -> None:
     with Authorities(tmp_path / "db") as network:
         ledger, slots = network.ledger, iter(range(FIRST_SLOT, FIRST_SLOT + 600))
         ledger.upgrades[2] = 1

@@ -37,7 +37,7 @@ def treasury_part(market: Market) -> tuple[int, int]:
     return earned, sum(payment.amount for payment in payments if payment.role == tasks.PaymentRole.TREASURY)
 
 
-def test_a_running_task_goes_by_its_own_figures_and_the_next_one_by_the_new() -> None:
+def test_a_running_task_keeps_its_parameters_and_the_next_one_gets_the_new_ones() -> None:
     market = Market().to_window()
     share = vote_for_share(market)
     market.until("settled")
@@ -52,7 +52,7 @@ def test_a_running_task_goes_by_its_own_figures_and_the_next_one_by_the_new() ->
     assert market.record.estimate.treasury_fee >= taken
 
 
-def test_a_forgotten_task_leaves_no_terms(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pruned_task_leaves_no_terms(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "RETENTION", 5)
     market = Market()
     vote_for_share(market)
@@ -84,7 +84,7 @@ class ChangingParametersMarket(Market):
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_task_is_paid_by_its_first_figures_whatever_is_voted_in_every_block(seed: int) -> None:
+def test_a_task_is_paid_by_its_initial_parameters_whatever_is_voted_in_every_block(seed: int) -> None:
     market = ChangingParametersMarket().to_pooled()
     assert isinstance(market, ChangingParametersMarket)
     market.draw = random.Random(seed)

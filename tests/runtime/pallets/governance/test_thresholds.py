@@ -48,18 +48,18 @@ def test_a_token_without_conviction_counts_a_tenth_and_with_the_highest_six_time
         (MAJORITY, 0, 0, False),
     ],
 )
-def test_how_many_ayes_are_enough(threshold: str, ayes: int, nays: int, is_enough: bool) -> None:
+def test_each_threshold_requires_its_number_of_ayes(threshold: str, ayes: int, nays: int, is_enough: bool) -> None:
     assert carried(threshold, ayes, nays) == is_enough
 
 
-def test_the_rule_is_exact_where_all_money_that_can_be_votes() -> None:
+def test_the_threshold_is_exact_at_the_maximum_issuance() -> None:
     most = 2**63 - 1
     half = most // 2
     assert is_carried(APPROVE, stakes_of(half + 1, 6), stakes_of(half, 6), most)
     assert not is_carried(APPROVE, stakes_of(half, 6), stakes_of(half, 6), most)
 
 
-def test_the_share_that_people_see_is_where_the_rule_turns() -> None:
+def test_the_displayed_share_is_the_exact_threshold() -> None:
     draw = random.Random(7)
     for _ in range(300):
         threshold, turnout = draw.choice((APPROVE, MAJORITY, OBJECT)), draw.randrange(100, ALL)
@@ -69,5 +69,5 @@ def test_the_share_that_people_see_is_where_the_rule_turns() -> None:
             assert carried(threshold, ayes, turnout - ayes) == (Fraction(ayes, turnout) > share)
 
 
-def test_nobody_votes_with_nothing() -> None:
+def test_an_empty_vote_counts_zero() -> None:
     assert count(NOTHING) == 0

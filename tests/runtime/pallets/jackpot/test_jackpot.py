@@ -65,7 +65,7 @@ class FullPotMarket(Market):
 
 
 @pytest.mark.parametrize("rarity", [ALWAYS, NEVER])
-def test_a_verifier_against_whose_witness_nobody_bets_may_be_away(rarity: int) -> None:
+def test_a_verifier_against_whose_witness_nobody_bets_may_be_offline(rarity: int) -> None:
     market = FullPotMarket(rarity)
     window = market.board.window
     while market.record.status != "settled":
@@ -75,7 +75,7 @@ def test_a_verifier_against_whose_witness_nobody_bets_may_be_away(rarity: int) -
     assert (account(market.verifier), "verifier") in [(one.account, one.role) for one in market.record.payments]
 
 
-def test_a_doubted_verifier_has_the_time_of_a_dispute_and_those_who_bet_have_theirs_after_it() -> None:
+def test_a_challenged_verifier_gets_the_time_of_a_dispute_and_bettors_get_theirs_after_it() -> None:
     market = FullPotMarket(NEVER)
     market.commit(ANNA, FALSE)
     market.to_revealing()
@@ -104,7 +104,7 @@ def test_the_index_accounts_for_all_that_a_bet_and_its_reveal_cost(rarity: int) 
     assert before - market.owned(ANNA) == fees + sum(loss.amount for loss in losses)
 
 
-def test_whoever_can_bet_can_go_through_with_it() -> None:
+def test_an_account_that_can_afford_a_bet_can_complete_it() -> None:
     """The bet holds what the dispute takes that it leads to. Somebody with no more than that is heard."""
     market = FullPotMarket(NEVER)
     market.submit(ANNA, balances.Transfer(account(BERT), market.owned(ANNA) - 1_100_000_000))
@@ -159,14 +159,14 @@ def test_a_finder_that_has_closed_its_account_does_not_stop_the_chain() -> None:
     assert market.owned(ANNA) == 0
 
 
-def test_posing_as_two_earns_a_fee_less_than_being_one() -> None:
+def test_two_identities_earn_one_fee_less_than_a_single_one() -> None:
     jackpots = [1_000_000 * jackpot_share(1_000, count) for count in (1, 2, 3, 4)]
     assert 1 * jackpots[0] >= 2 * jackpots[1] >= 3 * jackpots[2] >= 4 * jackpots[3]
     assert 2 * (2 * jackpots[2]) <= 2 * jackpots[1], "beside somebody else it earns less"
     assert workers.parameters(Market().state).witness_fee > 0
 
 
-def test_whoever_commits_after_the_exposure_has_no_share() -> None:
+def test_a_commitment_after_the_exposure_gets_no_share() -> None:
     market = FullPotMarket(ALWAYS)
     market.commit(BERT, market.truth)
     market.to_revealing()
@@ -242,7 +242,7 @@ def test_keeping_others_out_of_an_audit_costs_more_than_they_pay() -> None:
         assert committed.fee == workers.parameters(market.state).witness_fee << [ANNA, BERT, VERIFIERS[4]].index(who)
 
 
-def test_openings_that_are_not_what_was_sealed_are_refused() -> None:
+def test_openings_that_do_not_match_their_commitment_are_refused() -> None:
     market = FullPotMarket(NEVER)
     good = market.exposure(market.verifier)
     market.reject(market.verifier, good, "NotRevealing")
@@ -267,7 +267,7 @@ def test_commitments_that_break_a_rule_are_refused() -> None:
     market.reject(BERT, market.commitment(BERT, FALSE), "NotChallengeable")
 
 
-def test_a_verifier_that_loses_to_a_friend_by_silence_pays_those_who_found_the_truth_as_well() -> None:
+def test_a_verifier_that_loses_to_an_accomplice_by_silence_pays_the_honest_challengers_as_well() -> None:
     """The verifier stands by what no replay gives; two found the same truth, and its friend says something else."""
     market = FullPotMarket(NEVER)
     found = hash_tagged(b"test:found", b"")
@@ -307,7 +307,7 @@ def test_the_pot_receives_at_least_what_it_is_expected_to_pay(tail: int) -> None
     assert paid == 50 * sum(replayed) * spec.price_limit // DEV_MARKET.forced_rarity >= sum(jackpots) // 20
 
 
-def test_what_needs_no_replay_wins_no_jackpot() -> None:
+def test_a_witness_that_needs_no_replay_wins_no_jackpot() -> None:
     """A segment of one step has no inner states: its true witness is a constant that everybody knows."""
     spec = replace(SPEC, steps=20, checkpoint_interval=1, verifiers=1, audits=1)
     market = Market(spec=spec)

@@ -138,7 +138,7 @@ def test_a_fail_that_is_not_followed_by_a_dispute_costs_half_the_fee() -> None:
     assert len(market.auditors("drawn")) == 1
 
 
-def test_with_one_audit_passed_and_nobody_left_the_task_goes_on() -> None:
+def test_with_one_audit_passed_and_nobody_left_the_task_continues() -> None:
     market = Market(verifiers=2).to_opened()
     silent, awake = market.auditors()
     market.give_verdict(awake)
@@ -165,7 +165,7 @@ def test_a_solver_is_paid_though_nobody_audits_its_proof_and_the_audits_cost_not
     assert proofs.is_unaudited(market.board)
 
 
-def test_a_submitter_may_challenge_what_nobody_has_audited() -> None:
+def test_a_submitter_may_challenge_an_unaudited_proof() -> None:
     market = Market(verifiers=2).to_auditing()
     while market.board.phase != "window":
         market.skip(1)
@@ -175,7 +175,7 @@ def test_a_submitter_may_challenge_what_nobody_has_audited() -> None:
     assert market.board.commitments == 1
 
 
-def test_verifiers_who_have_less_than_they_should_audit_where_nobody_else_does() -> None:
+def test_verifiers_with_too_little_stake_audit_if_nobody_else_does() -> None:
     """The submitter's own verifier let the task be assigned, and steps back when the work is done."""
     market = Market(verifiers=0, spec=replace(SPEC, verifiers=1, price_limit=400_000_000))
     market.submit(VERIFIERS[0], workers.Register("verifier", 20 * TOKEN, 400_000, 8))
@@ -188,7 +188,7 @@ def test_verifiers_who_have_less_than_they_should_audit_where_nobody_else_does()
     assert market.worker(VERIFIERS[0]).locked == 20 * TOKEN < market.record.estimate.verifier_lock
 
 
-def test_a_search_goes_on_until_a_verifier_comes() -> None:
+def test_the_search_for_a_verifier_continues_until_one_registers() -> None:
     market = Market(verifiers=2, verifier_search_blocks=20).to_training()
     market.author(*[(suri, workers.SetAsk("verifier", 1, 0)) for suri in VERIFIERS[:2]])
     market.submit(market.solver, proofs.RegisterProof(market.task, market.checkpoints(), (), bytes(32)))
@@ -237,7 +237,7 @@ def test_every_verifier_audits_the_segment_that_leads_to_a_standstill() -> None:
     assert max(market.audit(verifier).gas for verifier in market.auditors()) <= market.record.estimate.audit_gas
 
 
-def test_a_tolerant_proof_waits_for_a_verifier_as_long_as_people_could_challenge_an_exact_one() -> None:
+def test_a_tolerant_proof_waits_for_a_verifier_as_long_as_an_exact_one_could_be_challenged() -> None:
     """Nobody else can refute it, and anybody can become a verifier."""
     market = Tolerant().to_training()
     market.author(*[(suri, workers.SetAsk("verifier", 1, 0)) for suri in VERIFIERS[:4]])

@@ -35,7 +35,7 @@ def lose(market: Market, challenger: str, segment: int) -> None:
     market.submit("//Alice", referee.Lose(market.task, segment, account(challenger)))
 
 
-def test_the_claim_handed_to_the_game_is_the_solvers() -> None:
+def test_the_claim_passed_to_the_game_is_the_solvers() -> None:
     market = Market().to_window()
     open_dispute(market, ANNA, 3)
     (event,) = market.events(referee.Claimed)
@@ -57,7 +57,7 @@ def test_any_segment_can_be_disputed_by_several_but_only_once_by_each() -> None:
     open_dispute(market, BERT, 2)
 
 
-def test_disputes_need_a_proof_that_stands() -> None:
+def test_disputes_need_a_standing_proof() -> None:
     market = Market().to_training()
     market.reject(ANNA, referee.Open(market.task, 0), "NoProof")
     market.reject(ANNA, referee.Open(bytes(32), 0), "UnknownTask")

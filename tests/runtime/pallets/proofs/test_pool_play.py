@@ -103,7 +103,7 @@ def test_an_accomplice_that_dislikes_the_beacon_cannot_have_a_full_audit_drawn_a
         assert {audit.verifier for audit in draw_audits(market.chain, task)} == set(map(account, HONEST))
 
 
-def test_the_beacon_tells_neither_who_is_drawn_nor_for_which_share() -> None:
+def test_the_beacon_reveals_neither_who_is_drawn_nor_for_which_share() -> None:
     with build_market() as market:
         task = run_to_public_beacon(market)
         orders = set()

@@ -34,7 +34,7 @@ class AllProxied(Market):
 
 
 @pytest.mark.extended
-def test_a_dispute_between_proxies_is_told_as_one_between_their_accounts(tmp_path: Path) -> None:
+def test_a_dispute_between_proxies_is_reported_as_one_between_their_accounts(tmp_path: Path) -> None:
     market = AllProxied(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.chain.skip(2)
     market.verifier("//Verifier1")

@@ -136,5 +136,5 @@ def test_a_thief_with_accomplices_takes_at_most_the_cap() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", range(len(ROLES), 10 * len(ROLES)))
-def test_so_it_is_in_many_more_games(number: int) -> None:
+def test_a_thief_takes_at_most_the_cap_in_many_more_games(number: int) -> None:
     assert 0 < steal(number).worst <= CAP

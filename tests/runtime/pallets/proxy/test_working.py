@@ -39,7 +39,7 @@ def test_honest_work_does_not_use_up_the_cap(role: str) -> None:
 
 
 @pytest.mark.parametrize(("role", "opponent"), [("solver", "accuse"), ("verifier", "corrupt")])
-def test_at_its_cap_a_worker_takes_no_job_and_still_wins_the_dispute_at_hand(role: str, opponent: str) -> None:
+def test_at_its_cap_a_worker_takes_no_job_and_still_wins_its_open_dispute(role: str, opponent: str) -> None:
     with open_market(role) as market:
         market.join(*((VERIFIER, "verifier") if role == "solver" else (SOLVER, "solver")), opponent)
         task = market.submit(SUBMITTER, PLAN)

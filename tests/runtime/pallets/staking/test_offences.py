@@ -72,7 +72,7 @@ def test_offences_of_two_sessions_do_not(network: Network) -> None:
     assert event.total == 5 * EQUAL["//Bob"]
 
 
-def test_an_offence_is_punished_once_whoever_reports_it_and_in_whatever_words(network: Network) -> None:
+def test_an_offence_is_punished_once_whoever_reports_it_and_in_whatever_form(network: Network) -> None:
     report, votes = network.headers_report("//Bob"), network.votes_report("//Bob")
     assert report.ownership == votes.ownership
     network.submit("//Submitter", report)
@@ -104,7 +104,9 @@ def test_the_last_member_stays_even_if_it_offended() -> None:
 
 
 @pytest.mark.parametrize("kind", ["header", "vote"])
-def test_a_block_can_carry_what_its_author_has_seen_and_rewards_the_author(network: Network, kind: str) -> None:
+def test_a_block_can_include_its_authors_equivocation_report_and_rewards_the_author(
+    network: Network, kind: str
+) -> None:
     report = network.headers_report("//Bob") if kind == "header" else network.votes_report("//Bob")
     ctx = network.start_block()
     receipt = apply_extrinsic(ctx, offences.build_inherent(report))
@@ -146,7 +148,7 @@ def test_a_block_carries_one_report_and_before_any_extrinsic(network: Network) -
 # --- what is no proof
 
 
-def test_headers_that_contradict_nothing_are_refused(network: Network) -> None:
+def test_headers_that_do_not_conflict_are_refused(network: Network) -> None:
     slot = session.SLOT.get(network.state)
     first, proof = network.header("//Bob", slot), network.ownership("//Bob")
     for second, code in (
@@ -163,7 +165,7 @@ def test_headers_that_contradict_nothing_are_refused(network: Network) -> None:
         network.reject("//Submitter", offences.ReportEquivocation(evidence, proof), code)
 
 
-def test_votes_that_contradict_nothing_are_refused(network: Network) -> None:
+def test_votes_that_do_not_conflict_are_refused(network: Network) -> None:
     set_id = network.session.set_id
     first, proof = network.vote("//Bob", set_id), network.ownership("//Bob", network.session.set_first)
     forged = replace(network.vote("//Bob", set_id, salt=1), signature=bytes(64))
@@ -217,7 +219,7 @@ def test_skipped_slots_belong_to_the_session_after_them(network: Network) -> Non
     network.submit("//Submitter", network.headers_report("//Bob", skipped))
 
 
-def test_old_sessions_and_their_offenders_are_forgotten(network: Network) -> None:
+def test_old_sessions_and_their_offenders_are_pruned(network: Network) -> None:
     report, index = network.headers_report("//Charlie"), network.session.index
     network.submit("//Submitter", network.headers_report("//Bob"))
     assert offences.OFFENDERS.contains(network.state, index)
@@ -244,7 +246,9 @@ def test_a_header_without_a_slot_accuses_nobody(network: Network) -> None:
 
 
 @given(st.integers(1, 2**62), st.integers(1, 2**62), st.integers(0, 2**62))
-def test_the_forfeit_is_the_square_of_three_times_the_share_rounded_down(own: int, others: int, honest: int) -> None:
+def test_the_slash_fraction_is_the_square_of_three_times_the_share_rounded_down(
+    own: int, others: int, honest: int
+) -> None:
     offending, total = own + others, own + others + honest
     exact = min(Fraction(3 * offending, total) ** 2, Fraction(1)) * own
     assert offences.compute_forfeit(own, offending, total) == int(exact) <= own

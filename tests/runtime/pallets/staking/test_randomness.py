@@ -34,7 +34,7 @@ def test_outputs_of_a_session_take_effect_two_sessions_later() -> None:
     assert seen == [(1, True), (2, True), (3, False), (4, False)]
 
 
-def test_every_session_draws_with_other_randomness() -> None:
+def test_every_session_draws_with_different_randomness() -> None:
     network, seen = Network(), set()
     for _ in range(5):
         seen.add(randomness.CURRENT.get(network.state))
@@ -43,7 +43,7 @@ def test_every_session_draws_with_other_randomness() -> None:
     assert len(seen) == 5
 
 
-def test_a_network_with_one_author_gathers_nothing() -> None:
+def test_a_network_with_one_author_collects_no_randomness() -> None:
     chain = TestChain()
     chain.skip(3)
     assert {link.output for _, page in system.LINKS.items(chain.state) for link in page} == {b""}
@@ -63,7 +63,7 @@ def test_the_beacon_waits_until_sixteen_outputs_are_final(lag: int) -> None:
     assert system.beacon(network.state, 4, b"draw", b"x") is None
 
 
-def test_a_draw_that_waited_for_longer_than_the_chain_remembers_takes_what_is_left() -> None:
+def test_a_draw_older_than_the_stored_history_uses_the_remaining_outputs() -> None:
     """Else a task would wait for ever, and with it everybody's stakes."""
     network = Network()
     network.narrow_blocks(hash_count=32)
@@ -75,7 +75,7 @@ def test_a_draw_that_waited_for_longer_than_the_chain_remembers_takes_what_is_le
 
 
 @pytest.mark.extended
-def test_the_beacon_depends_on_each_of_its_outputs_and_on_what_it_is_for() -> None:
+def test_the_beacon_depends_on_each_of_its_outputs_and_on_its_purpose() -> None:
     honest = Network()
     honest.skip(24)
     known = system.beacon(honest.state, 3, b"draw", b"x")
@@ -88,7 +88,7 @@ def test_the_beacon_depends_on_each_of_its_outputs_and_on_what_it_is_for() -> No
     assert known not in [system.beacon(honest.state, *other) for other in others]
 
 
-def test_a_beacon_whose_outputs_are_forgotten_is_gone() -> None:
+def test_a_beacon_whose_outputs_are_pruned_is_gone() -> None:
     network = Network()
     network.skip(24)
     state = network.state

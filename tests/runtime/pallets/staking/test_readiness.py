@@ -61,7 +61,7 @@ def test_nothing_is_due_before_its_height_or_out_of_turn(network: Network) -> No
     assert not is_upgrade_due(state, 51)
 
 
-def test_an_author_notes_only_what_is_news_and_may_take_it_back(network: Network) -> None:
+def test_an_author_notes_only_a_changed_version_and_may_retract_it(network: Network) -> None:
     first = author_noting(network, NEXT)
     assert session.KNOWN_RULES.get(network.state, first) == NEXT
     while author_noting(network, NEXT) != first:
@@ -78,7 +78,7 @@ def test_an_author_notes_only_what_is_news_and_may_take_it_back(network: Network
     assert session.KNOWN_RULES.get(network.state, first) == system.RULES_VERSION
 
 
-def test_who_gives_its_keys_up_leaves_no_note(network: Network) -> None:
+def test_purging_session_keys_deletes_the_readiness_note(network: Network) -> None:
     while author_noting(network, NEXT) != account("//Alice"):
         pass
     network.submit("//Alice", staking.Chill())
@@ -88,7 +88,7 @@ def test_who_gives_its_keys_up_leaves_no_note(network: Network) -> None:
     assert session.KNOWN_RULES.get(network.state, account("//Alice")) is None
 
 
-def test_an_author_alone_notes_the_rules_of_the_block() -> None:
+def test_a_sole_author_notes_the_runtime_version_of_the_block() -> None:
     chain = TestChain()
     ctx = chain.start_block()
     note = encode(Inherent(Call("session", "note_rules", encode(session.NoteRules(NEXT)))))

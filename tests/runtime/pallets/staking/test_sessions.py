@@ -38,7 +38,7 @@ def test_a_session_begins_with_the_first_block_of_its_epoch(network: Network) ->
     assert network.event(session.SessionStarted).index == 1
 
 
-def test_skipped_epochs_carry_on_what_was_announced(network: Network) -> None:
+def test_skipped_epochs_keep_what_was_announced(network: Network) -> None:
     network.next_session()
     announced, members = randomness.NEXT.get(network.state), session.QUEUED.get(network.state)
     before = network.session
@@ -53,7 +53,7 @@ def test_skipped_epochs_carry_on_what_was_announced(network: Network) -> None:
     assert [now.covers(epoch) for epoch in range(before.epoch, now.epoch + 2)] == [False, True, True, True, False]
 
 
-def test_a_long_stop_frees_no_stake(network: Network) -> None:
+def test_a_long_halt_frees_no_stake(network: Network) -> None:
     """Eras count sessions that began, so nobody escapes a slash by stopping the chain."""
     network.submit("//Charlie", staking.Unbond(STAKES["//Charlie"]))
     network.skip_slots = 1000 * EPOCH
@@ -122,7 +122,7 @@ def test_the_set_changes_again_only_once_the_last_change_is_final(network: Netwo
         ({"output": None}, "VRF output"),
     ],
 )
-def test_a_digest_that_states_nonsense_makes_no_block(network: Network, change: dict[str, Any], reason: str) -> None:
+def test_a_block_with_an_invalid_digest_is_refused(network: Network, change: dict[str, Any], reason: str) -> None:
     network.skip(2)
     author, output = change.get("author", key_of("//Alice")), change.get("output", output_of_slot(3))
     slot = Slot(network.slot - 1 + change.get("slot", 1), author)
@@ -197,7 +197,7 @@ def test_a_changed_key_makes_a_set_but_no_era() -> None:
     assert isinstance(network.head.digest[2], NextAuthorities)
 
 
-def test_a_key_that_is_replaced_before_its_time_was_never_used(network: Network) -> None:
+def test_a_key_that_is_replaced_before_activation_was_never_used(network: Network) -> None:
     network.submit("//Alice", network.set_keys("//Alice", "//Alice//second"))
     network.submit("//Alice", network.set_keys("//Alice", "//Alice//third"))
     network.next_session(5)
@@ -205,7 +205,7 @@ def test_a_key_that_is_replaced_before_its_time_was_never_used(network: Network)
     network.submit("//Bob", network.set_keys("//Bob", "//Alice//second"))
 
 
-def test_keys_need_the_consent_of_their_holder_and_belong_to_one(network: Network) -> None:
+def test_keys_need_the_consent_of_their_holder_and_belong_to_one_account(network: Network) -> None:
     stolen = replace(network.set_keys("//Dave", "//Dave//session"), key=account("//Eve"))
     network.reject("//Dave", stolen, "BadPossession")
     network.reject("//Eve", network.set_keys("//Dave", "//Dave//session"), "BadPossession")
@@ -239,7 +239,7 @@ def test_keys_are_purged_once_nobody_needs_them(network: Network) -> None:
         {"extra": ""},
     ],
 )
-def test_authorities_that_make_no_network_are_refused(change: dict[str, Any]) -> None:
+def test_an_invalid_authority_set_is_refused(change: dict[str, Any]) -> None:
     network, config = Network(), parse_genesis(GENESIS_FILE.read_text())
     network.configure(config)
     good = build_genesis(config)
@@ -252,7 +252,7 @@ def test_authorities_that_make_no_network_are_refused(change: dict[str, Any]) ->
         build_genesis(config)
 
 
-def test_addresses_alone_are_no_authorities_of_a_network_of_several() -> None:
+def test_a_network_of_several_authorities_needs_more_than_their_addresses() -> None:
     config = {**parse_genesis(GENESIS_FILE.read_text()), "preset": "testnet"}
     with pytest.raises(GenesisError, match="session"):
         build_genesis(config)

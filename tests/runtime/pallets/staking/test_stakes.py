@@ -69,7 +69,7 @@ def test_standing_for_election_needs_a_key(network: Network) -> None:
     network.reject("//Dave", staking.Validate(), "NoKeys")
 
 
-def test_withdrawals_that_wait_are_bounded() -> None:
+def test_pending_withdrawals_are_bounded() -> None:
     network = Network(unbonding_eras=200, era_sessions=1, epoch_slots=1)
     network.submit("//Dave", staking.Bond(3 * MINIMUM))
     for _ in range(32):
@@ -109,14 +109,14 @@ def test_a_candidate_is_elected_only_with_a_key_that_may_be_used() -> None:
     assert network.session.index == standing_since + session.KEY_DELAY
 
 
-def test_whoever_chills_serves_to_the_end_and_is_not_elected_again(network: Network) -> None:
+def test_a_validator_that_chills_serves_to_the_end_and_is_not_elected_again(network: Network) -> None:
     network.submit("//Alice", staking.Chill())
     assert account("//Alice") in network.members()
     network.next_era()
     assert account("//Alice") not in network.members()
 
 
-def test_if_nobody_stands_the_set_and_its_era_go_on(network: Network) -> None:
+def test_without_candidates_the_set_and_its_era_continue(network: Network) -> None:
     for suri in STAKES:
         network.submit(suri, staking.Chill())
     if network.session.index:
@@ -129,7 +129,7 @@ def test_if_nobody_stands_the_set_and_its_era_go_on(network: Network) -> None:
     assert network.members() == [account("//Bob")]
 
 
-def test_the_smallest_candidate_gives_way_to_a_larger_stake_only() -> None:
+def test_the_smallest_candidate_is_displaced_by_a_larger_stake_only() -> None:
     network = Network(maximum_candidates=3)
     for suri, stake in (("//Dave", 2_000 * TOKEN), ("//Eve", 2_000 * TOKEN + 1)):
         network.submit(suri, staking.Bond(stake))
@@ -144,7 +144,7 @@ stakes = st.dictionaries(st.binary(min_size=32, max_size=32), st.integers(0, 20)
 
 
 @given(stakes, st.integers(0, 15))
-def test_nobody_who_lost_has_more_than_anybody_who_won(amounts: dict[bytes, int], seats: int) -> None:
+def test_no_unelected_candidate_has_more_stake_than_an_elected_one(amounts: dict[bytes, int], seats: int) -> None:
     winners = staking.elect(amounts.items(), seats)
     assert len(winners) == len(set(winners)) == min(seats, len(amounts))
     losers = amounts.keys() - set(winners)
@@ -246,7 +246,7 @@ steps = st.lists(
 @pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(steps)
-def test_whatever_is_called_units_are_conserved_and_somebody_makes_blocks(plan: list[tuple[str, Record | int]]) -> None:
+def test_any_calls_conserve_issuance_and_leave_a_block_author(plan: list[tuple[str, Record | int]]) -> None:
     """Every block is replayed and every pallet's invariants are checked by the chain itself."""
     network = Network()
     issued = network.issuance()

@@ -48,7 +48,7 @@ HOSTILE = {
 
 
 @pytest.mark.parametrize(("changes", "reason"), HOSTILE.values(), ids=HOSTILE.keys())
-def test_a_base_that_does_not_fit_is_refused_with_the_figures(
+def test_a_base_that_does_not_fit_is_refused_with_the_values(
     settled: Stacked, changes: dict[str, object], reason: str
 ) -> None:
     receipt = settled.reject(SUBMITTER, settled.successor(**changes), "WrongBase")
@@ -64,11 +64,11 @@ BAD_SPECS = {
 
 
 @pytest.mark.parametrize("changes", BAD_SPECS.values(), ids=BAD_SPECS.keys())
-def test_a_stacked_spec_that_breaks_a_rule_is_refused(settled: Stacked, changes: dict[str, object]) -> None:
+def test_an_invalid_spec_of_a_continued_task_is_refused(settled: Stacked, changes: dict[str, object]) -> None:
     settled.reject(SUBMITTER, settled.successor(**changes), "InvalidSpec")
 
 
-def test_what_a_task_starts_from_is_said_once(settled: Stacked) -> None:
+def test_a_task_with_conflicting_start_states_is_refused(settled: Stacked) -> None:
     settled.reject(SUBMITTER, settled.successor(init=encode(init_program())), "InvalidProgram")
     fresh = tasks.Submit(encode(replace(SPEC, salt=OTHER)), encode(training_program()), encode(init_program()), FINAL)
     settled.reject(SUBMITTER, fresh, "WrongBase")
@@ -78,7 +78,7 @@ def test_what_a_task_starts_from_is_said_once(settled: Stacked) -> None:
     settled.reject(SUBMITTER, replace(fresh, spec=encode(elsewhere), start=()), "WrongBase")
 
 
-def test_an_init_program_may_make_the_first_state_of_the_bases() -> None:
+def test_an_init_program_may_derive_the_first_state_from_the_bases() -> None:
     first = Stacked().to_settled()
     assert isinstance(first, Stacked)
     takes, greedy = taking_over(training_program()), taking_over(training_program(5))
@@ -117,7 +117,7 @@ def knowing_all(market: Market) -> Market:
     return market
 
 
-def test_a_task_may_start_from_tensors_that_its_submitter_brings() -> None:
+def test_a_task_may_start_from_uploaded_tensors() -> None:
     market = knowing_all(UploadedStartMarket()).to_pooled()
     assert market.events(tasks.Continued) == []
     assert [item.root for item in tasks.STARTS.get(market.state, market.task) or ()] == list(FINAL)
@@ -131,7 +131,7 @@ def test_a_task_may_start_from_tensors_that_its_submitter_brings() -> None:
     assert tasks.STARTS.get(market.state, market.task) is None
 
 
-def test_tensors_that_are_brought_must_be_those_that_the_spec_names() -> None:
+def test_uploaded_tensors_must_be_those_that_the_spec_names() -> None:
     market = UploadedStartMarket()
     given = market.submission()
     for start, reason in (((), "0 tensors to start from"), ((OTHER,), "names, dtypes, shapes and content")):
@@ -142,7 +142,7 @@ def test_tensors_that_are_brought_must_be_those_that_the_spec_names() -> None:
     market.reject(SUBMITTER, replace(given, spec=encode(bare), init_program=b""), "InvalidSpec")
 
 
-def test_only_workers_who_know_of_brought_tensors_are_drawn_and_only_new_networks_take_them() -> None:
+def test_uploaded_tensors_need_workers_and_a_runtime_that_support_them() -> None:
     market = UploadedStartMarket().to_pooled()
     assert tasks.needed_rules(market.state, market.task) == 2
     given = market.submission()
@@ -170,7 +170,7 @@ def to_second(market: Market | None = None, **changes: object) -> Stacked:
     return first.continue_(**changes)
 
 
-def test_a_stacked_task_is_paid_for_its_steps_alone() -> None:
+def test_a_continued_task_is_paid_for_its_steps_alone() -> None:
     market = to_second()
     base = market.spec.base
     market.to_pooled()
@@ -186,7 +186,7 @@ def test_a_stacked_task_is_paid_for_its_steps_alone() -> None:
     assert tasks.STARTS.get(market.state, market.task) is None
 
 
-def test_the_state_to_start_from_may_be_had_by_url() -> None:
+def test_the_start_state_may_be_hosted_at_a_url() -> None:
     market = to_second().to_pooled()
     start = (tasks.Location(END, "https://example.org/state.safetensors"),)
     market.submit(SUBMITTER, tasks.Locate(market.task, start))
@@ -203,7 +203,7 @@ def test_a_proof_that_starts_elsewhere_is_refused_and_the_right_one_is_not() -> 
     market.submit(market.solver, replace(wrong, checkpoints=roots))
 
 
-def test_nobody_audits_or_disputes_the_start_of_a_stacked_task() -> None:
+def test_nobody_audits_or_disputes_the_start_of_a_continued_task() -> None:
     market = to_second().to_opened()
     for verifier in market.auditors():
         drawn = market.segments(verifier)

@@ -53,7 +53,7 @@ def test_a_full_block_carries_over_in_order() -> None:
     assert [item.number for item in queue.take_due(state, 5, 3)] == [9]
 
 
-def test_after_a_long_stop_of_finality_the_walk_is_bounded() -> None:
+def test_after_a_long_finality_stall_the_scan_is_bounded() -> None:
     queue, state = build()
     queue.schedule(state, MAXIMUM_WALK + 10, Item(1))
     assert queue.take_due(state, MAXIMUM_WALK + 10, 5) == []

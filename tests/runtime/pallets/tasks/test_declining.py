@@ -10,7 +10,7 @@ from tests.runtime.pallets.blobs.holder_market import HolderMarket
 from tests.support.chain import account
 
 
-def test_solvers_turn_down_a_task_whose_data_nobody_has() -> None:
+def test_solvers_decline_a_task_whose_data_nobody_has() -> None:
     market = Market(solvers=5, verifiers=3).to_pooled()
     before = {suri: market.owned(suri) for suri in (SUBMITTER, *SOLVERS[:5])}
     fees = dict.fromkeys(before, 0)
@@ -25,7 +25,7 @@ def test_solvers_turn_down_a_task_whose_data_nobody_has() -> None:
     assert lost == {**fees, SUBMITTER: market.record.estimate.listing_fee}
 
 
-def test_only_who_was_drawn_declines_and_only_before_it_accepts() -> None:
+def test_only_the_drawn_worker_declines_and_only_before_it_accepts() -> None:
     market = Market(solvers=2).to_assigned()
     other = next(suri for suri in SOLVERS[:2] if suri != market.solver)
     market.reject(other, tasks.Decline(market.task), "NotTheSolver")
@@ -36,7 +36,7 @@ def test_only_who_was_drawn_declines_and_only_before_it_accepts() -> None:
     market.reject(VERIFIERS[5], proofs.Decline(market.task), "NotTheVerifier")
 
 
-def test_a_verifier_that_turns_an_audit_down_is_replaced_and_keeps_its_bond() -> None:
+def test_a_verifier_that_declines_an_audit_is_replaced_and_keeps_its_bond() -> None:
     market = Market(verifiers=3, spec=replace(SPEC, verifiers=1)).to_auditing()
     (first,) = market.auditors()
     market.submit(first, proofs.Decline(market.task))
@@ -46,7 +46,7 @@ def test_a_verifier_that_turns_an_audit_down_is_replaced_and_keeps_its_bond() ->
     assert second != first
 
 
-def test_a_verifier_turns_down_to_measure_a_task_and_another_one_does() -> None:
+def test_a_verifier_declines_to_profile_a_task_and_another_one_does() -> None:
     market = Tolerant().to_sought()
     while market.record.deadline:
         market.skip(1)
@@ -58,7 +58,7 @@ def test_a_verifier_turns_down_to_measure_a_task_and_another_one_does() -> None:
     assert market.profiler != first
 
 
-def test_a_task_that_too_many_turn_down_is_over() -> None:
+def test_a_task_ends_after_too_many_declines() -> None:
     market = Market(solvers=2).to_assigned()
     crowd = tuple(bytes([number]) * 32 for number in range(64))
     state = market.state
@@ -69,7 +69,7 @@ def test_a_task_that_too_many_turn_down_is_over() -> None:
     assert workers.locked(market.state, account(market.solver), market.task) == 0
 
 
-def test_rivals_that_say_nothing_do_not_use_up_the_attempts_of_a_task_whose_data_are_kept() -> None:
+def test_unresponsive_rivals_do_not_use_up_the_attempts_of_a_task_whose_data_are_held() -> None:
     """Holders have the data, so that there is nobody else at fault. Each rival loses a part of its fee."""
     market = HolderMarket(solvers=5).to_placed()
     silent = set[str]()

@@ -28,7 +28,7 @@ def waiting(blocks: int, price: int = SPEC.price_limit) -> Network:
     return network
 
 
-def test_who_has_seen_the_lot_pays_the_solver_that_it_turns_away() -> None:
+def test_a_submitter_that_cancels_after_seeing_the_draw_pays_the_drawn_solver() -> None:
     network = waiting(OUTPUTS)
     network.reject("//Alice", tasks.Cancel(TASK), "WrongStatus")
     network.lag = 1
@@ -39,7 +39,7 @@ def test_who_has_seen_the_lot_pays_the_solver_that_it_turns_away() -> None:
 
 
 @pytest.mark.parametrize(("blocks", "price"), [(OUTPUTS - 2, SPEC.price_limit), (OUTPUTS, SPEC.price_limit + 1)])
-def test_before_that_or_where_nobody_can_be_drawn_it_costs_the_listing_fee(blocks: int, price: int) -> None:
+def test_cancelling_before_the_draw_or_without_candidates_costs_the_listing_fee(blocks: int, price: int) -> None:
     network = waiting(blocks, price)
     network.submit("//Alice", tasks.Cancel(TASK))
     assert [one.role for one in tasks.require_task(network.state, TASK).payments] == ["listing", "refund"]

@@ -51,7 +51,7 @@ def test_identities_without_stake_do_not_crowd_others_out() -> None:
 
 
 @given(offers, st.integers(1, 20), randomness, st.integers(0, 19))
-def test_the_own_ask_never_moves_the_own_price(asks: list[Ask], limit: int, random: bytes, lower: int) -> None:
+def test_a_solvers_ask_never_changes_its_own_price(asks: list[Ask], limit: int, random: bytes, lower: int) -> None:
     choice = choose_solver(asks, limit, random)
     if choice is None:
         return
@@ -85,7 +85,7 @@ def test_over_many_beacons_wins_follow_the_stake() -> None:
 
 
 @given(offers, randomness, randomness)
-def test_ties_fall_by_the_beacon_and_not_by_the_address(asks: list[Ask], first: bytes, second: bytes) -> None:
+def test_ties_are_broken_by_the_beacon_and_not_by_the_address(asks: list[Ask], first: bytes, second: bytes) -> None:
     one, two = rank_asks(asks, 20, first), rank_asks(asks, 20, second)
     assert [ask.price for ask in one] == [ask.price for ask in two] == sorted(ask.price for ask in asks)
     assert sorted(ask.account for ask in one) == sorted(ask.account for ask in two)

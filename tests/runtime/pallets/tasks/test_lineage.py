@@ -71,7 +71,7 @@ class MergeMarket(Stacked):
         return proofs.find_footing(self.state, MERGE)
 
 
-def test_a_task_made_of_others_stands_once_they_have_settled() -> None:
+def test_a_merged_task_stands_once_its_origins_have_settled() -> None:
     market = MergeMarket()
     assert market.footing == "proven", "nothing has been said of its bases, so that its start is the submitter's own"
     market.submit(SUBMITTER, trace(market.first, 0))
@@ -86,7 +86,7 @@ def test_a_task_made_of_others_stands_once_they_have_settled() -> None:
     assert market.footing == "proven"
 
 
-def test_a_task_falls_with_what_it_is_made_of() -> None:
+def test_a_merged_task_is_invalidated_with_its_origins() -> None:
     market = MergeMarket()
     market.submit(SUBMITTER, trace(market.second, 1))
     for changes in ({"status": "failed"}, {"status": "settled", "final_root": bytes(32)}):
@@ -110,7 +110,7 @@ def test_a_footing_is_inherited_through_tasks_for_which_none_is_stored() -> None
         assert proofs.find_footing(state, heirs[-1]) == footing
 
 
-def test_only_what_lies_in_both_states_is_entered() -> None:
+def test_an_origin_is_recorded_only_for_tensors_in_both_states() -> None:
     market = MergeMarket()
     other = bytes([3]) * 32
     for wrong in (
@@ -130,7 +130,7 @@ def test_only_what_lies_in_both_states_is_entered() -> None:
         market.reject(SUBMITTER, wrong, "WrongOrigin")
 
 
-def test_each_tensor_is_shown_once_by_the_submitter_while_the_task_is_open() -> None:
+def test_each_tensor_is_proved_once_by_the_submitter_while_the_task_is_open() -> None:
     market = MergeMarket()
     market.reject("//Solver0", trace(market.first, 0), "NotTheSubmitter")
     market.submit(SUBMITTER, trace(market.first, 0))

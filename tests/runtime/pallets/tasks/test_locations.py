@@ -8,7 +8,7 @@ from tests.runtime.market.market import SPEC, SUBMITTER, Market, submission
 SAMPLES = tasks.Location(SPEC.data_blob, "https://example.org/data.safetensors")
 
 
-def test_a_submitter_names_urls_and_moves_them_until_the_task_is_over() -> None:
+def test_a_submitter_sets_urls_and_can_change_them_until_the_task_is_over() -> None:
     market = Market(solvers=0)
     market.submit(SUBMITTER, submission(SPEC))
     name = tasks.task_id(SPEC)
@@ -21,7 +21,7 @@ def test_a_submitter_names_urls_and_moves_them_until_the_task_is_over() -> None:
     market.reject(SUBMITTER, tasks.Locate(name, (SAMPLES,)), "WrongStatus")
 
 
-def test_what_is_no_url_of_the_tasks_data_is_refused() -> None:
+def test_an_invalid_data_url_is_refused() -> None:
     market = Market(solvers=0)
     market.submit(SUBMITTER, submission(SPEC))
     name = tasks.task_id(SPEC)

@@ -18,7 +18,7 @@ def test_a_task_keeps_the_name_that_its_submitter_gave_it_last() -> None:
     assert tasks.NAMES.get(market.state, name) == "given up"
 
 
-def test_what_would_not_read_the_same_everywhere_is_no_name() -> None:
+def test_a_name_that_would_not_display_the_same_everywhere_is_refused() -> None:
     market = Market(solvers=0)
     market.submit(SUBMITTER, submission(SPEC))
     name = tasks.task_id(SPEC)

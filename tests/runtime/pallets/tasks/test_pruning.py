@@ -60,7 +60,7 @@ def test_a_proof_that_was_refuted_to_the_end_leaves_nothing() -> None:
         assert not stored(market)
 
 
-def test_of_a_settled_task_remains_what_it_takes_to_fetch_its_model_and_to_go_on_from_it() -> None:
+def test_a_settled_task_keeps_what_is_needed_to_fetch_and_continue_its_model() -> None:
     market = Market().to_settled()
     market.submit(SUBMITTER, tasks.Name(market.task, "digits"))
     before, manifest = market.record, market.registration().manifest
@@ -75,7 +75,7 @@ def test_of_a_settled_task_remains_what_it_takes_to_fetch_its_model_and_to_go_on
     market.submit(SUBMITTER, tasks.Name(market.task, "numbers"))
 
 
-def test_what_liars_lost_over_a_settled_task_stays_since_whistleblowers_judge_by_it() -> None:
+def test_slashes_of_a_settled_task_are_kept_since_whistleblowers_use_them() -> None:
     market = Market().to_settled()
     state, record = market.state, market.record
     lost = tasks.Payment(account(SOLVERS[1]), "solver", record.estimate.solver_lock)
@@ -89,14 +89,14 @@ def test_what_liars_lost_over_a_settled_task_stays_since_whistleblowers_judge_by
     assert read_records([market.record]) == before
 
 
-def test_open_tasks_are_listed_without_those_that_are_over() -> None:
+def test_open_tasks_are_listed_without_ended_ones() -> None:
     market = Market().to_settled()
     assert not list(tasks.list_open(market.state))
     market.submit(SUBMITTER, submission(with_salt(1)))
     assert list(tasks.list_open(market.state)) == [tasks.task_id(with_salt(1))]
 
 
-def test_a_settled_task_can_be_continued_when_the_rest_of_it_is_forgotten() -> None:
+def test_a_settled_task_can_be_continued_when_the_rest_of_it_is_pruned() -> None:
     market = Stacked()
     market.to_settled()
     market.skip(30)
@@ -105,7 +105,7 @@ def test_a_settled_task_can_be_continued_when_the_rest_of_it_is_forgotten() -> N
     assert market.record.status == "pooled"
 
 
-def test_a_program_stays_as_long_as_a_task_names_it_that_is_not_forgotten() -> None:
+def test_a_program_stays_as_long_as_an_unpruned_task_uses_it() -> None:
     market = Market(solvers=1).to_settled()
     other = with_salt(1)
     market.submit(SUBMITTER, submission(other))
@@ -119,7 +119,7 @@ def test_a_program_stays_as_long_as_a_task_names_it_that_is_not_forgotten() -> N
     assert not PROGRAMS.contains(market.state, SPEC.program)
 
 
-def test_a_dispute_is_forgotten_a_while_after_it_has_ended() -> None:
+def test_a_dispute_is_pruned_a_while_after_it_has_ended() -> None:
     dispute_market = DisputeMarket()
     dispute_market.open()
     assert dispute_market.play(moves=3) == 3
@@ -133,7 +133,7 @@ def test_a_dispute_is_forgotten_a_while_after_it_has_ended() -> None:
 
 
 @pytest.mark.extended
-def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
+def test_a_demand_for_a_state_is_pruned_with_its_task() -> None:
     market = WithholdingMarket()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
@@ -149,7 +149,7 @@ def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
     assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
-def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
+def test_tolerant_tasks_are_pruned_with_their_profiles_and_reports() -> None:
     market = Tolerant(solvers=0).to_pooled()
     market.until("expired")
     market.skip(30)
@@ -175,7 +175,7 @@ def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None
     assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
-def test_tasks_of_version_1_are_taken_over_a_few_in_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tasks_of_version_1_are_migrated_a_few_in_each_block(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pruning, "SWEPT", 2)
     market = Market(solvers=0, verifiers=0)
     for number in range(5):

@@ -76,7 +76,7 @@ def test_the_footprint_is_a_little_more_than_a_dispute_allocates() -> None:
     assert peak <= tasks.compute_footprint(SPEC, [program], recompute=True).memory <= 1.3 * peak
 
 
-def test_a_worker_keeps_activations_that_fit_into_a_quarter_of_its_memory_or_as_it_is_told(
+def test_a_worker_keeps_activations_that_fit_into_a_quarter_of_its_memory_or_as_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     program, need = check_program(of_activations()), Need(1 << 28, 0)
@@ -118,7 +118,7 @@ def test_the_longest_recomputation_is_stored_as_a_number_that_can_be_read() -> N
     assert RECOMPUTATION.get(chain.state, spec.program) == 2**63 - 1
 
 
-def test_a_tolerant_task_cannot_ask_for_it() -> None:
+def test_a_tolerant_task_cannot_ask_for_recomputation() -> None:
     with pytest.raises(SpecError, match="exact tasks"):
         validate_options(replace(SPEC, mode=tasks.TOLERANT), RECOMPUTE)
 

@@ -76,7 +76,7 @@ def knowing(*people: str, rules: int = NOW) -> list[tuple[str, Record]]:
     return [(who, workers.Declare("solver" if who in SOLVERS else "verifier", rules)) for who in people]
 
 
-def test_a_worker_says_what_it_knows_and_is_forgotten_with_its_role() -> None:
+def test_a_worker_declares_its_runtime_version_which_is_deleted_with_its_role() -> None:
     market, key = Market(solvers=1), (account("//Solver0"), "solver")
     assert workers.KNOWLEDGE.get(market.state, key) is None
     for version in (NOW, NOW + 1):
@@ -90,7 +90,7 @@ def test_a_worker_says_what_it_knows_and_is_forgotten_with_its_role() -> None:
     market.reject("//Solver0", workers.Declare("solver", NOW), "NotRegistered")
 
 
-def test_a_newer_task_is_drawn_among_those_who_know_it_alone() -> None:
+def test_a_newer_task_is_drawn_only_among_workers_that_support_it() -> None:
     """Released workers say nothing: they keep their bonds whole, whatever is submitted."""
     market, able = NewOperatorMarket(), ["//Solver3", "//Verifier1", "//Verifier4"]
     market.author(*knowing(*able))
@@ -102,7 +102,7 @@ def test_a_newer_task_is_drawn_among_those_who_know_it_alone() -> None:
         assert (worker.bond, worker.locked, worker.slashed, worker.completed) == (BOND, 0, 0, 0)
 
 
-def test_who_replaces_a_verifier_knows_the_task_too() -> None:
+def test_a_replacement_verifier_supports_the_task_too() -> None:
     market, able = NewOperatorMarket(), {"//Verifier0", "//Verifier2", "//Verifier5"}
     market.author(*knowing("//Solver0", *sorted(able)))
     market.to_auditing()
@@ -112,14 +112,14 @@ def test_who_replaces_a_verifier_knows_the_task_too() -> None:
     assert {*market.auditors()} == able
 
 
-def test_a_newer_task_is_profiled_by_those_who_know_it() -> None:
+def test_a_newer_task_is_profiled_by_verifiers_that_support_it() -> None:
     market = NewOperatorTolerantMarket()
     market.author(*knowing("//Verifier2"), *knowing("//Verifier3", rules=NOW - 1))
     market.to_profiling()
     assert market.profiler == "//Verifier2"
 
 
-def test_a_newer_task_waits_for_who_knows_it_and_ends_as_others_that_nobody_takes() -> None:
+def test_a_newer_task_waits_for_a_worker_that_supports_it_and_otherwise_expires() -> None:
     market = NewOperatorMarket()
     market.author(*knowing("//Solver1"))  # and no verifier does
     market.to_pooled()
@@ -132,7 +132,7 @@ def test_a_newer_task_waits_for_who_knows_it_and_ends_as_others_that_nobody_take
     assert late.solver == "//Solver1"
 
 
-def test_nobody_fits_its_knowledge_to_randomness_that_it_has_seen() -> None:
+def test_a_worker_cannot_adapt_its_declared_version_to_randomness_that_it_has_seen() -> None:
     market = Market(solvers=1)
     market.author(*knowing("//Solver0"))
 
@@ -143,7 +143,7 @@ def test_nobody_fits_its_knowledge_to_randomness_that_it_has_seen() -> None:
     assert asks(market.number - 1, 1) == 1
 
 
-def test_draws_for_other_tasks_are_what_they_were() -> None:
+def test_draws_for_other_tasks_are_unchanged() -> None:
     market, released = Market(**MANY), import_module("solvent.runtime.releases.v1.pallets.workers")
     market.author(*knowing("//Solver3", "//Verifier1"))
     market.to_opened()
@@ -160,7 +160,7 @@ def test_draws_for_other_tasks_are_what_they_were() -> None:
             assert found[0] == found[1]
 
 
-def test_a_task_that_needs_newer_rules_than_the_chain_has_is_refused_in_words() -> None:
+def test_a_task_that_needs_a_newer_runtime_is_refused_with_an_explanation() -> None:
     market = NewOperatorMarket("sub_next")
     said = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
     assert f"sub_next needs runtime version {NOW + 1}, and this network runs version {NOW}" in said
@@ -175,5 +175,5 @@ def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch
     assert required_version.newest_part(replace(SPEC, checkpoint_interval=100), train, init).since == 1
 
 
-def test_needs_are_not_kept_for_tasks_that_everybody_can_do() -> None:
+def test_no_requirement_is_stored_for_tasks_that_every_worker_supports() -> None:
     assert not list(tasks.NEEDS.items(Market(solvers=1).to_pooled().state))

@@ -46,7 +46,7 @@ def test_where_states_can_be_demanded_the_solver_reserves_the_pay_of_their_holde
 
 
 @pytest.mark.parametrize(("lacking", "status"), [(0, "assigned"), (1, "pooled")])
-def test_nobody_trains_what_no_verifier_has_stake_and_reserve_for(lacking: int, status: str) -> None:
+def test_a_task_is_not_trained_if_no_verifier_has_the_stake_and_reserve_for_it(lacking: int, status: str) -> None:
     market = Market(verifiers=0, spec=replace(SPEC, verifiers=1, price_limit=200_000_000))
     market.submit(SUBMITTER, market.submission())
     bond = market.record.estimate.verifier_lock + dearest_dispute(market) - lacking

@@ -117,7 +117,7 @@ def test_speeds_convert_without_loss(preset: str) -> None:
     assert speed_in_gas(10**9, block) == 1000 * block.slot_milliseconds
 
 
-def test_a_submitter_gets_the_lowest_speed_that_fits_or_hears_what_would() -> None:
+def test_a_submitter_gets_the_lowest_speed_that_fits_or_is_shown_what_would() -> None:
     state, given = Market(solvers=0, verifiers=0).state, submission()
     bundle = SimpleNamespace(record=SimpleNamespace(train=given.program, init=given.init_program))
     client = SimpleNamespace(read=lambda item: item.get(state))

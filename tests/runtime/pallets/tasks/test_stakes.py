@@ -49,7 +49,7 @@ def test_with_the_required_stake_no_number_of_cheated_segments_pays_and_with_les
         assert worst_gain(segments, audits, verifiers, stake * 99 // 100) > 0
 
 
-def test_the_usual_stake_is_enough_for_three_audits_of_a_hundred_segments() -> None:
+def test_the_default_stake_is_enough_for_three_audits_of_a_hundred_segments() -> None:
     assert tasks.required_stake(PRICE, 100, 3, 1, DEV_MARKET) < 2 * PRICE
     assert tasks.enough_audits(100, 1, DEV_MARKET) <= 3
     assert tasks.enough_audits(100, 3, DEV_MARKET) == 1
@@ -59,7 +59,7 @@ def test_the_usual_stake_is_enough_for_three_audits_of_a_hundred_segments() -> N
         assert tasks.required_stake(PRICE, segments, audits, 1, LIVE_MARKET) <= 2 * PRICE
 
 
-def test_whoever_asks_for_fewer_audits_makes_the_solver_stake_more() -> None:
+def test_fewer_audits_require_a_higher_solver_stake() -> None:
     many = {"steps": 1000, "checkpoint_interval": 10, "training_blocks": 600, "verifiers": 1}
     locks = []
     for audits in (1, 2, 3, 6):
@@ -72,7 +72,7 @@ def test_whoever_asks_for_fewer_audits_makes_the_solver_stake_more() -> None:
     assert locks[0] > locks[1] > locks[2] == locks[3] == 200
 
 
-def test_the_table_in_the_documents_is_what_the_chain_computes() -> None:
+def test_the_table_in_the_manual_matches_the_runtime() -> None:
     text = (Path(__file__).resolve().parents[4] / "docs" / "design" / "incentives.md").read_text(encoding="utf-8")
     rows = [
         line.strip("| ").split(" | ")

@@ -88,13 +88,13 @@ def test_a_spec_that_breaks_a_rule_is_refused(market: Market, changes: dict[str,
     market.reject(SUBMITTER, submission(replace(SPEC, **changes)), "InvalidSpec")
 
 
-def test_bytes_that_are_no_spec_are_refused(market: Market) -> None:
+def test_a_malformed_spec_is_refused(market: Market) -> None:
     market.reject(SUBMITTER, replace(submission(), spec=b"\x90"), "InvalidSpec")
     market.reject(SUBMITTER, replace(submission(), spec=encode(SPEC) + b"\x00"), "InvalidSpec")
     market.reject(SUBMITTER, replace(submission(), spec=bytes(65 * 1024)), "InvalidSpec")
 
 
-def test_bytes_that_are_no_program_are_refused(market: Market) -> None:
+def test_a_malformed_program_is_refused(market: Market) -> None:
     market.reject(SUBMITTER, replace(submission(), program=b"\xc1"), "InvalidProgram")
     market.reject(SUBMITTER, replace(submission(), init_program=encode(SPEC)), "InvalidProgram")
 
@@ -120,7 +120,7 @@ def test_the_init_program_reads_the_key_alone(market: Market) -> None:
     market.reject(SUBMITTER, packed(SPEC, init=greedy), "InvalidSpec")
 
 
-def test_a_submitter_brings_no_noise_of_its_own(market: Market) -> None:
+def test_a_submitter_cannot_supply_its_own_noise(market: Market) -> None:
     noisy = replace(TRAIN, inputs=(*TRAIN.inputs, Input("noise", "noise", "u32", (2,))))
     moved = replace(noisy, nodes=(Node("col_sum", (), (1,)), Node("mul", (), (4, 2)), Node("sub", (), (0, 5))))
     receipt = market.reject(SUBMITTER, packed(SPEC, program=replace(moved, state=(Named("w", 6),))), "InvalidSpec")
@@ -153,7 +153,7 @@ def test_the_same_spec_is_one_task_whoever_submits_it() -> None:
 DEV_SPEC = replace(SPEC, training_blocks=600)
 
 
-def test_the_estimate_is_the_whole_truth_about_the_price() -> None:
+def test_the_estimate_covers_the_whole_price() -> None:
     spec, price = tasks.validate_submission(encode(DEV_SPEC), encode(TRAIN), encode(INIT), DEV_MARKET)
     program, init = checked(TRAIN), checked(INIT)
     assert spec == DEV_SPEC
@@ -213,7 +213,7 @@ def test_a_counted_submission_does_the_same_for_less() -> None:
     assert plain.record == counted.record
 
 
-def test_a_submission_of_more_distinct_nodes_than_it_says_fails() -> None:
+def test_a_submission_of_more_distinct_nodes_than_it_declares_fails() -> None:
     market = Market(solvers=1)
     distinct = tasks.count_distinct(submission(), DEV_MARKET)
     receipt = market.reject(SUBMITTER, tasks.SubmitCounted(submission(), distinct - 1), "InvalidProgram")

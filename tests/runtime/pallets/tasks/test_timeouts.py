@@ -43,7 +43,7 @@ def test_asks_over_the_limit_get_nothing() -> None:
     market.until("expired")
 
 
-def test_no_solver_is_sent_to_work_that_nobody_could_audit() -> None:
+def test_no_solver_is_assigned_a_task_that_nobody_could_audit() -> None:
     market = Market(solvers=1, verifiers=1).to_pooled()
     market.skip(4)
     assert market.record.status == "pooled"
@@ -57,7 +57,7 @@ def test_the_submitter_is_never_its_own_solver() -> None:
     market.until("expired")
 
 
-def test_a_solver_that_does_not_accept_pays_a_little_and_the_next_one_is_asked() -> None:
+def test_a_solver_that_does_not_accept_pays_a_small_fine_and_the_next_one_is_drawn() -> None:
     market = Market(solvers=2).to_assigned()
     first, fee = market.solver, market.record.estimate.gas * market.record.price
     pot = balances.free(market.state, treasury.ACCOUNT)
@@ -73,7 +73,7 @@ def test_a_solver_that_does_not_accept_pays_a_little_and_the_next_one_is_asked()
     assert market.record.attempt == 2
 
 
-def test_a_slashed_solver_is_not_asked_again() -> None:
+def test_a_slashed_solver_is_not_drawn_again() -> None:
     market = Market(solvers=1).to_assigned()
     market.until("pooled")
     assert market.record.excluded == (account(SOLVERS[0]),)
@@ -123,7 +123,7 @@ def test_a_pooled_task_can_be_cancelled_for_the_listing_fee() -> None:
     assert market.record.status == "cancelled"
 
 
-def test_an_assigned_task_can_be_cancelled_and_its_solver_is_free_and_paid_for_its_trouble() -> None:
+def test_an_assigned_task_can_be_cancelled_and_its_solver_is_released_and_compensated() -> None:
     """Who submits a task again and again until a friend is drawn pays a tenth of the fee each time."""
     market = Market(solvers=1).to_assigned()
     fee, before = market.record.estimate.gas * market.record.price, market.owned(SOLVERS[0])
@@ -177,7 +177,7 @@ def test_a_block_handles_a_bounded_number_of_deadlines_and_the_rest_follow() -> 
     assert tasks.TURNS.pending(market.state) == []
 
 
-def test_hooks_stop_when_a_block_weighs_enough_and_go_on_in_the_next() -> None:
+def test_hooks_stop_at_the_weight_limit_and_continue_in_the_next_block() -> None:
     market = Market(solvers=0, deadline_weight=1)
     specs = [replace(SPEC, salt=bytes([number]) * 32) for number in range(4)]
     market.author(*[(SUBMITTER, submission(spec)) for spec in specs])
@@ -186,7 +186,7 @@ def test_hooks_stop_when_a_block_weighs_enough_and_go_on_in_the_next() -> None:
     assert found == ["expired"] * 4
 
 
-def test_a_crowd_of_tasks_that_nobody_wants_does_not_hold_up_the_others() -> None:
+def test_many_unwanted_tasks_do_not_delay_the_others() -> None:
     market = Market(deadline_weight=1, pool_blocks=60, acceptance_blocks=30)
     crowd = [replace(SPEC, salt=bytes([number + 1]) * 32, price_limit=1) for number in range(8)]
     market.author(*[(SUBMITTER, submission(spec)) for spec in crowd])
@@ -195,7 +195,7 @@ def test_a_crowd_of_tasks_that_nobody_wants_does_not_hold_up_the_others() -> Non
     assert {tasks.require_task(market.state, tasks.task_id(spec)).status for spec in crowd} == {"pooled"}
 
 
-def test_tasks_that_nobody_wants_do_not_make_others_wait_where_many_workers_ask(
+def test_unwanted_tasks_do_not_delay_others_in_a_market_of_many_workers(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """With full rosters a draw takes half of a block's time for deadlines. All tasks below the lowest ask share one
@@ -210,7 +210,7 @@ def test_tasks_that_nobody_wants_do_not_make_others_wait_where_many_workers_ask(
 
 
 @pytest.mark.extended
-def test_hundreds_of_tasks_that_nobody_wants_do_not_hold_up_one_that_somebody_does() -> None:
+def test_hundreds_of_unwanted_tasks_do_not_delay_a_wanted_one() -> None:
     """Where a block has time for two draws, each of them waited for a look of its own."""
     market = Market(deadline_weight=8_500_000, pool_blocks=1_000)
     crowd = [replace(SPEC, salt=number.to_bytes(32, "big"), price_limit=1) for number in range(1, 201)]
@@ -220,7 +220,7 @@ def test_hundreds_of_tasks_that_nobody_wants_do_not_hold_up_one_that_somebody_do
     market.until("assigned", blocks=5)
 
 
-def test_tasks_that_pay_enough_and_find_nobody_are_in_the_way_only_once() -> None:
+def test_tasks_that_pay_enough_and_find_no_workers_delay_others_only_once() -> None:
     """They ask for more verifiers than there are."""
     market = Market(deadline_weight=8_500_000, pool_blocks=1_000)
     crowd = [replace(SPEC, salt=bytes([number + 1]) * 32, verifiers=8) for number in range(30)]
@@ -230,7 +230,7 @@ def test_tasks_that_pay_enough_and_find_nobody_are_in_the_way_only_once() -> Non
     market.until("assigned", blocks=3)
 
 
-def test_a_task_that_comes_while_the_clock_is_far_behind_is_looked_at_before_it_expires() -> None:
+def test_a_task_that_arrives_while_the_clock_is_far_behind_is_processed_before_it_expires() -> None:
     """Its draw has to wait until the clock gets there: that is not the time that it has in the pool."""
     market = Market(pool_blocks=10)
     room = system.parameters(market.state).block.normal_share

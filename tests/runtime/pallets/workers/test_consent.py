@@ -46,7 +46,9 @@ def is_paused(market: Market, who: str, role: str) -> bool:
         (2, (ANY_STAKE, False), True, False),
     ],
 )
-def test_what_a_worker_accepts(rules: int, terms: tuple[int, bool] | None, public: bool, private: bool) -> None:
+def test_terms_decide_which_tasks_a_worker_accepts(
+    rules: int, terms: tuple[int, bool] | None, public: bool, private: bool
+) -> None:
     market = Market()
     market.submit(SOLVERS[0], workers.Declare("solver", rules))
     if terms:
@@ -128,7 +130,7 @@ def test_a_profiler_is_paused_for_a_missed_acceptance() -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("rules", [2, NOW])
-def test_a_stranger_that_names_an_offline_solver_only_loses(rules: int) -> None:
+def test_a_third_party_that_names_an_offline_solver_only_loses(rules: int) -> None:
     """It pays the profile to its own verifier, and the solver's fine used to repay that."""
     market = PrivateTolerantMarket(pool_blocks=8)
     market.submit(VICTIM, workers.Declare("solver", rules))

@@ -25,7 +25,7 @@ def stating(*people: str, memory: int = 0, disk: int = 0) -> list[tuple[str, Rec
     return calls
 
 
-def test_a_worker_states_its_limits_and_they_are_forgotten_with_its_role() -> None:
+def test_a_worker_declares_its_limits_and_they_are_deleted_with_its_role() -> None:
     market, key = Market(solvers=1), (account("//Solver0"), "solver")
     market.submit("//Solver0", workers.SetLimits("solver", 5, 7))
     assert workers.LIMITS.get(market.state, key) == workers.Limits(memory=5, disk=7)
@@ -37,7 +37,7 @@ def test_a_worker_states_its_limits_and_they_are_forgotten_with_its_role() -> No
 
 
 @pytest.mark.parametrize("lack", [{"memory": -1}, {"disk": -1}])
-def test_who_lacks_a_byte_is_passed_by_and_who_has_enough_or_says_nothing_is_drawn(lack: dict[str, int]) -> None:
+def test_a_worker_one_byte_short_is_skipped_and_one_with_enough_or_no_limits_is_drawn(lack: dict[str, int]) -> None:
     market, able = Market(solvers=5, verifiers=6), ["//Solver3", "//Verifier1", "//Verifier4"]
     short = sorted({*SOLVERS[:5], *VERIFIERS} - {*able})
     market.author(*stating(*short, **lack), *stating("//Solver3", "//Verifier1"))
@@ -51,7 +51,7 @@ def test_a_solver_needs_the_disk_for_its_checkpoints_and_a_verifier_does_not() -
     assert FOOTPRINT.of("solver").disk - FOOTPRINT.of("verifier").disk == FOOTPRINT.checkpoints > 0
 
 
-def test_nobody_trains_what_too_few_verifiers_have_room_for_until_one_makes_room() -> None:
+def test_a_task_is_not_trained_until_enough_verifiers_have_the_resources_for_it() -> None:
     market = Market(solvers=1, verifiers=2)
     market.author(*stating("//Verifier0", disk=-1))
     market.to_pooled()
@@ -61,7 +61,7 @@ def test_nobody_trains_what_too_few_verifiers_have_room_for_until_one_makes_room
     market.until("assigned")
 
 
-def test_a_tolerant_task_is_profiled_by_who_has_room() -> None:
+def test_a_tolerant_task_is_profiled_by_a_verifier_with_enough_resources() -> None:
     market = tolerant.Tolerant()
     others = [who for who in VERIFIERS if workers.WORKERS.contains(market.state, (account(who), "verifier"))]
     others.remove("//Verifier2")
@@ -84,6 +84,6 @@ def test_nobody_gets_into_a_draw_by_raising_its_limits_after_it_began() -> None:
     assert (count(began), count(market.number)) == (0, 1)
 
 
-def test_a_task_larger_than_any_number_takes_the_largest() -> None:
+def test_the_footprint_of_a_huge_task_saturates() -> None:
     huge = replace(SPEC, scalar_names=("rate",), scalar_rows=2**63 - 1)
     assert tasks.compute_footprint(huge, PROGRAMS).of("solver") == workers.Limits(2**63 - 1, 2**63 - 1)

@@ -35,7 +35,7 @@ def test_registrations_that_break_a_rule_are_refused() -> None:
     market.reject("//Solver0", register(), "AlreadyRegistered")
 
 
-def test_a_bond_needs_the_money() -> None:
+def test_a_bond_needs_enough_balance() -> None:
     Market(solvers=1).reject(NEW, register(bond=2_000 * TOKEN), "InsufficientBalance")
 
 
@@ -66,7 +66,7 @@ def test_more_bond_counts_from_the_next_draw_on() -> None:
     market.reject(NEW, workers.BondMore("solver", 5), "NotRegistered")
 
 
-def test_unbonding_takes_its_time_and_then_frees_the_money() -> None:
+def test_unbonding_releases_the_funds_after_its_delay() -> None:
     market = Market(solvers=1)
     market.submit("//Solver0", workers.Unbond("solver", BOND))
     assert account("//Solver0") not in workers.roster(market.state, "solver")
@@ -78,7 +78,7 @@ def test_unbonding_takes_its_time_and_then_frees_the_money() -> None:
     assert balances.account(market.state, account("//Solver0")).held == 0
 
 
-def test_unbonding_stops_at_the_minimum_or_at_nothing() -> None:
+def test_unbonding_stops_at_the_minimum_or_at_zero() -> None:
     market = Market(solvers=1)
     market.reject("//Solver0", workers.Unbond("solver", BOND - TOKEN), "BondTooSmall")
     market.reject("//Solver0", workers.Unbond("solver", BOND + 1), "BondInUse")
@@ -90,14 +90,14 @@ def test_unbonding_stops_at_the_minimum_or_at_nothing() -> None:
     assert market.worker("//Solver0").bond == BOND
 
 
-def test_only_so_many_withdrawals_wait() -> None:
+def test_pending_withdrawals_are_bounded() -> None:
     market = Market(solvers=1, unbonding_blocks=1000)
     for _ in range(16):
         market.submit("//Solver0", workers.Unbond("solver", TOKEN))
     market.reject("//Solver0", workers.Unbond("solver", TOKEN), "TooManyChunks")
 
 
-def test_what_a_job_locks_cannot_be_unbonded() -> None:
+def test_stake_that_a_job_locks_cannot_be_unbonded() -> None:
     market = Market(solvers=1).to_training()
     locked = market.worker("//Solver0").locked
     assert locked == market.record.estimate.solver_lock > 0
@@ -116,7 +116,7 @@ def test_a_worker_takes_no_more_jobs_than_its_capacity_and_its_bond_allow() -> N
     assert workers.standing_asks(market.state, "solver", 10**9, free + 1, market.number, ()) == []
 
 
-def test_a_newcomer_with_more_at_stake_takes_the_place_of_the_smallest_that_does_nothing() -> None:
+def test_a_new_worker_with_more_stake_displaces_the_smallest_idle_one() -> None:
     market = Market(solvers=0, verifiers=0, maximum_workers=3)
     for suri, bond in (("//Solver0", 30), ("//Solver1", 10), ("//Solver2", 20)):
         market.submit(suri, workers.Register("solver", bond * TOKEN, 1, 0))
@@ -130,7 +130,7 @@ def test_a_newcomer_with_more_at_stake_takes_the_place_of_the_smallest_that_does
     assert account("//Solver2") not in workers.roster(market.state, "solver")
 
 
-def test_who_has_a_job_keeps_its_place_and_nobody_comes_back_past_the_limit() -> None:
+def test_a_worker_with_a_job_is_not_displaced_and_none_returns_beyond_the_limit() -> None:
     market = Market(solvers=1, verifiers=3, maximum_workers=3, acceptance_blocks=99).to_assigned()
     for suri in ("//Solver1", "//Solver2"):
         market.submit(suri, register(bond=2 * BOND))
