@@ -21,11 +21,14 @@ ZERO_HASH = bytes(32)
 
 
 class Call(Record):
-    """A runtime call: the pallet, the call's name, and its encoded argument record."""
+    """A runtime call."""
 
     pallet: str
+    """The pallet's name."""
     name: str
+    """The call's name in that pallet."""
     arguments: bytes
+    """The encoded argument record."""
 
 
 class Era(Record):
@@ -35,7 +38,9 @@ class Era(Record):
     """
 
     period: U32
+    """The lifetime in blocks; 0 for an immortal extrinsic."""
     phase: U32
+    """The number of the birth block, modulo ``period``."""
 
     def is_valid(self) -> bool:
         """Return whether this era is `IMMORTAL` or one that `mortal_era` can produce."""
@@ -75,51 +80,72 @@ class SigningPayload(Record):
     """The payload that an extrinsic's signature covers. It is never stored: signer and verifier both derive it."""
 
     call: Call
+    """The extrinsic's call."""
     signer: AccountId
+    """The signer's public key."""
     nonce: U63
+    """The extrinsic's nonce."""
     era: Era
+    """The blocks in which the extrinsic is valid."""
     tip: U63
+    """The units paid on top of the fee."""
     genesis_hash: Hash
+    """The hash of block 0, which binds the signature to one chain."""
     era_hash: Hash
+    """The hash of the era's birth block, which binds the signature to the forks that have it."""
     spec_version: U32
+    """The version of the calls' encoding (`system.SPEC_VERSION`)."""
 
 
 class Extrinsic(Record):
-    """A signed call. ``nonce`` counts the signer's extrinsics from 0, ``tip`` is paid on top of the fee."""
+    """A signed call."""
 
     call: Call
+    """The call to dispatch."""
     signer: AccountId
+    """The signer's public key."""
     nonce: U63
+    """The signer's counter, which each of its extrinsics raises by one."""
     era: Era
+    """The blocks in which the extrinsic is valid."""
     tip: U63
+    """The units paid on top of the fee."""
     signature: Signature
+    """The signer's Ed25519 signature of `signing_message`."""
 
 
 class Inherent(Record):
     """An unsigned call by the block's author; inherents come before all extrinsics."""
 
     call: Call
+    """The inherent to dispatch."""
 
 
 class Slot(Record):
     """Digest item: the slot this block was made in, and the authority that made it."""
 
     slot: U63
+    """The slot's number."""
     author: AccountId
+    """The key that seals the block."""
 
 
 class BeaconOutput(Record):
     """Digest item: the author's VRF output and proof, from which the beacon is made."""
 
     output: bytes
+    """The VRF's output."""
     proof: bytes
+    """The proof that the author's key gives this output."""
 
 
 class Authority(Record):
-    """A member of an authority set: its session key, and its weight (stake) in finality votes and the slot lottery."""
+    """A member of an authority set."""
 
     key: AccountId
+    """Its session key."""
     weight: U63
+    """Its weight (stake) in finality votes and the slot lottery."""
 
 
 class NextAuthorities(Record):
@@ -129,33 +155,43 @@ class NextAuthorities(Record):
     """
 
     set_id: U63
+    """The new set's number."""
     authorities: tuple[Authority, ...]
+    """The new set's members."""
 
 
 class Seal(Record):
     """Digest item, always last: the author's signature of the header without it."""
 
     signature: Signature
+    """The author's Ed25519 signature of `seal_message`."""
 
 
 DigestItem = Slot | BeaconOutput | NextAuthorities | Seal
 
 
 class Header(Record):
-    """A block's header. ``state_root`` is the root after the block."""
+    """A block's header."""
 
     parent: Hash
+    """The parent block's hash."""
     number: U63
+    """The block's height; 0 for genesis."""
     state_root: Hash
+    """The root of the chain's storage after the block."""
     extrinsics_root: Hash
+    """The commitment to the body (`extrinsics_root`)."""
     digest: tuple[DigestItem, ...]
+    """The consensus items: the slot first, and the seal last."""
 
 
 class Block(Record):
-    """A header and the canonical bytes of its inherents and extrinsics, in order."""
+    """A header and its body."""
 
     header: Header
+    """The block's header."""
     body: tuple[bytes, ...]
+    """The encoded inherents and extrinsics, in order."""
 
 
 def signing_message(extrinsic: Extrinsic, genesis_hash: bytes, era_hash: bytes, spec_version: int) -> bytes:

@@ -26,10 +26,12 @@ RETRY_BLOCKS = 100
 
 
 class Cursor(Record):
-    """Everything before item ``index`` of ``block`` has been taken. The block may still be to come."""
+    """How far a queue has been processed: every earlier item has been taken."""
 
     block: U63
+    """The clock height of the next items. It may be in the future."""
     index: U32
+    """The index of the next item among those of ``block``."""
 
 
 class DeadlineQueue(Generic[T]):

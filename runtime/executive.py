@@ -1,10 +1,19 @@
-"""The executive: initialize a block, apply its inherents and extrinsics, and finalize it. Authors and importers share
-it.
+"""The executive: initialize a block, apply its inherents and extrinsics, and finalize it.
 
-``apply_extrinsic`` has three outcomes. The extrinsic is not includable: `InvalidExtrinsic`, nothing written. The call
-fails: its writes and events are undone, fee and nonce remain, the receipt names the error, and it counts as an ordinary
-call (`solvent.runtime.validity`). Or it succeeds. A block may be applied piece by piece (`BlockExecution`), so that a
-node never stops for a whole block.
+Authors and importers run the same three steps:
+
+1. `initialize_block` runs every pallet's ``on_initialize`` hooks. Deadlines expire here.
+2. `apply_extrinsic` applies each item of the body, inherents first.
+3. `finalize_block` runs the ``on_finalize`` hooks, and stores the events.
+
+An extrinsic has one of three outcomes:
+
+- It is invalid. `InvalidExtrinsic` is raised, nothing is written, and the block may not contain it.
+- Its call fails. The call's writes and events are undone, fee and nonce remain, and the receipt names the error. It
+  counts as an ordinary call (`solvent.runtime.validity`).
+- Its call succeeds.
+
+`BlockExecution` imports a block one item at a time, so that a node stays responsive.
 """
 
 from __future__ import annotations
@@ -69,28 +78,37 @@ __all__ = [
 
 
 class Failure(Record):
-    """Why a call failed. ``pallet`` and ``code`` are consensus data. ``message`` is not, but nodes store it in receipts
-    and ``solvent check-block`` compares it."""
+    """Why a call failed."""
 
     pallet: str
+    """The pallet that declares the error. It is consensus data."""
     code: str
+    """The error's name. It is consensus data."""
     message: str
+    """The explanation. It is not consensus data, but nodes store it, and ``solvent check-block`` compares it."""
 
 
 SUCCESS = Failure(pallet="", code="", message="")
+"""The ``error`` in the receipt of a call that succeeded."""
 MAX_MESSAGE = 1_000
 """Characters of a failure's message that are kept."""
 
 
 class Receipt(Record):
-    """The result of one inherent or extrinsic. Its events are ``events[first_event : first_event + event_count]``."""
+    """The result of one inherent or extrinsic."""
 
     ok: bool
+    """Whether the call succeeded."""
     error: Failure
+    """Why it failed, or `SUCCESS`."""
     fee: U63
+    """The units paid, tip included."""
     weight: U63
+    """Its weight, in nanoseconds."""
     first_event: U63
+    """The index of its first event among the block's."""
     event_count: U63
+    """The number of its events."""
 
 
 def upgrade(state: State) -> None:
@@ -285,6 +303,7 @@ def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic,
 
 
 def _begin(ctx: Context, checked: CheckedExtrinsic) -> None:
+    """Attribute the following events to this extrinsic, take its fee, and use up its nonce."""
     ctx.extrinsic = len(ctx.body)
     pay(ctx, checked)
 
@@ -336,6 +355,7 @@ def _fail(pallet: str, code: str, error: Exception) -> Failure:
 
 
 def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
+    """Apply an inherent. Inherents come before all extrinsics, at most once each, in the order of the pallets."""
     definition = registry.find_inherent(item.call.pallet, item.call.name)
     name = (item.call.pallet, item.call.name)
     if definition is None:
@@ -359,6 +379,7 @@ def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
 
 
 def _close(ctx: Context, raw: bytes, failure: Failure, fee: int, weight: int, first_event: int) -> Receipt:
+    """Add an applied item to the block's body, and return its receipt."""
     receipt = Receipt(
         ok=failure is SUCCESS,
         error=failure,
@@ -374,6 +395,7 @@ def _close(ctx: Context, raw: bytes, failure: Failure, fee: int, weight: int, fi
 
 
 def _require_inherents(ctx: Context) -> None:
+    """Raise `InvalidBlock` unless every mandatory inherent has been applied."""
     for pallet in registry.PALLETS:
         for definition in pallet.inherents.values():
             if definition.mandatory and (definition.pallet, definition.name) not in ctx.inherents:
@@ -381,6 +403,7 @@ def _require_inherents(ctx: Context) -> None:
 
 
 def _validate_header(state: State, parent: Header, block: Block) -> None:
+    """Raise `InvalidBlock` unless the block follows ``parent``, and its body fits its header and the length limit."""
     header, limit = block.header, system.parameters(state).block.length_limit
     if header.parent != header_hash(parent) or header.number != parent.number + 1:
         raise InvalidBlock(f"block {header.number} is not a child of block {parent.number}, on which it is executed")

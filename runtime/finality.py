@@ -26,27 +26,33 @@ class InvalidJustification(SolventError):
 
 
 class Justification(Record):
-    """Precommits of one round with a supermajority for the target: it is final. Also gossiped, as a *commit*.
-
-    ``precommits`` are sorted by (voter, target hash); of an equivocator it holds both. ``ancestry`` holds the headers
-    between the target and the later blocks that were voted for, sorted by (number, hash); usually there are none.
-    """
+    """Precommits of one round with a supermajority for the target: it is final. Also gossiped, as a *commit*."""
 
     set_id: U63
+    """The authority set that voted."""
     round: U63
+    """The GRANDPA round of the precommits."""
     target_hash: Hash
+    """The finalized block's hash."""
     target_number: U63
+    """The finalized block's height."""
     precommits: tuple[SignedVote, ...]
+    """The votes, sorted by (voter, target hash). An equivocator has two."""
     ancestry: tuple[Header, ...]
+    """The headers between the target and later blocks that were voted for, sorted by (number, hash)."""
 
 
 class TrustedSet(Record):
     """An authority set that can be relied on: the one that votes on the blocks after a final block."""
 
     number: U63
+    """The final block's height."""
     hash: Hash
+    """The final block's hash."""
     set_id: U63
+    """The set's number."""
     authorities: tuple[Authority, ...]
+    """The set's members."""
 
 
 def decode_justification(data: bytes) -> Justification:

@@ -38,6 +38,7 @@ class Proof(Record):
     """A proof of presence or absence for a set of keys; see the module's docstring for the order of its items."""
 
     items: tuple[bytes, ...]
+    """The hashes and leaves that the verifier cannot compute itself, in order of descent."""
 
 
 @dataclass(frozen=True, slots=True)

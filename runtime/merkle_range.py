@@ -36,6 +36,7 @@ class RangeProof(Record):
     """The nodes outside a range that a verifier needs to recompute the root; see the module's docstring."""
 
     items: tuple[bytes, ...]
+    """What lies outside the range, in order of descent."""
 
 
 def leaves_between(get_node: GetNode, first: int, last: int) -> Iterator[Leaf]:

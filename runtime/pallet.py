@@ -36,72 +36,90 @@ class InvariantBroken(SolventError):
 
 
 class EventRecord(Record):
-    """One event of a block: the index in the body of what caused it (-1 for a hook), and the encoded event record."""
+    """One event of a block."""
 
     extrinsic: int
+    """The index in the block's body of what caused it, or -1 for a hook."""
     pallet: str
+    """The pallet that declares the event."""
     name: str
+    """The event's class name."""
     data: bytes
+    """The encoded event."""
 
 
 @dataclass(frozen=True, slots=True)
 class Defect:
-    """A bug in the call or hook ``name`` that the executive contained. It is not consensus data.
-
-    ``error`` has the traceback. ``extrinsic`` is the call's index in the body, or -1 for a hook.
-    """
+    """A bug in a call or hook, which the executive contained. It is not consensus data."""
 
     pallet: str
+    """The pallet of the call or hook."""
     name: str
+    """The name of the call or hook."""
     extrinsic: int
+    """The call's index in the block's body, or -1 for a hook."""
     error: Exception
+    """The exception, with its traceback."""
 
 
 @dataclass(slots=True)
 class Context:
-    """The execution context of a block, as pallets see it. Mutable: it collects events, weight and fees.
-
-    ``clock`` is the height that deadlines count (`system.CLOCK`). ``author`` is the account that earns the fees.
-    ``extrinsic`` is the index in the body of what runs now, -1 in hooks. ``weight`` and ``length`` are what the block
-    has used so far; the ``normal_`` fields leave out operational calls. ``fees`` waits for `treasury` to pay it out
-    when the block ends. ``programs`` are those whose check is counted already, and ``is_weighed`` says that a call runs
-    whose ``load`` has counted everything. ``retry_deadline`` schedules the deadline that a hook is handling
-    again, should that fail. ``savepoint`` keeps what the running hook has done so far, even if it fails later.
-    ``slot`` and ``output`` (the author's VRF output) come from the header's digest, and ``logs`` are the items that
-    hooks add to it. ``defects`` are for the node that runs the executive, which should log them. ``lowest_asks`` are
-    those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts that
-    lost pledged tokens in this block; governance reduces their votes when it ends. ``proxy`` is the account and the
-    budget (`caps`) that pay for the running extrinsic, if a proxy signed it. ``waived`` is the fee, without tip, that
-    the running extrinsic was spared as a free call.
-    """
+    """The execution context of a block, as pallets see it. Mutable: it collects events, weight and fees."""
 
     state: State
+    """The chain's storage, with this block's writes so far."""
     number: int
+    """The block's height."""
     clock: int
+    """The height that deadlines count (`system.CLOCK`)."""
     author: bytes
+    """The account that earns the fees. Until the session pallet's hook has run, the key that seals the block."""
     parent_hash: bytes
+    """The parent block's hash."""
     events: list[EventRecord] = field(default_factory=list)
+    """The block's events so far."""
     extrinsic: int = -1
+    """The index in the body of what runs now, or -1 in a hook."""
     body: list[bytes] = field(default_factory=list)
+    """The encoded inherents and extrinsics applied so far."""
     receipts: list[Any] = field(default_factory=list)
+    """An `executive.Receipt` for each item of ``body``."""
     inherents: list[tuple[str, str]] = field(default_factory=list)
+    """The (pallet, name) of each inherent applied so far."""
     weight: int = 0
+    """The nanoseconds of weight that the block has used."""
     length: int = 0
+    """The bytes that the block has used."""
     normal_weight: int = 0
+    """The part of ``weight`` that counts against the share of ordinary calls."""
     normal_length: int = 0
+    """The part of ``length`` that counts against the share of ordinary calls."""
     fees: int = 0
+    """The fees and tips taken so far, which the treasury pallet pays out when the block ends."""
     programs: set[bytes] = field(default_factory=set)
+    """The programs whose validation this block's weight already includes."""
     is_weighed: bool = False
+    """Whether the running call has a ``load``, which has counted its state-dependent work in advance."""
     retry_deadline: Callable[[State], None] | None = None
+    """Reschedules the deadline that a hook is handling. The executive calls it if the hook fails."""
     slot: int = 0
+    """The block's slot, from its digest."""
     output: bytes = b""
+    """The author's VRF output, from the digest."""
     logs: list[DigestItem] = field(default_factory=list)
+    """The items that hooks add to the digest."""
     defects: list[Defect] = field(default_factory=list)
+    """The bugs contained in this block, for the node to log."""
     unbacked: list[bytes] = field(default_factory=list)
+    """The accounts that lost pledged tokens in this block. Governance reduces their votes when it ends."""
     lowest_asks: dict[str, int] = field(default_factory=dict)
+    """Role -> the workers' lowest ask, cached for this block."""
     proxy: tuple[bytes, bytes] | None = None
+    """The account and the budget (`caps`) that pay for the running extrinsic, if a proxy signed it."""
     waived: int = 0
+    """The fee, without tip, that the running extrinsic was spared as a free call."""
     savepoint: Callable[[], None] = lambda: None
+    """Keeps what the running hook has done so far, even if it fails later."""
 
     def deposit(self, event: Record) -> None:
         """Add an event, declared with ``@PALLET.event``, to the block."""
@@ -111,8 +129,7 @@ class Context:
         )
 
     def consume(self, weight: int) -> None:
-        """Add ``weight`` nanoseconds to the block, for a hook's work or a call's extra work. A failure does not undo
-        it."""
+        """Add ``weight`` nanoseconds to the block, for a hook's or a call's extra work. No failure undoes it."""
         self.weight += weight
 
     def consume_normal(self, weight: int) -> None:
@@ -179,18 +196,26 @@ Operational = bool | Callable[[State, bytes, Any], bool]
 
 @dataclass(frozen=True, slots=True)
 class CallDefinition:
-    """The declaration of a call or an inherent. ``arguments`` is its argument record, ``load`` gives the
-    state-dependent part of its weight, and ``free`` decides whether it pays no fee."""
+    """The declaration of a call or an inherent. `Pallet.call` explains the options."""
 
     pallet: str
+    """The pallet's name."""
     name: str
+    """The call's name on chain."""
     arguments: type[Record]
+    """The record of its arguments."""
     handler: Callable[..., None]
+    """The function that executes it."""
     weight: Weight
+    """Its nanoseconds, or a function of the arguments that gives them."""
     operational: Operational
+    """Whether it may use a block's reserved share, or a predicate that decides this."""
     mandatory: bool = False
+    """Whether every block must have this inherent."""
     load: Load | None = None
+    """Gives the part of its weight that depends on the state."""
     free: Callable[[State, bytes, Any], bool] | None = None
+    """Decides whether it pays no fee."""
 
     def compute_weight(self, state: State, args: Record) -> int:
         """Return the call's weight, in nanoseconds on the reference core."""
@@ -208,10 +233,12 @@ class CallDefinition:
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """A storage migration, and the runtime version that introduces it."""
+    """A storage migration."""
 
     version: int
+    """The runtime version that introduces it."""
     apply: Callable[[State], None]
+    """The function that rewrites the state."""
 
 
 class Pallet:

@@ -19,70 +19,89 @@ TOKEN = 1_000_000_000
 
 
 class BlockParameters(Record):
-    """Block limits, slot duration and history length.
-
-    ``normal_share`` is what ordinary extrinsics may fill of weight and length; the rest is reserved for operational
-    calls (dispute and availability moves) at any tip. ``instant_finality`` holds where one author makes every block.
-    """
+    """Block limits, slot duration and history length."""
 
     slot_milliseconds: U63
+    """The duration of a slot."""
     minimum_period_milliseconds: U63
+    """The least time between the timestamps of a block and its parent."""
     weight_limit: U63
+    """The weight, in nanoseconds, up to which a block takes extrinsics."""
     length_limit: U63
+    """The most bytes in a block's body."""
     normal_share: U63
+    """The parts of both limits that ordinary extrinsics may fill, at any tip. The rest is for operational calls."""
     hash_count: U63
+    """The number of recent block hashes that the state keeps at least."""
     instant_finality: bool
+    """Whether one author makes every block, which is then final at once."""
 
 
 class ConsensusParameters(Record):
-    """Parameters of validator elections, block production and slashing. An *epoch* is also a *session*.
-
-    The ``maximum_validators`` largest stakes of at most ``maximum_candidates`` are elected for an era of
-    ``era_sessions``. Unbonded stake is free ``unbonding_eras`` later. ``reporter_share`` is the reporter's part of a
-    slash in parts. A beacon mixes the VRF outputs of ``beacon_outputs`` blocks. The share of slots that have a primary
-    author is ``primary_numerator`` of ``primary_denominator``.
-    """
+    """Parameters of validator elections, block production and slashing."""
 
     epoch_slots: U63
+    """The slots in an epoch. Each epoch that has a block is a session."""
     era_sessions: U63
+    """The planned number of sessions in an era, for which one set is elected."""
     unbonding_eras: U63
+    """The eras until unbonded stake can be withdrawn."""
     maximum_validators: U32
+    """The seats in the validator set."""
     maximum_candidates: U32
+    """The most accounts that may stand for election."""
     minimum_stake: U63
+    """The smallest stake, in units."""
     reporter_share: U63
+    """The parts of a slash that go to the offence's reporter."""
     beacon_outputs: U32
+    """The number of blocks whose VRF outputs one beacon mixes."""
     primary_numerator: U63
+    """The numerator of the share of slots that have a primary author."""
     primary_denominator: U63
+    """The denominator of that share."""
 
 
 class FeeParameters(Record):
-    """Transaction fee parameters.
-
-    ``weight_price`` is in parts of a unit per nanosecond. ``target_fullness`` and ``adjustment`` steer the multiplier,
-    like Substrate's ``TargetedFeeAdjustment``. ``treasury_share`` of every fee and tip goes to the treasury.
-    """
+    """Transaction fee parameters. The multiplier follows demand, like Substrate's ``TargetedFeeAdjustment``."""
 
     existential_deposit: U63
+    """The smallest free balance of an account, in units."""
     base: U63
+    """The units that every extrinsic costs."""
     per_byte: U63
+    """The units that each of its bytes costs."""
     weight_price: U63
+    """The price of a nanosecond of weight, in parts of a unit, before the multiplier."""
     target_fullness: U63
+    """The parts of a block's ordinary share above which the multiplier rises, and below which it falls."""
     adjustment: U63
+    """How fast the multiplier moves, in parts."""
     minimum_multiplier: U63
+    """The multiplier's lower bound, in parts."""
     maximum_multiplier: U63
+    """The multiplier's upper bound, in parts."""
     treasury_share: U63
+    """The parts of every fee and tip that go to the treasury. The author gets the rest."""
 
 
 class Parameters(Record):
-    """All parameters of a preset."""
+    """All parameters of a network, except those of governance."""
 
     preset: str
+    """The name of the preset that the network started from."""
     block: BlockParameters
+    """Block limits and slot duration."""
     consensus: ConsensusParameters
+    """Sessions, elections and validators' stakes."""
     fees: FeeParameters
+    """Transaction fees."""
     market: MarketParameters
+    """Stakes, penalties and deadlines of tasks."""
     blobs: BlobParameters
+    """Data availability."""
     disputes: DisputeParameters
+    """Bonds and clocks of disputes."""
 
 
 DEV_CONSENSUS = ConsensusParameters(
@@ -107,11 +126,11 @@ TESTNET_CONSENSUS = replace(
 )
 
 NANOSECONDS_OF_WORK = 500_000
-"""Weight that a block has for each millisecond of its slot: half of the slot.
+"""The weight that a block has for each millisecond of its slot: half of the slot.
 
-A weight is twice what the 99th percentile of the worst case takes, so a full block executes in a quarter of the slot on
-the reference core. Its author spends that, and after hearing of it everybody else does; the other half is for the way
-there, for the votes, and for machines half as fast.
+A weight is twice the 99th percentile of the worst case, so a full block executes in a quarter of the slot on the
+reference core. The author takes one quarter, and then the importers another. The other half is for gossip, for the
+votes, and for slower machines.
 """
 
 DEV = Parameters(

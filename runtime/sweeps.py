@@ -12,8 +12,10 @@ V = TypeVar("V")
 
 
 class Sweep(Generic[K, V]):
-    """One sweep through a map of ``pallet``, in the order of its storage keys. Declares a storage item: the key of the
-    entry that was taken last, and nothing where no sweep is under way."""
+    """A sweep through one storage map of ``pallet``, in the order of its storage keys.
+
+    It declares one storage item: the key of the last entry taken, which is empty unless a sweep is under way.
+    """
 
     def __init__(self, pallet: Pallet, swept: Map[K, V]) -> None:
         self._swept = swept
@@ -25,7 +27,7 @@ class Sweep(Generic[K, V]):
             self._place.put(state, self._swept.prefix)
 
     def is_ahead(self, state: State, key: K) -> bool:
-        """Return whether the sweep has still to come to where an entry is, or would be."""
+        """Return whether a sweep is under way and has not reached ``key`` yet."""
         place = self._place.get(state)
         return bool(place) and self._swept.key(key) > place
 

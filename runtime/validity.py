@@ -32,19 +32,28 @@ QUEUE_PLACES = 256
 
 @dataclass(frozen=True, slots=True)
 class CheckedExtrinsic:
-    """A decoded extrinsic that passed every check except the block's remaining capacity. ``proxy`` is the account and
-    the budget that pay, if a proxy signed it."""
+    """A decoded extrinsic that passed `check_extrinsic`. Its nonce may be in the future, and the block may be full."""
 
     extrinsic: Extrinsic
+    """The signed call."""
     definition: CallDefinition
+    """The declaration of its call."""
     arguments: Record
+    """Its decoded arguments."""
     length: int
+    """Its encoded size, in bytes."""
     weight: int
+    """Its weight, in nanoseconds."""
     fee: int
+    """The units to take now, tip included."""
     operational: bool
+    """Whether it may use the block's reserved share."""
     is_free: bool
+    """Whether it pays only its tip now."""
     longevity: int
+    """The blocks until its era ends."""
     proxy: tuple[bytes, bytes] | None = None
+    """The account and the budget that pay, if a proxy signed it."""
     tab: tuple[bytes, bytes] | None = None
     """The account and the job that owe the fee, if the call `is_free` only for now."""
 
@@ -56,21 +65,24 @@ class CheckedExtrinsic:
 
 @dataclass(frozen=True, slots=True)
 class Validity:
-    """What the transaction pool needs to order extrinsics, like Substrate's ``ValidTransaction``. Tags are opaque
-    bytes.
-
-    ``priority`` compares extrinsics of one class only: tips do not count among ``operational`` ones. ``longevity`` is
-    for how many blocks the answer holds.
-    """
+    """What the transaction pool needs to order an extrinsic, like Substrate's ``ValidTransaction``."""
 
     priority: int
+    """Its rank within its class; higher goes first. Tips do not count among operational extrinsics."""
     requires: tuple[bytes, ...]
+    """The opaque tags that other extrinsics must provide first."""
     provides: tuple[bytes, ...]
+    """The opaque tags that it provides: that of its nonce, and for a free call that of its duty."""
     longevity: int
+    """The blocks until its era ends."""
     operational: bool
+    """Whether it may use the block's reserved share."""
     length: int
+    """Its encoded size, in bytes."""
     weight: int
+    """Its weight, in nanoseconds."""
     fee: int
+    """The units that it would pay, tip included."""
 
 
 def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool = False) -> Validity:
@@ -164,10 +176,10 @@ def nonce_tag(signer: bytes, nonce: int) -> bytes:
 
 
 def signature_of(state: State, number: int, parent_hash: bytes, item: Extrinsic) -> tuple[bytes, bytes, bytes]:
-    """(public key, signature, message) that must verify for ``item`` to be in block ``number``.
+    """Return the (public key, signature, message) that must verify for ``item`` to be in block ``number``.
 
-    The message names chain, version and fork, so an answer for this triple stays true for ever and may be remembered.
-    Raises `InvalidExtrinsic` as `birth_hash` does.
+    The message names chain, version and fork, so the result of verifying it may be cached. Raises `InvalidExtrinsic` as
+    `birth_hash` does.
     """
     genesis_hash = _genesis_hash(state, number, parent_hash)
     era_hash = birth_hash(state, number, parent_hash, item.era)
@@ -245,6 +257,7 @@ def _check_proxy(state: State, key: bytes, arguments: proxy.Proxied, fee: int) -
 
 
 def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
+    """Return the declaration and the decoded arguments of an extrinsic's call. Raises `InvalidExtrinsic`."""
     definition = registry.find_call(item.call.pallet, item.call.name)
     if definition is None:
         raise InvalidExtrinsic("unknown_call", f"there is no call {item.call.pallet}.{item.call.name}"[:200])
@@ -258,8 +271,10 @@ def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
 def _classify(
     state: State, signer: bytes, definition: CallDefinition, arguments: Record, length: int
 ) -> tuple[int, bool, bool]:
-    """Return an extrinsic's weight, its dispatch class and whether it is free. Reject one that exceeds its class's
-    limits."""
+    """Return an extrinsic's weight, whether it is operational, and whether it is free.
+
+    Raises `InvalidExtrinsic` if it is malformed, or exceeds the limits of its class.
+    """
     try:
         weight = compute_extrinsic_weight(length, definition.compute_weight(state, arguments))
         operational = definition.is_operational(state, signer, arguments)
@@ -283,6 +298,7 @@ def _require_limits(state: State, weight: int, length: int, operational: bool) -
 
 
 def class_limits(state: State, operational: bool) -> tuple[int, int]:
+    """Return the weight and the length that extrinsics of a dispatch class may fill in one block."""
     limits = system.parameters(state).block
     if operational:
         return limits.weight_limit, limits.length_limit

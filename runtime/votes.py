@@ -20,18 +20,26 @@ class Vote(Record):
     """A prevote or precommit for a block and its ancestors, in one round of the authority set ``set_id``."""
 
     stage: Stage
+    """Whether it is a prevote or a precommit."""
     set_id: U63
+    """The voter's authority set."""
     round: U63
+    """The GRANDPA round."""
     target_hash: Hash
+    """The hash of the block voted for."""
     target_number: U63
+    """That block's height."""
 
 
 class SignedVote(Record):
-    """A vote with the session key of its voter and that key's signature of `vote_message`."""
+    """A vote with its voter's signature."""
 
     vote: Vote
+    """The signed prevote or precommit."""
     voter: AccountId
+    """The voter's session key."""
     signature: Signature
+    """That key's signature of `vote_message`."""
 
 
 def vote_message(genesis_hash: bytes, vote: Vote) -> bytes:

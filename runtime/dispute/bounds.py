@@ -46,7 +46,7 @@ def element_moves(checked: CheckedProgram, value: int) -> int:
 
 
 def _longest_recipe(checked: CheckedProgram, value: int) -> int:
-    """Groups of the longest recipe of a value. Inputs are single moves."""
+    """Return the number of groups in a value's longest recipe. An input's recipe is one instruction."""
     node, output = checked.producer(value)
     if node < 0:
         return 1
@@ -67,8 +67,9 @@ def replay_gas(checked: CheckedProgram, game: Game) -> int:
 
 
 def replay_time(checked: CheckedProgram, game: Game, recomputation: int | None = None) -> int:
-    """Return how long that replay takes, in scalar operations, with everything hashed that the root is over. The trace
-    of one element is interpreted, operation by operation.
+    """Return the time that a party needs to replay and hash before the due move, in scalar operations.
+
+    The trace of one element is interpreted, operation by operation.
 
     Parties that follow a schedule, which adds ``recomputation`` to each step, store no values. They get another replay
     for each move that opens one, since other disputes may have taken their memory meanwhile.

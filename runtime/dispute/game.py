@@ -109,6 +109,7 @@ def apply_move(game: Game, checked: CheckedProgram, move: Move, mover: Party) ->
 
 
 def _apply_segment_root(game: Game, checked: CheckedProgram, move: SegmentRoot) -> Game | Verdict:
+    """Check that the tree leads from the job's start to the claimed end, and begin to descend it."""
     job = game.claim.job
     _require_leaf(move.root, job.steps + 1, 0, job.start, move.first_path, "the job's start state")
     _require_leaf(move.root, job.steps + 1, job.steps, game.claim.end, move.last_path, "the claimed end state")
@@ -116,6 +117,7 @@ def _apply_segment_root(game: Game, checked: CheckedProgram, move: SegmentRoot) 
 
 
 def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Game | Verdict:
+    """Check the states before and after the disputed step, and begin to descend its values."""
     width = checked.step_width
     _require_leaf(move.root, width, width - 1, game.after, move.last_path, "the claimed state after the step")
     _require_leaf(
@@ -127,6 +129,7 @@ def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Gam
 
 
 def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> Game | Verdict:
+    """Check that the trace leads from the recipe's constants to the claimed element, and begin to descend it."""
     recipe = recipe_of(game, checked)
     groups = recipe.groups
     constants = registers_leaf(recipe.constants.to_bytes())
@@ -139,6 +142,7 @@ def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> G
 
 
 def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
+    """Check that the revealed nodes hash to the disputed one."""
     cursor = game.cursor
     count = real_width(cursor.width, cursor.height, cursor.index)
     if len(move.nodes) != count:
@@ -149,6 +153,7 @@ def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
 
 
 def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | Verdict:
+    """Move the cursor to the revealed node that the challenger disputes."""
     cursor = game.cursor
     if move.position >= len(game.revealed):
         raise InvalidMove(f"position {move.position} is out of range: {len(game.revealed)} nodes were revealed")
@@ -162,6 +167,7 @@ def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | V
 
 
 def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
+    """Check that the posted chunk hashes to the disputed leaf."""
     total = checked.values[game.value].bytes
     expected = min(CHUNK_BYTES, total - game.cursor.index * CHUNK_BYTES)
     if len(move.chunk) != expected:
@@ -172,6 +178,7 @@ def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
 
 
 def _apply_element(game: Game, checked: CheckedProgram, move: SelectElement) -> Game:
+    """Record the disputed element and its claimed bits. A recipe of one group needs no trace."""
     size = ITEM_BYTES[checked.values[game.value].dtype]
     if move.element >= len(game.chunk) // size:
         raise InvalidMove(f"element {move.element} is out of range: the chunk has {len(game.chunk) // size}")
@@ -184,6 +191,7 @@ def _apply_element(game: Game, checked: CheckedProgram, move: SelectElement) -> 
 
 
 def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game | Verdict:
+    """Check the posted registers against the trace, and execute the group."""
     recipe = recipe_of(game, checked)
     groups = recipe.groups
     validate_group(game, move, groups)
@@ -206,6 +214,7 @@ def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game |
 
 
 def _apply_operand(game: Game, checked: CheckedProgram, move: SelectOperand) -> Game:
+    """Record the operand that the defender must open."""
     if move.operand >= len(game.operands):
         raise InvalidMove(f"operand {move.operand} is out of range: {len(game.operands)} were posted")
     return replace(game, phase=Phase.OPENING, operand=move.operand)
@@ -216,6 +225,7 @@ def _apply_opening(game: Game, checked: CheckedProgram, move: OpenOperand) -> Ve
 
 
 def _apply_pack_opening(game: Game, checked: CheckedProgram, move: OpenValue) -> Verdict:
+    """Check the opened value against the step's tree, and compare it with the next state's leaf."""
     value = checked.state[game.cursor.index][1]
     _require_leaf(game.step_root, checked.step_width, value, move.tensor, move.tensor_path, "the packed value")
     return judge_pack(game, checked, move.tensor)

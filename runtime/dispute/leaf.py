@@ -24,17 +24,20 @@ from solvent.runtime.vm.types import BITS_OF_KIND, Scalar, TensorType, read_elem
 
 
 class Source(NamedTuple):
-    """Where an operand can be opened: leaf ``leaf`` of a tree both sides agree on holds a tensor of that type.
-
-    A tree of width 0 stands for a tensor whose root itself is agreed. The leaves of a state bind a ``name`` too.
-    """
+    """Where an operand's tensor lies in a tree on which both parties agree."""
 
     space: str
+    """``value``, ``state``, ``data`` or ``scalars``."""
     name: str
+    """The tensor's name, for messages. A state's leaf also commits to it."""
     root: Hash
+    """The tree's root."""
     width: int
+    """The tree's number of leaves, or 0 if ``root`` is the tensor's own."""
     leaf: int
+    """The tensor's index in the tree."""
     kind: TensorType
+    """The tensor's dtype and shape."""
 
 
 def global_step(game: Game) -> int:
@@ -48,8 +51,7 @@ def recipe_of(game: Game, checked: CheckedProgram) -> Recipe:
 
 
 def holds_element(game: Game, checked: CheckedProgram, registers: bytes) -> bool:
-    """Return whether register 0 of these canonical bytes is the claimed element. False for bytes that are no
-    registers."""
+    """Return whether ``registers`` are well formed, and their register 0 is the claimed element."""
     try:
         held = Registers.from_bytes(registers)
         return bool(held[0] == scalar_of(checked.values[game.value].dtype, game.bits))
@@ -68,10 +70,12 @@ def validate_group(game: Game, move: PostGroup, groups: int) -> None:
 
 
 def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Verdict | None:
-    """Run the disputed group on the posted operands. None: the result is as claimed, so an operand must be wrong.
+    """Run the disputed group on the posted operands, and return the verdict.
 
-    No ``after`` is for the only group of a recipe, which is compared with the claimed element alone. In a longer recipe
-    the bytes behind the trace's leaf count, whatever they are: bytes that are no registers lose.
+    Return None if the result is as claimed and there are operands: the challenger must then dispute one of them.
+
+    ``after`` are the claimed registers after the group; if they are malformed, the defender loses. It is None for a
+    recipe of one group, whose result is compared with the claimed element alone.
     """
     try:
         result = _run(game, checked)
@@ -161,6 +165,7 @@ def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
 
 
 def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:
+    """Raise `InvalidMove` unless the move proves chunk ``index`` of the source's tensor."""
     total = source.kind.bytes
     expected = min(CHUNK_BYTES, total - index * CHUNK_BYTES)
     if len(move.chunk) != expected:
@@ -203,7 +208,7 @@ def _operator_name(game: Game, checked: CheckedProgram) -> str:
 
 
 def _evidence_at(game: Game, checked: CheckedProgram) -> Evidence:
-    """Evidence that names the element, and no operation."""
+    """Return evidence that names the disputed element, and no operation."""
     claimed = _hexadecimal(scalar_of(checked.values[game.value].dtype, game.bits))
     return Evidence(
         step=global_step(game),
@@ -221,7 +226,7 @@ def _evidence_at(game: Game, checked: CheckedProgram) -> Evidence:
 
 
 def _evidence_of_operation(game: Game, checked: CheckedProgram, result: GroupResult, number: int) -> Evidence:
-    """Evidence about operation ``number`` of the executed group."""
+    """Return evidence about operation ``number`` of the executed group."""
     log = tuple(_operation(executed) for executed in result.log)
     operation = recipe_of(game, checked).group_range(game.group)[number]
     shown = log[number]
@@ -238,7 +243,7 @@ def _evidence_of_operation(game: Game, checked: CheckedProgram, result: GroupRes
 def _evidence_of_result(
     game: Game, checked: CheckedProgram, result: GroupResult, claimed: Registers | None
 ) -> Evidence:
-    """Evidence about the operation that last wrote the first register in which claim and computation differ."""
+    """Return evidence about the last write to the first register in which claim and computation differ."""
     if claimed is None:
         return _evidence_of_operation(game, checked, result, len(result.log) - 1)
     pairs = enumerate(zip(claimed.cells, result.registers_after.cells, strict=True))
@@ -257,7 +262,7 @@ def _evidence_of_result(
 
 
 def _operation_of_operand(result: GroupResult, operand: int) -> int:
-    """Number within the group of the operation that consumed posted operand ``operand``."""
+    """Return the index, within the group, of the operation that loaded a posted operand."""
     consumed = 0
     for number, executed in enumerate(result.log):
         consumed += executed.loaded

@@ -26,6 +26,8 @@ MAX_OPERANDS = 256
 
 
 class Party(StrEnum):
+    """A side of a dispute. The defender made the claim."""
+
     DEFENDER = "defender"
     CHALLENGER = "challenger"
 
@@ -38,10 +40,15 @@ class Level(StrEnum):
     """Which committed tree the game is in."""
 
     SEGMENT = "segment"
+    """The state roots of a job: its start, and one after each step."""
     STEP = "step"
+    """The values of one step. The last leaf is the root of the next state."""
     TENSOR = "tensor"
+    """The chunks of one value."""
     STATE = "state"
+    """The tensors of the state after the step."""
     TRACE = "trace"
+    """The registers of one element's recipe: at its start, and after each group of operations."""
 
 
 class Phase(StrEnum):
@@ -71,94 +78,107 @@ class SegmentRoot(Record):
     """The tree over the state roots s_0 .. s_n: its first leaf is the job's start, its last the claimed end."""
 
     root: Hash
+    """The tree's root."""
     first_path: tuple[Hash, ...]
+    """The Merkle path of the job's start state."""
     last_path: tuple[Hash, ...]
+    """The Merkle path of the claimed end state."""
 
 
 class StepRoot(Record):
-    """The tree over the values of the disputed step i, the last of which is the claimed s_i.
-
-    ``before`` is s_{i-1}, shown by its path in the segment tree.
-    """
+    """The tree over the values of the disputed step i, the last of which is the claimed state s_i."""
 
     root: Hash
+    """The tree's root."""
     last_path: tuple[Hash, ...]
+    """The Merkle path of s_i in this tree."""
     before: Hash
+    """The state root s_{i-1}, from which the step starts."""
     before_path: tuple[Hash, ...]
+    """The Merkle path of ``before`` in the segment's tree."""
 
 
 class TraceRoot(Record):
-    """The tree over one element's registers. Its first leaf is the recipe's constants.
-
-    ``registers`` are the 288 bytes behind its last leaf, whose register 0 holds the claimed element.
-    """
+    """The tree over one element's registers. Its first leaf is the recipe's constants."""
 
     root: Hash
+    """The tree's root."""
     first_path: tuple[Hash, ...]
+    """The Merkle path of the recipe's constants."""
     registers: bytes
+    """The 288 bytes behind the last leaf. Register 0 holds the claimed element."""
     last_path: tuple[Hash, ...]
+    """The Merkle path of ``registers``."""
 
 
 class Reveal(Record):
     """All real descendants of the current node, `solvent.runtime.trees.FAN_LEVELS` below it, left to right."""
 
     nodes: tuple[Hash, ...]
+    """The descendants' hashes, without those that are only padding."""
 
 
 class Select(Record):
-    """The first revealed node that the challenger disputes, counted from 0 within the reveal."""
+    """Dispute one revealed node, and accept all before it."""
 
     position: U63
+    """The node's index in the last `Reveal`."""
 
 
 class PostChunk(Record):
     """The bytes of the disputed chunk of a tensor."""
 
     chunk: bytes
+    """4 KiB, or the rest of the tensor if this is its last chunk."""
 
 
 class SelectElement(Record):
-    """One disputed element, counted from 0 within the chunk."""
+    """Dispute one element of the posted chunk."""
 
     element: U63
+    """The element's index in the chunk."""
 
 
 class PostGroup(Record):
-    """The registers around the disputed group of operations, and every operand that the group loads, in order of use.
-
-    ``before`` is empty for the first group, which starts from the recipe's constants. ``after`` is empty when the
-    recipe has only one group, whose result is the element itself.
-    """
+    """The registers around the disputed group of operations, and the operands that it loads."""
 
     before: bytes
+    """The registers before the group. Empty for the first group, which starts from the recipe's constants."""
     before_path: tuple[Hash, ...]
+    """The Merkle path of ``before`` in the trace. Empty for the first group."""
     after: bytes
+    """The registers after the group. Empty if the recipe has one group, whose result is the element itself."""
     operands: tuple[U64, ...]
+    """The bit pattern of every operand that the group loads, in order of use."""
 
 
 class SelectOperand(Record):
-    """The first posted operand that the challenger disputes, counted from 0."""
+    """Dispute one posted operand, and accept all before it."""
 
     operand: U63
+    """The operand's index in `PostGroup.operands`."""
 
 
 class OpenOperand(Record):
-    """The chunk that holds the disputed operand, its path in its tensor, and the tensor's path in an agreed tree.
-
-    ``tensor_path`` is empty for the table of step scalars, whose root is part of the job.
-    """
+    """The proof of the disputed operand's value, against a root on which both parties agree."""
 
     chunk: bytes
+    """The chunk that holds the operand."""
     chunk_path: tuple[Hash, ...]
+    """The Merkle path of ``chunk`` in its tensor."""
     tensor: Hash
+    """That tensor's root."""
     tensor_path: tuple[Hash, ...]
+    """The tensor's Merkle path in the agreed tree. Empty for the step scalars, whose root is part of the job."""
 
 
 class OpenValue(Record):
-    """The root of the value that the disputed tensor of the next state is packed from, with its path in the step."""
+    """The value of the step that the program packs into the disputed tensor of the next state."""
 
     tensor: Hash
+    """The value's root."""
     tensor_path: tuple[Hash, ...]
+    """Its Merkle path in the step's tree."""
 
 
 Move = (
@@ -188,8 +208,10 @@ EXPECTED: dict[Phase, type[Record]] = {
     Phase.OPENING: OpenOperand,
     Phase.PACK_OPENING: OpenValue,
 }
+"""Phase -> the move that is due."""
 
 TURN: dict[Phase, Party] = {
     phase: Party.CHALLENGER if phase in (Phase.SELECT, Phase.ELEMENT, Phase.OPERAND) else Party.DEFENDER
     for phase in Phase
 }
+"""Phase -> the party that must make the move."""

@@ -8,6 +8,17 @@ last, so releasing a hold never fails. Every unit is in exactly one account: `IS
 Bonded units can also back votes; they are then *pledged*. Pledged units that a bond releases move to the governance
 hold, so unbonding escapes no lock. A unit backs either votes or a job, because a job's slash pays other accounts, which
 may be the voter's own. A validator's pledged stake can be slashed: its votes then shrink.
+
+Storage: `ACCOUNTS`, their `HOLDS` by reason, their `PLEDGED` units, and `ISSUANCE`.
+
+Calls: `transfer`, `transfer_keep_alive` and `transfer_all`.
+
+Start at the functions with which other pallets move tokens::
+
+    free -> held                    hold
+    held -> free                    release
+    held -> another account's free  move_held (payments out of escrow, and slashes)
+    free -> another account's free  transfer, pay
 """
 
 from __future__ import annotations
@@ -37,10 +48,12 @@ AT_WORK: list[Callable[[State, bytes], int]] = []
 
 
 class Account(Record):
-    """An account's units: free to spend, and the sum of all holds."""
+    """An account's balances."""
 
     free: U63
+    """The units that are not held, including the existential deposit."""
     held: U63
+    """The sum of its holds."""
 
 
 EMPTY = Account(free=0, held=0)
@@ -48,8 +61,11 @@ EMPTY = Account(free=0, held=0)
 # --- storage
 
 ACCOUNTS: Map[bytes, Account] = PALLET.map("accounts", AccountId, Account)
+"""Account -> its balances."""
 HOLDS: Map[tuple[bytes, bytes], int] = PALLET.map("holds", tuple[AccountId, bytes], U63)
+"""(account, reason) -> the units held. Empty holds are not stored."""
 ISSUANCE = PALLET.value("issuance", U63, 0)
+"""The sum of all free and held units."""
 PLEDGED: Map[bytes, int] = PALLET.map("pledged", AccountId, U63)
 """The units of an account's bonds that back its governance locks."""
 
@@ -61,8 +77,11 @@ class Transferred(Record):
     """Free balance was transferred from one account to another."""
 
     source: AccountId
+    """The payer."""
     to: AccountId
+    """The payee."""
     amount: U63
+    """The units transferred."""
 
 
 @PALLET.event
@@ -70,7 +89,9 @@ class AccountRemoved(Record):
     """An account fell below the existential deposit and was reaped; its ``dust`` was burned."""
 
     account: AccountId
+    """The reaped account."""
     dust: U63
+    """The units that were left in it."""
 
 
 @PALLET.event
@@ -78,7 +99,9 @@ class DustBurned(Record):
     """A payment was burned because it was too small to create the account."""
 
     account: AccountId
+    """The payee, which does not exist."""
     amount: U63
+    """The units burned."""
 
 
 @PALLET.event
@@ -86,8 +109,11 @@ class Held(Record):
     """Free balance was put on hold."""
 
     account: AccountId
+    """The owner."""
     reason: bytes
+    """What the hold is for."""
     amount: U63
+    """The units added to the hold."""
 
 
 @PALLET.event
@@ -95,8 +121,11 @@ class Released(Record):
     """Held balance was released."""
 
     account: AccountId
+    """The owner."""
     reason: bytes
+    """What the hold was for."""
     amount: U63
+    """The units that became free."""
 
 
 @PALLET.event
@@ -104,9 +133,13 @@ class HeldMoved(Record):
     """Held balance of one account was moved to the free balance of another, as a payment or a slash."""
 
     account: AccountId
+    """The payer."""
     reason: bytes
+    """The hold that the units came from."""
     to: AccountId
+    """The payee."""
     amount: U63
+    """The units moved."""
 
 
 @PALLET.event
@@ -114,7 +147,9 @@ class Burned(Record):
     """Tokens were burned, which reduces total issuance."""
 
     account: AccountId
+    """The account that lost them."""
     amount: U63
+    """The units burned."""
 
 
 # --- errors
@@ -152,21 +187,27 @@ class Transfer(Record):
     """Transfer ``amount`` units to ``to``. This may reap the sender's account."""
 
     to: AccountId
+    """The payee."""
     amount: U63
+    """The units to transfer."""
 
 
 class TransferKeepAlive(Record):
     """Transfer ``amount`` units to ``to``, but fail rather than reap the sender's account."""
 
     to: AccountId
+    """The payee."""
     amount: U63
+    """The units to transfer."""
 
 
 class TransferAll(Record):
     """Transfer the whole free balance to ``to``. With ``keep_alive``, keep the existential deposit."""
 
     to: AccountId
+    """The payee."""
     keep_alive: bool
+    """Whether to keep the existential deposit. An account with holds always keeps it."""
 
 
 @PALLET.call(weight=CALLS["balances.transfer"], name="transfer")
@@ -313,8 +354,10 @@ def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> 
 
 
 def credit(ctx: Context, who: bytes, amount: int) -> None:
-    """Add units that the caller withdrew elsewhere. An amount too small to create the account is burned rather than
-    refused, which paying hooks rely on."""
+    """Add units that the caller withdrew elsewhere.
+
+    An amount too small to create the account is burned rather than refused, so that a hook's payment cannot fail.
+    """
     before = account(ctx.state, who)
     if before.free + amount >= existential_deposit(ctx.state):
         if before == EMPTY:
@@ -349,6 +392,7 @@ def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
 
 
 def _unhold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
+    """Move units from a hold to the free balance, without regard to the pledge."""
     if amount == 0:
         return
     _take_held(ctx.state, who, reason, amount, is_lost=False)
@@ -407,6 +451,7 @@ def _require_free(state: State, who: bytes, amount: int) -> Account:
 
 
 def _take_held(state: State, who: bytes, reason: bytes, amount: int, is_lost: bool) -> None:
+    """Remove units from a hold. ``is_lost`` says that they leave the account. Raises `InsufficientHold`."""
     under_reason = held(state, who, reason)
     if not 0 <= amount <= under_reason:
         raise InsufficientHold(f"{amount} units are needed, but only {under_reason} units are held under {reason!r}")
@@ -437,8 +482,8 @@ def _note_loss(ctx: Context, who: bytes) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: every unit is in one account, every hold is in its account's sum, and every account is
-    alive."""
+    """Check that holds add up to their accounts, accounts to the issuance, and that each has the existential
+    deposit."""
     minimum, total, sums = existential_deposit(state), 0, dict[bytes, int]()
     for (who, reason), amount in HOLDS.items(state):
         if amount == 0:

@@ -19,18 +19,20 @@ REMEMBERED = 300_000
 """Clock blocks from reaping until the nonce is pruned: a week on a live network. An account recreated sooner
 keeps it."""
 AT_ONCE = 64
-"""Accounts that a block looks at."""
+"""The most accounts that one block takes from the queue, and from the sweep."""
 
 
 class Closed(Record):
-    """An account that was removed."""
+    """Deadline: prune a reaped account's nonce."""
 
     account: AccountId
+    """The reaped account."""
 
 
 FIRST = PALLET.value("first_nonce", U63, 0)
 """First nonce of new accounts. No pruned nonce was higher."""
 CLOSED: DeadlineQueue[Closed] = DeadlineQueue(PALLET, "closed", Closed)
+"""Reaped accounts, by the clock height at which their nonces are pruned."""
 OLD: Sweep[bytes, int] = Sweep(PALLET, NONCES)
 """Sweep over the nonces that runtime version 1 kept."""
 

@@ -9,6 +9,12 @@ min((3 S / T)^2, 1) of its weight: a lone slip costs little, a third of the netw
 of a session comes to light, the earlier offenders pay the difference. An account is punished once for a session,
 whatever it signed in it. The reporter gets a share of what each report takes, the treasury the rest; the offender is
 chilled and left out of the next session.
+
+Storage: each session's `OFFENDERS`, from session `OLDEST` on.
+
+Calls: `report_equivocation`, and the inherent `note_equivocation` for a block's author.
+
+Start at `_take_report`, which both run.
 """
 
 from __future__ import annotations
@@ -31,25 +37,32 @@ MAXIMUM_DEPTH = 10
 
 
 class Offender(Record):
-    """A member that offended in a session: its weight then, and the part of it that is forfeit so far."""
+    """A validator that equivocated in a session."""
 
     account: AccountId
+    """The validator's account."""
     weight: U63
+    """Its weight in that session."""
     forfeit: U63
+    """The units of that weight that it has forfeited so far."""
 
 
 class HeaderEquivocation(Record):
     """Two different headers that one authority sealed for one slot."""
 
     first: Header
+    """One sealed header."""
     second: Header
+    """Another, with the same slot and author."""
 
 
 class VoteEquivocation(Record):
     """Two different votes of one voter in one stage of a round."""
 
     first: SignedVote
+    """One signed vote."""
     second: SignedVote
+    """Another, with the same voter, set, round and stage."""
 
 
 Evidence = HeaderEquivocation | VoteEquivocation
@@ -67,21 +80,26 @@ OLDEST = PALLET.value("oldest", U63, 0)
 
 @PALLET.event
 class OffenceReported(Record):
-    """A validator was slashed for an equivocation.
-
-    ``offending`` of the session's ``total`` stake has offended so far. ``forfeit`` is this offender's slash, and
-    ``taken`` is what this report slashed in all, including the increase for earlier offenders.
-    """
+    """A validator was slashed for an equivocation."""
 
     session: U63
+    """The index of the offence's session."""
     offender: AccountId
+    """The validator's account."""
     kind: str
+    """``header`` or ``vote``."""
     reporter: AccountId
+    """The account that reported it."""
     offending: U63
+    """The weight of all of the session's offenders so far."""
     total: U63
+    """The weight of all of the session's members."""
     forfeit: U63
+    """The units that this offender forfeits."""
     taken: U63
+    """The units that this report slashed in all, including the increase for earlier offenders."""
     reward: U63
+    """The units of ``taken`` that the reporter received."""
 
 
 # --- errors
@@ -114,7 +132,9 @@ class ReportEquivocation(Record):
     """Report an equivocation, with a key ownership proof for the offender."""
 
     evidence: Evidence
+    """The two conflicting headers or votes."""
     ownership: session.KeyOwnership
+    """The proof of whose key signed them."""
 
 
 def report_weight(args: ReportEquivocation) -> int:
@@ -142,6 +162,7 @@ def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
 
 
 def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
+    """Validate a report, slash the session's offenders, and chill and disable the new one."""
     accused, member = validate_report(ctx.state, args), args.ownership.member
     kind = "header" if isinstance(args.evidence, HeaderEquivocation) else "vote"
     everyone = (
@@ -173,6 +194,7 @@ def _punish(
 
 
 def _belongs(state: State, evidence: Evidence, accused: session.Session) -> bool:
+    """Return whether an offence falls in a session: a header by its slot, a vote in the first session of its set."""
     if isinstance(evidence, HeaderEquivocation):
         return accused.covers(session.epoch_of(state, slot_of(evidence.first.digest).slot))
     return accused.set_id == evidence.first.vote.set_id and accused.set_first == accused.index
@@ -278,8 +300,7 @@ def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: nobody is punished twice for a session, or loses more than its weight; and only known
-    sessions are kept."""
+    """Check that each offender of a session is listed once, and was slashed at the session's current rate."""
     for index, offenders in OFFENDERS.items(state):
         accused = session.SESSIONS.get(state, index)
         if accused is None and index >= session.OLDEST.get(state):

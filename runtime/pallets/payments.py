@@ -5,6 +5,23 @@ has parts (instalments), each with a due time. At the end of each spend period t
 as far as its balance allows; the others wait for the next period. No tokens are minted.
 
 In each spend period the council may approve `COUNCIL_SHARE` of the treasury's balance. Larger sums need a referendum.
+
+Storage:
+
+- Pending `REQUESTS`, their order in `WAITING`, and those `PINNED` by a council motion.
+- Approved `PAYMENTS`, the queue `DUES` of their parts, and the queue `OVER` for pruning.
+- The `COUNT` that numbers both, and the council's `SPENDING` in this period.
+
+Calls: `ask` makes a request, and `withdraw` takes it back.
+
+A request ends in one of four ways::
+
+    approved   by the council; it becomes a payment  the bond is refunded
+    rejected   by the council                        the treasury keeps the bond
+    withdrawn  by the account that made it           the bond is refunded
+    displaced  from a full list by a larger bond     the bond is refunded
+
+A part is paid, or lapses after `PATIENCE` attempts. Start at `ask`, then read `approve_request` and `pay_dues`.
 """
 
 from __future__ import annotations
@@ -28,69 +45,88 @@ COUNCIL_SHARE = PARTS // 20
 """The part of the treasury's balance that the council may approve in a spend period. No vote changes it."""
 MAXIMUM_PARTS = 12
 MAXIMUM_LENGTH = 200
-"""Bytes of what a payment is for."""
+"""The most bytes in a payment's purpose."""
 MAXIMUM_AFTER = 200_000_000
-"""Blocks until the last part: years."""
+"""The most blocks from a payment's approval until a part is due."""
 PAID_AT_ONCE = 16
 """Parts that one block pays."""
 KEPT = 16_000_000
-"""Blocks of the clock for which everybody may read what was decided, and what was paid: a year on a live network."""
+"""Clock blocks for which finished payments and referenda stay in the state: a year on a live network."""
 PATIENCE = 12
 """Spend periods for which the treasury may be unable to afford a part before it lapses."""
 
 
 class Part(Record):
-    """One instalment of a payment: ``amount`` units, due ``after`` blocks after approval."""
+    """One instalment of a payment."""
 
     amount: U63
+    """The units to pay."""
     after: U63
+    """The clock blocks from approval until it is due."""
 
 
 class Pay(Record):
-    """A treasury payment to ``to``, in instalments. ``purpose`` describes it for voters."""
+    """A treasury payment, in instalments."""
 
     to: AccountId
+    """The payee."""
     parts: Annotated[tuple[Part, ...], Bounds(min_length=1, max_length=MAXIMUM_PARTS)]
+    """The instalments."""
     purpose: str
+    """What the payment is for, as text for voters."""
 
 
 class Request(Record):
-    """A pending treasury request, and the bond that is slashed if the council rejects it."""
+    """A treasury request that waits for the council."""
 
     asker: AccountId
+    """The account that made the request, and whose bond is held."""
     payment: Pay
+    """The requested payment."""
     bond: U63
+    """The units that are slashed if the council rejects it."""
     asked: U63
+    """The clock height of the request."""
 
 
 class Payment(Record):
-    """A payment approved at clock height ``approved``, with the units ``paid`` and ``lapsed`` for lack of funds."""
+    """An approved payment, and its progress."""
 
     payment: Pay
+    """The payee and the instalments."""
     approved: U63
+    """The clock height of the approval."""
     paid: U63
+    """The units paid so far."""
     lapsed: U63
+    """The units of instalments that lapsed for lack of funds."""
 
 
 class Due(Record):
-    """One part of a payment; the treasury has lacked the money on ``missed`` days of payment."""
+    """Deadline: pay one instalment."""
 
     payment: U63
+    """The payment's number."""
     part: U32
+    """The instalment's index."""
     missed: U32
+    """How often the treasury could not afford it."""
 
 
 class Over(Record):
-    """A payment that is over."""
+    """Deadline: prune a finished payment."""
 
     payment: U63
+    """The payment's number."""
 
 
 class Spending(Record):
-    """What the council has approved in the spend period that ends at clock height ``until``."""
+    """What the council has approved in one spend period."""
 
     until: U63
+    """The clock height at which the period ends."""
     amount: U63
+    """The units approved."""
 
 
 # --- storage
@@ -98,13 +134,17 @@ class Spending(Record):
 COUNT = PALLET.value("count", U63, 0)
 """Requests and payments so far: the next one's number."""
 REQUESTS: Map[int, Request] = PALLET.map("requests", U63, Request)
+"""Number -> a request that waits for the council."""
 WAITING: Value[tuple[int, ...]] = PALLET.value("waiting", tuple[U63, ...], ())
 """Numbers of the requests that wait for the council."""
 PINNED: Value[tuple[int, ...]] = PALLET.value("pinned", tuple[U63, ...], ())
 """Numbers of requests, once for each motion that names one. These are neither withdrawn nor displaced."""
 SPENDING = PALLET.value("spending", Spending, Spending(until=0, amount=0))
+"""The council's approvals in the last spend period that had any."""
 PAYMENTS: Map[int, Payment] = PALLET.map("payments", U63, Payment)
+"""Number -> an approved payment. An approved request keeps its number."""
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
+"""Unpaid instalments, by the clock height of the next attempt."""
 OVER: DeadlineQueue[Over] = DeadlineQueue(PALLET, "over", Over)
 """Completed payments, queued for pruning."""
 
@@ -116,20 +156,27 @@ class PaymentAsked(Record):
     """An account requested ``amount`` units from the treasury, and paid a bond."""
 
     request: U63
+    """The request's number."""
     asker: AccountId
+    """The account that made it."""
     to: AccountId
+    """The payee."""
     amount: U63
+    """The sum of its instalments, in units."""
     bond: U63
+    """The units held from ``asker``."""
 
 
 @PALLET.event
 class RequestEnded(Record):
-    """A request was ``approved``, ``rejected``, ``withdrawn``, or ``displaced`` by one with a larger bond. The bond is
-    refunded unless it was rejected."""
+    """A request left the council's list."""
 
     request: U63
+    """The request's number."""
     how: str
+    """``approved``, ``rejected``, ``withdrawn``, or ``displaced`` by one with a larger bond."""
     bond: U63
+    """The units refunded: the bond, or 0 if the request was rejected."""
 
 
 @PALLET.event
@@ -137,8 +184,11 @@ class PaymentApproved(Record):
     """A treasury payment was approved."""
 
     payment: U63
+    """The payment's number."""
     to: AccountId
+    """The payee."""
     amount: U63
+    """The sum of its instalments, in units."""
 
 
 @PALLET.event
@@ -146,20 +196,27 @@ class PartPaid(Record):
     """The treasury paid one instalment."""
 
     payment: U63
+    """The payment's number."""
     part: U32
+    """The instalment's index."""
     to: AccountId
+    """The payee."""
     amount: U63
+    """The units paid."""
 
 
 @PALLET.event
 class PartPostponed(Record):
-    """The treasury could not afford an instalment. It retries at clock height ``until``; if that is 0, the
-    part lapses."""
+    """The treasury could not afford an instalment."""
 
     payment: U63
+    """The payment's number."""
     part: U32
+    """The instalment's index."""
     amount: U63
+    """The instalment's units."""
     until: U63
+    """The clock height of the next attempt, or 0 if the instalment has lapsed."""
 
 
 # --- errors
@@ -202,12 +259,14 @@ class Ask(Record):
     """Request a treasury payment from the council."""
 
     payment: Pay
+    """The payee, instalments and purpose."""
 
 
 class Withdraw(Record):
     """Withdraw a treasury request and recover its bond."""
 
     request: U63
+    """The request's number."""
 
 
 @PALLET.call(weight=CALLS["payments.ask"])
@@ -349,6 +408,7 @@ def _take_number(state: State) -> int:
 
 
 def _end_request(ctx: Context, number: int, request: Request, how: str) -> None:
+    """Remove a request, and refund ``request.bond``."""
     balances.release(ctx, request.asker, bond_reason(number), request.bond)
     REQUESTS.delete(ctx.state, number)
     WAITING.put(ctx.state, tuple(other for other in WAITING.get(ctx.state) if other != number))
@@ -356,6 +416,7 @@ def _end_request(ctx: Context, number: int, request: Request, how: str) -> None:
 
 
 def _owe(ctx: Context, number: int, payment: Pay) -> None:
+    """Store an approved payment, and schedule its instalments."""
     PAYMENTS.put(ctx.state, number, Payment(payment=payment, approved=ctx.clock, paid=0, lapsed=0))
     for place, part in enumerate(payment.parts):
         DUES.schedule(
@@ -377,7 +438,7 @@ def day_of_payment(state: State, height: int) -> int:
 
 @PALLET.on_initialize
 def pay_dues(ctx: Context) -> None:
-    """Pay what is due, the oldest first."""
+    """Pay the instalments that are due, oldest first, and postpone those that the treasury cannot afford."""
     for due in DUES.drain(ctx, PAID_AT_ONCE, PAID_AT_ONCE * CALLS["payments.due"]):
         ctx.consume(CALLS["payments.due"])
         owed = PAYMENTS.get(ctx.state, due.payment)
@@ -414,8 +475,7 @@ def forget_payments(ctx: Context) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: every bond is held, every part is paid, lapsed or due, and nobody is paid more than was
-    approved."""
+    """Check that every request is listed and bonded, and that every instalment is paid, lapsed or scheduled."""
     if sorted(REQUESTS.keys(state)) != sorted(WAITING.get(state)):
         raise InvariantBroken("a request is not on the council's list, or one on the list is gone")
     for number, request in REQUESTS.items(state):

@@ -2,6 +2,13 @@
 
 The key needs no tokens. It has its own nonce, and the account pays its fees. A proxied call has the class, events and
 error of the call that it carries. An account has one worker key, since all of its jobs share their bonds.
+
+Storage, declared in `caps`: each account's `PROXIES`, the uses of their `KEYS`, the `BUDGETS` that holds count against,
+and the sum `HELD` for each budget.
+
+Calls: the account signs `add_proxy` and `remove_proxy`, and the key signs `proxy`.
+
+Start at `PERMITTED` and `validate_proxied`, then read `caps`.
 """
 
 from __future__ import annotations
@@ -60,19 +67,27 @@ class ProxyAdded(Record):
     """An account named a proxy, or changed its cap."""
 
     account: AccountId
+    """The account that the proxy signs for."""
     key: AccountId
+    """The proxy's public key."""
     kind: str
+    """``worker`` or ``submitter``."""
     cap: U63
+    """The most units that the account can lose through it."""
 
 
 @PALLET.event
 class ProxyRemoved(Record):
-    """An account revoked a proxy, through which it had ``lost`` so many units."""
+    """An account revoked a proxy."""
 
     account: AccountId
+    """The account that the proxy signed for."""
     key: AccountId
+    """The proxy's public key."""
     kind: str
+    """``worker`` or ``submitter``."""
     lost: U63
+    """The units that counted as lost through it."""
 
 
 # --- errors
@@ -100,21 +115,27 @@ class AddProxy(Record):
     """Let ``key`` sign the calls of a ``kind``, "worker" or "submitter". At most ``cap`` units can be lost by it."""
 
     key: AccountId
+    """The proxy's public key, which must differ from the account's."""
     kind: str
+    """``worker`` or ``submitter``."""
     cap: U63
+    """The most units that may be lost or at risk through it."""
 
 
 class RemoveProxy(Record):
     """Revoke the proxy ``key``."""
 
     key: AccountId
+    """The proxy's public key."""
 
 
 class Proxied(Record, dict=True):
     """Make ``call`` as the account ``real``, whose proxy the signer is."""
 
     real: AccountId
+    """The account that makes the call and pays the fee."""
     call: Call
+    """A call that this kind of proxy may sign, or a batch of such calls."""
 
     @cached_property
     def resolved(self) -> utility.Resolved:

@@ -7,6 +7,9 @@ author has no choice but to give up blocks. A session that skips epochs uses wha
 of BABE (Web3 Foundation, "BABE", section "Randomness"), counted in sessions.
 
 Draws inside the protocol use `system.beacon` instead, which follows blocks more closely.
+
+Storage: `GATHERED`, `NEXT` and `CURRENT`; at each new session, randomness moves on in that order. There are no calls.
+Start at the hook `gather`.
 """
 
 from __future__ import annotations
@@ -25,17 +28,22 @@ PALLET = Pallet("randomness")
 
 
 class Epoch(Record):
-    """What a block of epoch ``index`` is checked against: the authorities in their order, and the lottery's input."""
+    """What the author of a block is checked against."""
 
     index: U63
+    """The epoch's number."""
     randomness: Hash
+    """The slot lottery's input."""
     authorities: tuple[Authority, ...]
+    """The authorities, in their order."""
 
 
 # --- storage
 
 CURRENT = PALLET.value("current", Hash, bytes(32))
+"""This session's randomness."""
 NEXT = PALLET.value("next", Hash, bytes(32))
+"""The randomness announced for the next session."""
 GATHERED = PALLET.value("gathered", Hash, bytes(32))
 """The hash chain over the VRF outputs of this session's blocks."""
 
@@ -47,7 +55,9 @@ class RandomnessAnnounced(Record):
     """The epoch randomness of the next session was fixed."""
 
     session: U63
+    """The next session's index."""
     randomness: Hash
+    """Its input to the slot lottery."""
 
 
 # --- hooks

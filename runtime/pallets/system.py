@@ -2,6 +2,20 @@
 
 A *nonce* counts an account's extrinsics. It outlives a reaped account (see `nonces`), so old extrinsics cannot be
 replayed if the account is recreated.
+
+There are three heights. `NUMBER` is the block's own. `FINALIZED` is the highest that is known to be final. `CLOCK`
+follows it, but pauses while blocks are congested. Deadlines count the clock.
+
+Storage:
+
+- The network: `CHAIN_ID`, `GENESIS_HASH`, `PARAMETERS`, `AUTHORITIES`.
+- The runtime: `RUNTIME_VERSION`, and the scheduled `UPGRADE`.
+- The blocks: the three heights, `CLOCK_LIMIT`, the history `LINKS`, and the last block's `EVENTS`.
+- `NONCES`. The module `nonces` prunes them, with ``first_nonce`` and the queue ``closed``.
+
+Calls: `remark`, and the inherent `note_finalized`.
+
+Start at `pace_clock` for deadlines, and at `beacon` for the randomness of draws.
 """
 
 from __future__ import annotations
@@ -41,50 +55,62 @@ REHEARSING = ("dev", "testnet")
 
 MAX_REMARK_BYTES = 64 * 1024
 FASTEST = 2
-"""Heights that the clock of deadlines moves in one block at most."""
+"""The most that `CLOCK` advances in one block."""
 CAPACITY = {"maximum_workers": 10_240, "deadlines_per_block": 128}
 """Market parameters from runtime version 4 on."""
 
 # --- storage
 
 CHAIN_ID = PALLET.value("chain_id", str, "")
+"""The ``id`` of the genesis file."""
 PARAMETERS = PALLET.value("parameters", Parameters, DEV)
+"""The network's parameters. Referenda and migrations change them."""
 RUNTIME_VERSION = PALLET.value("spec_version", U32, FIRST_RULES)
 """The runtime version that produced this state and executes the next block."""
 
 
 class Upgrade(Record):
-    """A scheduled runtime upgrade: to ``version``, at block ``height`` or later."""
+    """A scheduled runtime upgrade."""
 
     version: U32
+    """The runtime version to upgrade to; 0 if none is scheduled."""
     height: U63
+    """The earliest block of that version."""
 
 
 UPGRADE = PALLET.value("upgrade", Upgrade, Upgrade(version=0, height=0))
 """The scheduled upgrade. `solvent.runtime.pallets.session.is_upgrade_due` decides when it happens."""
 AUTHORITIES: Value[tuple[bytes, ...]] = PALLET.value("authorities", tuple[AccountId, ...], ())
+"""The keys that may author blocks."""
 NUMBER = PALLET.value("number", U63, 0)
+"""The current block's height."""
 FINALIZED = PALLET.value("finalized", U63, 0)
+"""The highest block that is known on chain to be final."""
 CLOCK = PALLET.value("clock", U63, 0)
-"""The height that all deadlines count: the finalized one, or still on its way there (`pace_clock`)."""
+"""The height that deadlines count. It follows `FINALIZED`, and may lag behind it (`pace_clock`)."""
 CLOCK_LIMIT = PALLET.value("clock_limit", U63, 0)
 """The most that `CLOCK` may show in the next block."""
 GENESIS_HASH = PALLET.value("genesis_hash", Hash, bytes(32))
+"""The hash of block 0, stored by block 1."""
 NONCES: Map[bytes, int] = PALLET.map("nonces", AccountId, U63)
+"""Account -> the nonce of its next extrinsic."""
 EVENTS: Value[tuple[EventRecord, ...]] = PALLET.value("events", tuple[EventRecord, ...], ())
+"""The events of the last finished block."""
 
 
 class Link(Record):
-    """One entry of the block history: the parent's hash, and the author's VRF output (empty with one author)."""
+    """One block's entry in the history."""
 
     parent: Hash
+    """The hash of its parent."""
     output: bytes
+    """Its author's VRF output; empty on a chain with one author."""
 
 
 PAGE_LINKS = 16
-"""Links lie together in pages, so that a long memory adds few entries to the state, and keeps its tree flat."""
+"""Links in one page. With pages, a long history adds few entries to the state, and keeps its tree shallow."""
 LINKS: Map[int, tuple[Link, ...]] = PALLET.map("links", U63, tuple[Link, ...])
-"""Page p holds those of the blocks whose parents are number 16p to 16p + 15."""
+"""Page p -> the links of the blocks whose parents have the heights 16p to 16p + 15."""
 
 # --- events
 
@@ -94,18 +120,23 @@ class ExtrinsicSucceeded(Record):
     """An extrinsic succeeded (Substrate's ``ExtrinsicSuccess``)."""
 
     weight: U63
+    """Its weight, in nanoseconds."""
     fee: U63
+    """The units paid, tip included."""
 
 
 @PALLET.event
 class ExtrinsicFailed(Record):
-    """An extrinsic failed and its writes were reverted; the fee and the nonce remain. ``pallet`` and ``code`` name the
-    error."""
+    """An extrinsic failed and its writes were reverted; the fee and the nonce remain."""
 
     pallet: str
+    """The pallet that declares the error."""
     code: str
+    """The error's name."""
     weight: U63
+    """The extrinsic's weight, in nanoseconds."""
     fee: U63
+    """The units paid, tip included."""
 
 
 @PALLET.event
@@ -113,8 +144,11 @@ class HookFailed(Record):
     """A pallet's hook failed because of a bug in the runtime. The failed work was reverted."""
 
     pallet: str
+    """The hook's pallet."""
     hook: str
+    """The name of the hook's function."""
     error: str
+    """The exception's class name, or ``Defect`` for one of Python's own."""
 
 
 @PALLET.event
@@ -122,7 +156,9 @@ class Remarked(Record):
     """An account made an on-chain remark. The event holds only its hash."""
 
     sender: AccountId
+    """The account that made the remark."""
     hash: Hash
+    """The tagged hash of its bytes."""
 
 
 # --- errors
@@ -145,6 +181,7 @@ class Remark(Record):
     """Make an on-chain remark of at most 64 KiB."""
 
     data: bytes
+    """Any bytes."""
 
 
 @PALLET.call(weight=CALLS["system.remark"])
@@ -159,6 +196,7 @@ class NoteFinalized(Record):
     """The highest block that the author knows to be finalized."""
 
     number: U63
+    """That block's height."""
 
 
 @PALLET.inherent(weight=CALLS["system.note_finalized"])
@@ -259,8 +297,7 @@ def is_draft(version: int) -> bool:
 
 
 def newest_known(state: State) -> int:
-    """Return the highest version whose blocks this code executes on the network: its own, or the number it has as a
-    draft."""
+    """Return the highest runtime version that this code executes: its own, or its number as a draft."""
     version = RUNTIME_VERSION.get(state)
     return version if is_draft(version) else RULES_VERSION
 
@@ -271,8 +308,7 @@ def nonce(state: State, account: bytes) -> int:
 
 
 def finalized(state: State, parent_number: int) -> int:
-    """Return the height that a block on top of ``parent_number`` knows to be final before its author notes a higher
-    one."""
+    """Return the finalized height with which the block after ``parent_number`` starts, before `note_finalized`."""
     return parent_number if has_one_author(state) else FINALIZED.get(state)
 
 
@@ -295,7 +331,7 @@ def _oldest_page(state: State, parent: int) -> int:
 
 
 def _link_on(state: State, parent: int) -> Link | None:
-    """Return the link of the block above that height."""
+    """Return the link of the block whose parent has the height ``parent``, or None if it is not stored."""
     page = LINKS.get(state, parent // PAGE_LINKS) or ()
     return page[parent % PAGE_LINKS] if parent % PAGE_LINKS < len(page) else None
 
@@ -347,8 +383,7 @@ def build_inherent(finalized: int) -> bytes:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: the window of block hashes reaches from the parent back as far as it should, and nothing
-    final is to come."""
+    """Check that clock <= finalized <= height, and that exactly the recent block hashes are stored."""
     number = NUMBER.get(state)
     if not CLOCK.get(state) <= FINALIZED.get(state) <= number:
         raise InvariantBroken(

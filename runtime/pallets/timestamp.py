@@ -2,6 +2,8 @@
 
 Where one author makes every block, the runtime only demands that time moves forward. Elsewhere it is the start of the
 block's slot; that the slot is near the importer's clock is checked by consensus.
+
+Storage: `NOW`. There are no calls; start at the inherent `set`, which every block must have.
 """
 
 from __future__ import annotations
@@ -19,16 +21,19 @@ PALLET = Pallet("timestamp")
 # --- storage
 
 NOW = PALLET.value("now", U63, 0)
+"""The current block's timestamp, or its parent's until `set` has run."""
 
 # --- events
 
 
 @PALLET.event
 class Gap(Record):
-    """At least one slot passed without a block. ``before`` and ``now`` are the two timestamps, in milliseconds."""
+    """More than two slots' time has passed since the parent block."""
 
     before: U63
+    """The parent's timestamp, in milliseconds."""
     now: U63
+    """This block's timestamp, in milliseconds."""
 
 
 # --- errors
@@ -48,9 +53,10 @@ class NotTheSlot(DispatchError):
 
 
 class Set(Record):
-    """The block's timestamp, in milliseconds since the Unix epoch."""
+    """Set the block's timestamp."""
 
     now: U63
+    """Milliseconds since the Unix epoch."""
 
 
 @PALLET.inherent(weight=CALLS["timestamp.set"], mandatory=True)

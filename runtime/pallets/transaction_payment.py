@@ -4,6 +4,8 @@ Fee = base + length x price per byte + weight x price x multiplier + tip. The *m
 blocks are fuller than the target and falls while they are emptier, by Substrate's slow adjustment (Web3 Foundation,
 "Token Economics", section "Slow adjusting mechanism"): with v the adjustment and d = fullness - target,
 next = multiplier x (1 + v d + (v d)^2 / 2).
+
+Storage: `MULTIPLIER`. There are no calls. Start at `compute_fee` and `charge`, which run for every extrinsic.
 """
 
 from __future__ import annotations
@@ -23,17 +25,21 @@ ENVELOPE_BYTES = 320
 # --- storage
 
 MULTIPLIER = PALLET.value("multiplier", U63, PARTS)
+"""The factor on the price of weight, in parts."""
 
 # --- events
 
 
 @PALLET.event
 class FeePaid(Record):
-    """A transaction fee was paid. ``fee`` includes the ``tip``."""
+    """A transaction fee was paid."""
 
     payer: AccountId
+    """The signer, or the account whose proxy it is."""
     fee: U63
+    """The units paid, tip included."""
     tip: U63
+    """The units of the tip."""
 
 
 # --- errors
@@ -121,8 +127,7 @@ def compute_fullness(limits: BlockParameters, weight: int, length: int) -> int:
 
 
 def compute_next_multiplier(prices: FeeParameters, multiplier: int, fullness: int) -> int:
-    """Return the next block's multiplier. Steps are rounded down, so it moves by at least one part only when
-    v d does."""
+    """Return the next block's fee multiplier. The size of the step is rounded down."""
     difference = fullness - prices.target_fullness
     first = prices.adjustment * abs(difference) // PARTS
     second = first * first // (2 * PARTS)

@@ -4,6 +4,9 @@ Part of the latter is held for validators (`solvent.runtime.pallets.staking.rewa
 
 Nobody holds its key: the account id is a hash of its name. Rounding is in favour of the other side: the treasury's
 share is rounded down and the author, or the payee, keeps the remainder.
+
+The pallet has no storage and no calls: its funds are the balances of `ACCOUNT` and `POT`, and the payments pallet
+spends the former. Start at `distribute_fees`.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ PALLET = Pallet("treasury")
 ACCOUNT = balances.TREASURY
 """The treasury's account id."""
 POT = hash_tagged(b"solvent:account", b"jackpot")
-"""The pot that pays for forced errors (pallet `jackpot`): an account like the treasury's, which tasks pay into."""
+"""The account of the jackpot pool, which tasks pay into and which rewards finding a forced error (pallet `jackpot`)."""
 
 # --- events
 
@@ -31,8 +34,11 @@ class FeesDistributed(Record):
     """A block's fees and tips were split between its author and the treasury."""
 
     author: AccountId
+    """The account of the block's author."""
     author_amount: U63
+    """The units that the author received."""
     treasury_amount: U63
+    """The units that the treasury received."""
 
 
 # --- hooks
@@ -40,9 +46,9 @@ class FeesDistributed(Record):
 
 @PALLET.on_finalize
 def distribute_fees(ctx: Context) -> None:
-    """Pay the block's fees and tips: the treasury its share, the author the rest.
+    """Split the block's fees and tips between the treasury and the author.
 
-    An author whose account does not exist and would not be opened by its part leaves that to the treasury.
+    If the author has no account, and its share is too small to create one, the treasury gets everything.
     """
     share = compute_share(ctx.state, ctx.fees)
     rest = ctx.fees - share

@@ -1,6 +1,8 @@
 """Utility pallet: `batch_all`, and the dispatch of a call that another call carries.
 
 Nesting is bounded by kind, not by a counter: a proxy's call may be a batch, and a batch holds only plain calls.
+
+The pallet has no storage. Start at `batch_all`, its only call.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ class ItemCompleted(Record):
     """Call number ``index`` of a batch is done. The events since the previous such event are that call's."""
 
     index: U32
+    """The call's index in the batch, from 0."""
 
 
 @PALLET.error
@@ -47,6 +50,7 @@ class BatchAll(Record, dict=True):
     """Make up to 64 ``calls`` in order. If one fails, all are reverted."""
 
     calls: tuple[Call, ...]
+    """The calls. None may be a batch or a proxy's call."""
 
     @cached_property
     def resolved(self) -> list[Resolved]:

@@ -26,17 +26,24 @@ class GasEntry(Record):
     """One node's price and what it follows from; types are written as ``f32[64, 10]``."""
 
     op: str
+    """The node's operator."""
     attributes: tuple[int, ...]
+    """The node's attributes."""
     inputs: tuple[str, ...]
+    """The types of its inputs."""
     outputs: tuple[str, ...]
+    """The types of its outputs."""
     gas: U63
+    """Its cost, in scalar operations."""
 
 
 class GasNode(Record):
-    """A node of the sum tree: the hash, and the scalar operations below it."""
+    """A node of the Merkle-sum tree."""
 
     hash: Hash
+    """The node's hash."""
     gas: U63
+    """The scalar operations of all entries below it."""
 
 
 PADDING = GasNode(hash_tagged(b"solvent:gasnone", b""), 0)

@@ -15,8 +15,11 @@ class Field(Record):
     """One field of every sample: e.g. ``pixels`` u8 (784,) or ``label`` i32 ()."""
 
     name: str
+    """The name by which a program's ``batch`` input reads it."""
     dtype: str
+    """The type of its elements."""
     shape: tuple[int, ...]
+    """Its shape in one sample."""
 
 
 class DataSource(Record):
@@ -27,35 +30,46 @@ class DataSource(Record):
     """
 
     root: Hash
+    """The Merkle root of the tensor roots of all fields, sample by sample."""
     sample_count: U63
+    """The number of samples."""
     fields: tuple[Field, ...]
+    """The fields that every sample has."""
     order_seed: Hash
+    """The seed of each epoch's shuffle."""
     batch_size: U63
+    """The samples in one step."""
 
 
 class Job(Record):
-    """Everything that fixes a segment's end state, given its start state.
-
-    ``first_step`` is the global number of the job's first step, so step k of the job uses row first_step + k of the
-    scalar table and the batch of that global step. ``scalars_root`` is the tensor root of the f32 table of shape
-    (total_steps, len(scalar_names)). ``seed`` is the Philox key: words (seed & 0xffffffff, seed >> 32). ``noise`` is a
-    second one, of the perturbed replays of tolerant mode; 0 in any other job.
-    """
+    """Everything that determines a segment's end state."""
 
     program: Hash
+    """The root of the program of one step."""
     start: Hash
+    """The root of the start state."""
     first_step: U63
+    """The number of the job's first step in the whole task. Such numbers select each step's batch and scalars."""
     steps: U63
+    """The number of steps."""
     seed: U64
+    """The Philox key, as the words (seed & 0xffffffff, seed >> 32)."""
     data: DataSource
+    """The samples and their order."""
     scalar_names: tuple[str, ...]
+    """The columns of the table of step scalars."""
     scalars_root: Hash
+    """The tensor root of that table, an f32 tensor of shape (scalar_rows, len(scalar_names))."""
     scalar_rows: U63
+    """The rows of that table: one for each step of the task."""
     noise: U64
+    """A second Philox key, for the perturbed replays of tolerant mode; 0 in any other job."""
 
 
 class Claim(Record):
     """The statement that running ``job`` ends in the state with root ``end``."""
 
     job: Job
+    """The computation that is claimed."""
     end: Hash
+    """The claimed state root after its last step."""

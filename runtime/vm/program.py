@@ -27,34 +27,48 @@ shape (2,), the task's Philox key. ``noise``: a second one, of perturbed replays
 
 
 class Input(Record):
-    """One typed input of a step. ``kind`` is one of `INPUT_KINDS`."""
+    """One typed input of a step."""
 
     kind: str
+    """One of `INPUT_KINDS`."""
     name: str
+    """The name of the state tensor, sample field or step scalar that it reads."""
     dtype: str
+    """The type of its elements."""
     shape: tuple[int, ...]
+    """Its dimensions."""
 
 
 class Node(Record):
-    """One operator application: name in the operator table, integer attributes, the numbers of its input values."""
+    """One application of an operator."""
 
     op: str
+    """The operator's name in `operators.OPERATORS`."""
     attributes: tuple[int, ...]
+    """Integer parameters, whose meaning the operator defines."""
     inputs: tuple[int, ...]
+    """The numbers of the values that it reads."""
 
 
 class Named(Record):
     """A value that leaves the step under a name."""
 
     name: str
+    """The name of the state tensor or metric."""
     value: int
+    """The value's number."""
 
 
 class Program(Record):
     """One step of a job. `solvent.runtime.vm.check.check_program` validates it before anything is paid or allocated."""
 
     version: int
+    """The format's version, which must be `check.PROGRAM_VERSION`."""
     inputs: tuple[Input, ...]
+    """What the step reads. These are its first values."""
     nodes: tuple[Node, ...]
+    """The operator applications. Each reads only earlier values."""
     state: tuple[Named, ...]
+    """The values that form the next state, sorted by name."""
     metrics: tuple[Named, ...]
+    """The values that are reported, and not carried to the next step."""

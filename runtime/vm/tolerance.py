@@ -259,19 +259,22 @@ def magnitude_claim(
 
 
 class Judgement(Record):
-    """What a comparison's figures say. Distances are in parts per 10^9 of how far the replay moved.
-
-    ``tensor`` is the row that comes closest to its ``threshold``, or exceeds it most; after the last tensor comes the
-    whole state. ``ignored`` tensors were mere noise. Where those make up most of the state, the segment is not
-    ``stable``: it is too long for its precision, and only who trains it with the exact kernels can be sure to pass.
-    """
+    """The result of comparing a claimed state with its replay. Distances are parts per 10^9 of the replay's update."""
 
     passed: bool
+    """Whether ``distance`` is within ``threshold``."""
     stable: bool
+    """False if ignored tensors make up most of the update. The segment is then too long for its precision, and only
+    exact kernels are sure to pass."""
     tensor: U63
+    """The index of the tensor whose distance is largest for its threshold. The index after the last is the whole
+    state."""
     distance: U63
+    """That tensor's distance from the exact replay."""
     threshold: U63
+    """The largest distance that it may have."""
     ignored: U63
+    """The number of tensors left out because rounding noise alone takes them beyond the tolerance."""
 
 
 def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, factor: int = FACTOR) -> Judgement:

@@ -49,7 +49,9 @@ class Elect(Record):
     """Vote for council candidates, splitting ``amount`` units among ``names``. No names and 0 withdraw the ballot."""
 
     names: Names
+    """Distinct accounts, which need not be candidates yet."""
     amount: U63
+    """The units to lock."""
 
 
 @PALLET.call(weight=CALLS["council.stand"])
@@ -222,8 +224,7 @@ def split_ballots(state: State) -> None:
 
 @PALLET.check
 def check_support(state: State) -> None:
-    """Check the invariants: support is the sum of all ballots, nobody has two seats or stands twice, and no member
-    lacks a seat."""
+    """Check that ballots are backed and add up to the support, that nobody is listed twice, and that seats suffice."""
     sums = dict[bytes, int]()
     for voter, ballot in BALLOTS.items(state):
         if ballot.amount > governance.backing(state, voter) or not FIRST_ELECTION.contains(state, voter):

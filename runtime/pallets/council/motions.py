@@ -37,13 +37,16 @@ class Move(Record):
     """Propose a council motion. The proposer counts as an aye."""
 
     action: Action
+    """What is executed if the motion is carried."""
 
 
 class Speak(Record):
     """Vote aye or nay on a council motion, replacing any earlier vote."""
 
     motion: U63
+    """The motion's number."""
     aye: bool
+    """Whether the vote is in favour."""
 
 
 @PALLET.call(weight=CALLS["council.move"])
@@ -86,16 +89,21 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
 
 
 def _widens_power(decision: democracy.Decision) -> bool:
-    """Return whether a decision could get around the council's budget or its election: a payment, or a change of the
-    spend period, the term, the seats or another governance parameter. Voters must approve those as a public proposal.
+    """Return whether a decision could get around the council's budget or its election.
+
+    A payment could, and so could a change of the spend period, the term, the seats or another governance parameter.
+    Voters must approve those as they would a public proposal.
     """
     is_governance = isinstance(decision, democracy.SetParameters) and decision.group == GOVERNANCE
     return is_governance or isinstance(decision, payments.Pay)
 
 
 def _make_room(ctx: Context, mover: bytes) -> None:
-    """Make room for a motion. In a full list, one of a former member gives way, or else one of the member with the
-    most motions, so that no minority can block the council. Raises `TooManyMotions`."""
+    """Ensure that a member can add a motion, displacing one if the list is full. Raises `TooManyMotions`.
+
+    A former member's motion gives way, or else one of the member with the most, so that no minority can block the
+    council.
+    """
     motions, members = dict(MOTIONS.items(ctx.state)), MEMBERS.get(ctx.state)
     movers = [motion.mover for motion in motions.values()]
     own = movers.count(mover)
@@ -111,6 +119,7 @@ def _make_room(ctx: Context, mover: bytes) -> None:
 
 
 def _end(ctx: Context, number: int, motion: Motion, how: str) -> None:
+    """Remove a motion, and unpin the treasury request that it names."""
     MOTIONS.delete(ctx.state, number)
     if not isinstance(motion.action, PutToVote):
         payments.unpin_request(ctx.state, motion.action.request)
@@ -166,6 +175,7 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
 
 
 def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool) -> None:
+    """Execute the action of a carried motion."""
     if isinstance(action, PutToVote):
         democracy.require_possible(ctx, action.decision)
         threshold = democracy.OBJECT if is_unanimous and not is_urgent else democracy.MAJORITY
@@ -191,8 +201,7 @@ def pin_requests(state: State) -> None:
 
 @PALLET.check
 def check_motions(state: State) -> None:
-    """Check the invariants: every motion ends at some time, and a request is pinned once for each motion that
-    names it."""
+    """Check that every motion has a deadline, and that a request is pinned once for each motion that names it."""
     if sorted(_named_requests(state)) != sorted(payments.PINNED.get(state)):
         raise InvariantBroken("the pinned requests are not those that motions name")
     pending = {due.motion for _, due in DUES.pending(state)}

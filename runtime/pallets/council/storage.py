@@ -1,10 +1,4 @@
-"""Storage, events and errors of the council pallet.
-
-Anybody *stands* for it. A *ballot* names up to sixteen accounts and splits the tokens that it locks equally among them.
-At the end of a term the candidates with the most support take the seats, and the next ones are the *runners-up*, who
-fill gaps. Tokens that counted in an election stay locked for the term. A member *moves* to put a decision to the vote,
-or to approve or reject a payment; motions end as soon as the council has decided.
-"""
+"""Records, storage, events and errors of the council pallet."""
 
 from __future__ import annotations
 
@@ -32,53 +26,65 @@ Names = Annotated[tuple[AccountId, ...], Bounds(max_length=MAXIMUM_NAMES)]
 
 
 class Ballot(Record):
-    """An account's vote for the council: the candidates, and the units split among them."""
+    """An account's vote for the council."""
 
     names: Names
+    """The accounts that it supports."""
     amount: U63
+    """The units that are split equally among them."""
 
 
 class PutToVote(Record):
     """Council action: start a referendum on a decision.
 
-    If more than half of the council approves, the referendum needs a simple majority. If all approve, it passes unless
-    a supermajority is against. Two thirds can fast-track it (``urgent``). A payment or a change of governance
-    parameters always needs the full voting period and a simple majority.
+    If more than half of the council approves, the referendum needs a simple majority. If all approve and it is not
+    fast-tracked, it passes unless a supermajority is against. A payment or a change of governance parameters always
+    needs the full voting period, and the threshold of a public proposal.
     """
 
     decision: Decision
+    """What the referendum would decide."""
     urgent: bool
+    """Whether to fast-track the referendum, which takes two thirds of the seats."""
 
 
 class ApprovePayment(Record):
     """Council action: approve a treasury request. It needs three fifths, and must fit the council's budget."""
 
     request: U63
+    """The treasury request's number."""
 
 
 class RejectPayment(Record):
     """Council action: reject a treasury request and slash its bond. It needs more than half."""
 
     request: U63
+    """The treasury request's number."""
 
 
 Action = PutToVote | ApprovePayment | RejectPayment
 
 
 class Motion(Record):
-    """An open council motion and its votes. Voting closes at clock height ``end``."""
+    """An open council motion."""
 
     action: Action
+    """What is executed if it is carried."""
     mover: AccountId
+    """The member that proposed it."""
     ayes: tuple[AccountId, ...]
+    """Who voted for it. Only current members count."""
     nays: tuple[AccountId, ...]
+    """Who voted against it. Only current members count."""
     end: U63
+    """The clock height at which voting closes."""
 
 
 class Due(Record):
     """Deadline: the voting period of a motion ends."""
 
     motion: U63
+    """The motion's number."""
 
 
 # --- storage
@@ -95,13 +101,17 @@ CANDIDATES: Value[tuple[bytes, ...]] = PALLET.value("candidates", tuple[AccountI
 RUNNERS_UP: Value[tuple[bytes, ...]] = PALLET.value("runners_up", tuple[AccountId, ...], ())
 """Runners-up, in the order of the last election, so that changing a ballot afterwards wins no second seat."""
 BALLOTS: Map[bytes, Ballot] = PALLET.map("ballots", AccountId, Ballot)
+"""Voter -> its ballot."""
 FIRST_ELECTION: Map[bytes, int] = PALLET.map("first_election", AccountId, U63)
 """For each ballot, the clock height of the first election in which it counts."""
 SUPPORT: Map[bytes, int] = PALLET.map("support", AccountId, U63)
 """What all ballots together give an account, whether it stands or not."""
 MOTION_COUNT = PALLET.value("motion_count", U63, 0)
+"""The next motion's number."""
 MOTIONS: Map[int, Motion] = PALLET.map("motions", U63, Motion)
+"""Number -> an open motion."""
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
+"""The ends of motions' voting periods."""
 
 # --- events
 
@@ -111,6 +121,7 @@ class Stood(Record):
     """An account became a council candidate."""
 
     account: AccountId
+    """The new candidate."""
 
 
 @PALLET.event
@@ -118,23 +129,29 @@ class Retired(Record):
     """An account stopped being a candidate, and left its council seat if it had one."""
 
     account: AccountId
+    """The former candidate or member."""
 
 
 @PALLET.event
 class BallotCast(Record):
-    """An account cast a ballot that splits ``amount`` units among ``names`` candidates."""
+    """An account cast, replaced or withdrew its ballot."""
 
     voter: AccountId
+    """The account that voted."""
     names: U63
+    """The number of accounts that the ballot names; 0 if it was withdrawn."""
     amount: U63
+    """The units split among them."""
 
 
 @PALLET.event
 class CouncilElected(Record):
-    """A council was elected. Its term ends at clock height ``until``."""
+    """A council was elected."""
 
     members: tuple[AccountId, ...]
+    """The members, those with the most support first."""
     until: U63
+    """The clock height of the next election."""
 
 
 @PALLET.event
@@ -142,16 +159,21 @@ class GapFilled(Record):
     """The first runner-up took the seat of a member who left."""
 
     left: AccountId
+    """The member that left."""
     account: AccountId
+    """The new member."""
 
 
 @PALLET.event
 class Moved(Record):
-    """A member proposed a motion. Voting closes at clock height ``end``."""
+    """A member proposed a motion."""
 
     motion: U63
+    """The motion's number."""
     mover: AccountId
+    """The member that proposed it."""
     end: U63
+    """The clock height at which voting closes."""
 
 
 @PALLET.event
@@ -159,18 +181,25 @@ class Spoken(Record):
     """A member voted on a motion."""
 
     motion: U63
+    """The motion's number."""
     member: AccountId
+    """The member that voted."""
     aye: bool
+    """Whether the vote is in favour."""
 
 
 @PALLET.event
 class MotionEnded(Record):
-    """A motion was closed. ``how`` is ``carried``, ``dropped``, or the code of the error that its action raised."""
+    """A motion was closed."""
 
     motion: U63
+    """The motion's number."""
     how: str
+    """``carried``, ``dropped``, or the code of the error that its action raised."""
     ayes: U63
+    """The number of current members that voted for it."""
     seats: U63
+    """The council's seats, filled or not."""
 
 
 # --- errors

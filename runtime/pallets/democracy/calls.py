@@ -35,36 +35,47 @@ class Propose(Record):
     """Propose a decision for a public referendum, with a ``deposit`` in units."""
 
     decision: Decision
+    """What the referendum would decide."""
     deposit: U63
+    """The units to hold while the proposal is queued."""
 
 
 class Back(Record):
     """Second a proposal, with the same deposit as its proposer."""
 
     proposal: U63
+    """The proposal's number."""
 
 
 class Vote(Record):
     """Vote with ``amount`` units and a conviction from 0 to 6, replacing any earlier vote."""
 
     referendum: U63
+    """The referendum's number."""
     aye: bool
+    """Whether the vote is in favour."""
     conviction: U8
+    """0 counts a tenth of ``amount``. 1 to 6 multiply it, and keep it locked longer if the vote wins."""
     amount: U63
+    """The units to lock."""
 
 
 class TakeBack(Record):
     """Remove a vote from a running referendum."""
 
     referendum: U63
+    """The referendum's number."""
 
 
 class Delegate(Record):
     """Delegate the voting power of ``amount`` units to another account."""
 
     to: AccountId
+    """The account that votes instead."""
     conviction: U8
+    """The conviction, from 0 to 6. Its lock starts when the delegation ends."""
     amount: U63
+    """The units to lock."""
 
 
 class EndDelegation(Record):

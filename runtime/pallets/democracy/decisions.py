@@ -12,24 +12,28 @@ MAXIMUM_CHANGES = 8
 
 
 class SetParameters(Record):
-    """Decision: change parameters of one ``group``: fees, market or governance."""
+    """Decision: change parameters of one group."""
 
     group: str
+    """``fees``, ``market`` or ``governance``."""
     changes: Annotated[tuple[Change, ...], Bounds(min_length=1, max_length=MAXIMUM_CHANGES)]
+    """The new values, which are applied together."""
 
 
 class ScheduleRules(Record):
-    """Decision: upgrade to the next runtime version, at block ``height`` or later, once validators with two thirds of
-    the stake support it."""
+    """Decision: upgrade the runtime, once validators with two thirds of the stake support the new version."""
 
     version: U32
+    """The next runtime version, or `system.REHEARSAL`."""
     height: U63
+    """The earliest block of that version."""
 
 
 class CancelReferendum(Record):
     """Decision: cancel another referendum, during its vote or before its enactment."""
 
     referendum: U63
+    """The number of the referendum to cancel."""
 
 
 Decision = SetParameters | ScheduleRules | Pay | CancelReferendum

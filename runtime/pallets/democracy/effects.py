@@ -62,6 +62,7 @@ def require_possible(ctx: Context, decision: Decision) -> None:
 
 
 def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
+    """Raise `BadRules` unless this runtime upgrade, or rehearsal of one, can be scheduled."""
     following = system.RUNTIME_VERSION.get(ctx.state) + 1
     is_rehearsal = decision.version == system.REHEARSAL and system.allows_rehearsal(ctx.state)
     if not (is_rehearsal or decision.version == following) or decision.height > ctx.number + MAXIMUM_AHEAD:
@@ -78,6 +79,7 @@ def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
 
 
 def _require_open(state: State, decision: CancelReferendum) -> Referendum:
+    """Return the referendum to cancel. Raises `UnknownReferendum` unless it is running or awaits enactment."""
     found = REFERENDA.get(state, decision.referendum)
     if found is None or found.status not in (VOTING, PASSED):
         raise UnknownReferendum(f"referendum {decision.referendum} is {'unknown' if found is None else found.status}")

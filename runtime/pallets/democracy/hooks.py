@@ -89,7 +89,7 @@ def launch(ctx: Context) -> None:
 
 @PALLET.on_initialize
 def process_dues(ctx: Context) -> None:
-    """End votes, and let their results take effect."""
+    """Close the referenda whose voting period has ended, and enact those whose delay has."""
     for due in DUES.drain(ctx, DUES_PER_BLOCK, DUES_PER_BLOCK * CALLS["democracy.due"]):
         ctx.consume(CALLS["democracy.due"])
         found = REFERENDA.get(ctx.state, due.referendum)
@@ -102,6 +102,7 @@ def process_dues(ctx: Context) -> None:
 
 
 def _end(ctx: Context, number: int, found: Referendum) -> None:
+    """Tally a referendum, and schedule its enactment if it has passed."""
     carried = is_carried(found.threshold, found.ayes, found.nays, balances.ISSUANCE.get(ctx.state))
     end_referendum(ctx.state, number, found, PASSED if carried else REJECTED)
     effective = found.end + found.delay if carried else 0
@@ -125,7 +126,7 @@ def _enact(ctx: Context, number: int, found: Referendum) -> None:
 
 @PALLET.check
 def check_flow(state: State) -> None:
-    """Check the invariants: deposits are held, and every vote that runs or has passed is looked at again."""
+    """Check that deposits are held, and that every running or passed referendum has a deadline."""
     for number in WAITING.get(state):
         proposal = PROPOSALS.get(state, number)
         if proposal is None or not proposal.backers:

@@ -30,12 +30,12 @@ NOTHING = (0,) * CONVICTIONS
 
 
 def stakes_of(amount: int, conviction: int) -> tuple[int, ...]:
-    """Return an amount that votes with one conviction."""
+    """Return the `Stakes` that have ``amount`` units at one conviction, and none at the others."""
     return tuple(amount if level == conviction else 0 for level in range(CONVICTIONS))
 
 
 def add(first: Sequence[int], second: Sequence[int], sign: int = 1) -> tuple[int, ...]:
-    """Return the sum, or with ``sign`` -1 the difference."""
+    """Return the sum of two `Stakes`, or with ``sign`` -1 their difference."""
     return tuple(one + sign * other for one, other in zip(first, second, strict=True))
 
 

@@ -111,8 +111,10 @@ def settle(ctx: Context, who: bytes) -> Voter:
 
 
 def free_from(found: Referendum, vote: Cast) -> int:
-    """Return the clock height at which a vote's tokens are free: the end of the vote for those who lost it, and any if
-    it was cancelled."""
+    """Return the clock height at which the lock of a vote in a finished referendum expires.
+
+    Only a winning vote stays locked beyond the end of voting. A cancelled referendum locks nothing.
+    """
     if found.status == CANCELLED:
         return 0
     has_won = found.status in CARRIED if vote.aye else found.status == REJECTED
@@ -136,6 +138,7 @@ def _require_vote(amount: int, conviction: int) -> None:
 
 
 def _put_votes(ctx: Context, who: bytes, voter: Voter, votes: tuple[Cast, ...]) -> Voter:
+    """Store an account's votes, lock the largest, and return its new record."""
     governance.set_lock(ctx, who, VOTES, max((vote.amount for vote in votes), default=0))
     changed = replace(voter, votes=votes)
     put_voter(ctx.state, who, changed)
@@ -176,7 +179,7 @@ def reduce_votes(ctx: Context) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: every running vote counts what its voters and those who trust them have locked, once."""
+    """Check that votes and delegations are backed by locks, and that each running tally counts them once."""
     counted = {number: [NOTHING, NOTHING] for number in RUNNING.get(state)}
     trusted = dict[bytes, tuple[int, ...]]()
     for who, voter in VOTERS.items(state):

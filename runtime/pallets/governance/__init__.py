@@ -1,8 +1,16 @@
 """Governance pallet: governance parameters, the bounds on what referenda may change, and voters' locks.
 
-`storage` has the parameters and errors, `bounds` the parameters that a referendum may change, and `locks` the locks on
-voters' and candidates' tokens. Referenda are in `democracy`, the council in `council`, and treasury spending in
-`payments`.
+Storage: the governance parameters (``figures``), and each account's `LOCKS`.
+
+There are no calls. The pallet serves three others: `democracy` has the referenda, `council` the council, and `payments`
+the treasury's spending.
+
+A lock lasts as long as its purpose, such as a vote or a candidacy. A vote that won with conviction, an ended delegation
+with conviction, or a ballot that was counted then leaves a lock with an expiry. ``democracy.unlock`` releases expired
+locks.
+
+Start at `bounds` for what a referendum may change, and at `locks` for what backs a vote. `storage` has the
+declarations.
 """
 
 # Every import is a re-export.

@@ -26,21 +26,28 @@ class Change(Record):
     """A new value for a parameter."""
 
     name: str
+    """The parameter's name within its group."""
     value: U63
+    """Its new value."""
 
 
 class Bound(NamedTuple):
-    """One parameter that a vote may change: its group and name, the lowest and highest value, in which unit (``units``
-    of balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``), when a change applies, and what it is.
-    The RPC returns ``applies`` and ``words``, so released texts must not change."""
+    """A parameter that a referendum may change. The RPC returns its texts, so released ones must not change."""
 
     group: str
+    """``fees``, ``market`` or ``governance``."""
     name: str
+    """The parameter's name within its group."""
     lowest: int
+    """The lowest value allowed."""
     highest: int
+    """The highest value allowed."""
     unit: str
+    """``units`` of balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``."""
     applies: str
+    """When a change takes effect, as text."""
     words: str
+    """What the parameter is, as text."""
 
 
 _BOUNDS = (
@@ -83,11 +90,11 @@ def bounds_for(preset: str) -> tuple[Bound, ...]:
 
 
 PAIRS = ((FEES, "minimum_multiplier", "maximum_multiplier"), (GOVERNANCE, "urgent_blocks", "voting_blocks"))
-"""Parameters that only make sense together: the first of a group is not above the second."""
+"""(group, lower, upper): two parameters of which the first must not exceed the second."""
 
 
 def apply_changes(preset: str, group: str, before: Record, changes: Sequence[Change]) -> Record:
-    """Return the group's record with other values. Raises `UnknownParameter`, `OutOfBounds` or `NoChange`."""
+    """Return a group's parameters with the changes. Raises `UnknownParameter`, `OutOfBounds` or `NoChange`."""
     bounds = {bound.name: bound for bound in bounds_for(preset) if bound.group == group}
     for change in changes:
         bound = bounds.get(change.name)

@@ -18,7 +18,7 @@ BALLOT, CANDIDACY, VOTES, DELEGATION, CONVICTION = "ballot", "candidacy", "votes
 """Purposes: a vote for the council, standing for it, votes in referenda, a vote that somebody else casts, and what
 stays locked after a vote that was won or a ballot that was counted."""
 MAXIMUM_CONVICTIONS = 16
-"""Convictions that one account serves at different times. The two longest are joined when there are more."""
+"""The most expiring locks of one account. Beyond that, the two longest are merged."""
 
 
 def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
@@ -28,7 +28,7 @@ def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
 
 
 def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
-    """Keep tokens locked until that height of the clock, for a conviction or a council's term."""
+    """Keep ``amount`` units locked until clock height ``until``, for a conviction or a council's term."""
     locks = _standing(ctx, who)
     kept = [lock for lock in locks if lock.purpose == CONVICTION]
     others = tuple(lock for lock in locks if lock.purpose != CONVICTION)
@@ -58,6 +58,7 @@ def locks_of(state: State, who: bytes) -> tuple[Lock, ...]:
 
 
 def _standing(ctx: Context, who: bytes) -> tuple[Lock, ...]:
+    """Return an account's locks that have not expired."""
     return tuple(lock for lock in locks_of(ctx.state, who) if lock.until == 0 or lock.until > ctx.clock)
 
 
@@ -72,6 +73,7 @@ def backing(state: State, who: bytes) -> int:
 
 
 def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
+    """Store an account's locks, and back the largest: with idle bonds first, then with a hold."""
     pledge = min(largest(locks), balances.pledgeable(ctx.state, who))
     balances.set_pledge(ctx.state, who, pledge)
     needed, held = largest(locks) - pledge, balances.held(ctx.state, who, REASON)

@@ -12,21 +12,24 @@ from solvent.runtime.state import Map, State
 PALLET = Pallet("governance")
 
 REASON = balances.GOVERNANCE
-"""Why voters' and candidates' tokens are held."""
+"""The reason under which voters' and candidates' tokens are held."""
 
 
 class Lock(Record):
-    """Tokens that one purpose needs. ``until`` is the clock height at which they are free, or 0 as long as the purpose
-    lasts."""
+    """Tokens that are locked for one purpose."""
 
     purpose: str
+    """``ballot``, ``candidacy``, ``votes``, ``delegation`` or ``conviction``."""
     amount: U63
+    """The units locked."""
     until: U63
+    """The clock height at which the lock expires, or 0 if it lasts as long as its purpose."""
 
 
 # --- storage
 
 FIGURES = PALLET.value("figures", GovernanceParameters, LIVE)
+"""The current governance parameters."""
 LOCKS: Map[bytes, tuple[Lock, ...]] = PALLET.map("locks", AccountId, tuple[Lock, ...])
 """Each account's locks. They overlap: the same token may vote, stand for the council and serve a conviction."""
 

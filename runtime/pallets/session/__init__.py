@@ -1,7 +1,28 @@
 """Session pallet: session keys, the active validator set, and key ownership proofs.
 
-`storage` defines the terms and declares records, storage, events and errors. `calls` manages keys, `members` has the
-queries, `rotation` starts sessions, and `readiness` tracks which validators support the next runtime version.
+- An *epoch* is a fixed number of slots. A *session* starts with an epoch's first block. Epochs without blocks are
+  skipped: the set that was announced for the next session then holds for the next block, whenever that is.
+- A *member* is a validator account with its *session key* and its *weight*, the stake that it was elected with.
+- Each change of members makes a new *set*, which the header announces (`NextAuthorities`).
+- An *era* begins with each elected set. A set never spans two eras, so its votes belong to one.
+
+A chain with one author has no sessions.
+
+Storage:
+
+- `SESSIONS`, from `OLDEST` to the current `INDEX`. Each keeps its members' Merkle root for as long as they can be
+  slashed, so that a report needs only one path.
+- The active `MEMBERS`, and the block in which they `CHANGED`. The `QUEUED` ones, and whether they are newly `ELECTED`.
+- Validators' `KEYS`, the reverse map `KEY_OWNERS`, and the runtime versions that they support (`KNOWN_RULES`).
+- The last block's `SLOT`.
+
+Calls: `set_keys` and `purge_keys`, and the inherent `note_rules`.
+
+The staking pallet elects a set, which is then queued. It becomes active at the next session boundary at which the
+previous change is final. So a fork has at most one change that is not final.
+
+Start at `rotation.begin_block`. `storage` has the declarations, `calls` manages keys, `members` has the queries, and
+`readiness` decides when a runtime upgrade happens.
 """
 
 # Every import is a re-export.

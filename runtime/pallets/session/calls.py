@@ -30,10 +30,12 @@ from solvent.runtime.weights import CALLS
 
 
 class SetKeys(Record):
-    """Set the session key ``key``. ``possession`` is that key's signature of `possession_message`."""
+    """Set the caller's session key."""
 
     key: AccountId
+    """The public session key."""
     possession: Signature
+    """That key's signature of `possession_message`."""
 
 
 class PurgeKeys(Record):

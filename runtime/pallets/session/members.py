@@ -80,8 +80,7 @@ def authorities_of(members: Sequence[Member]) -> tuple[Authority, ...]:
 
 
 def key_at(state: State, account: bytes, index: int) -> bytes | None:
-    """Return the session key that the account may use in session ``index``, as far as is announced; None if it has
-    none."""
+    """Return the session key that an account has set for session ``index``, or None."""
     keys = KEYS.get(state, account)
     if keys is None:
         return None
@@ -123,14 +122,17 @@ def disable(ctx: Context, account: bytes) -> None:
 
 
 def punishable_slots(state: State) -> int:
-    """Return for how many slots a session's members can surely be slashed for what they sign (`is_punishable`)."""
+    """Return the least number of slots for which an offence can be reported (`is_punishable`)."""
     consensus = system.parameters(state).consensus
     return consensus.epoch_slots * consensus.era_sessions * max(consensus.unbonding_eras - 1, 0)
 
 
 def is_punishable(state: State, session: Session) -> bool:
-    """Return whether offences of that session can still be reported. All stake that had weight in it is still bonded or
-    unbonding then: what was unbonded in the era before (after its election) is the first to be free again."""
+    """Return whether offences of a session can still be reported.
+
+    The window is one era shorter than unbonding. A validator can unbond right after its election, in the era before it
+    serves, and that stake must still be there to slash.
+    """
     window = system.parameters(state).consensus.unbonding_eras - 1
     return current(state).era < session.era + window
 
@@ -150,8 +152,7 @@ def validate_ownership(state: State, proof: KeyOwnership) -> Session:
 
 
 def build_ownership(index: int, members: Sequence[Member], key: bytes) -> KeyOwnership:
-    """Return the proof that the owner of ``key`` was a member of session ``index``, which had these members. Raises
-    `ValueError` when none of them has the key."""
+    """Return the proof that ``key`` belongs to one of the ``members`` of session ``index``. Raises `ValueError`."""
     position = [member.key for member in members].index(key)
     path = Tree([leaf_of(member) for member in members]).path(position)
     return KeyOwnership(session=index, position=position, member=members[position], path=path)

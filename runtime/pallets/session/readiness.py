@@ -24,6 +24,7 @@ class NoteRules(Record):
     """The newest runtime version that the author's release supports. With one author, the version of this block."""
 
     version: U32
+    """The runtime version's number."""
 
 
 @PALLET.inherent(weight=CALLS["session.note_rules"])

@@ -47,8 +47,11 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def begin_block(ctx: Context) -> None:
-    """Start a session when the slot's epoch is new, and find out for whom the author's key works. `InvalidBlock` for a
-    slot that is not after the parent's, a digest without VRF output, or an author outside the set."""
+    """Start a session if the slot's epoch is new, and change ``ctx.author`` from the session key to its account.
+
+    Raises `InvalidBlock` for a slot that is not after the parent's, a digest without VRF output, or an author outside
+    the set.
+    """
     state = ctx.state
     if system.has_one_author(state):
         return
@@ -66,6 +69,7 @@ def begin_block(ctx: Context) -> None:
 
 
 def _rotate(ctx: Context) -> None:
+    """Start the next session: with the queued members if the set may change, otherwise with the current ones."""
     state, last = ctx.state, current(ctx.state)
     members = upcoming(state)
     elected = may_change(state) and ELECTED.get(state)
@@ -99,6 +103,7 @@ def _rotate(ctx: Context) -> None:
 
 
 def _prune(state: State, session: Session) -> None:
+    """Delete the oldest sessions whose offences can no longer be reported."""
     oldest = OLDEST.get(state)
     for index in range(oldest, oldest + PRUNED_AT_ONCE):
         known = SESSIONS.get(state, index)
@@ -139,8 +144,7 @@ def parse_authority(item: Any) -> Member:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: the present members are those their session commits to, keys have one owner, and history
-    has no gaps."""
+    """Check that the members match their session, that each key has one owner, and that no session is missing."""
     if system.has_one_author(state):
         if SESSIONS.contains(state, 0) or MEMBERS.get(state):
             raise InvariantBroken("a network with one author has sessions")

@@ -1,17 +1,4 @@
-"""Records, storage, events and errors of the session pallet.
-
-A *session* is the time from the first block of an *epoch* (a fixed number of slots) to the first block of the next one
-that has any. Epochs without blocks are skipped: the set that was announced for the next session then holds for the
-next block, whenever that is. A *member* is a validator account with its *session key* and its *weight*, the stake it
-was elected with. The members change only at session boundaries, and only once the last change is final, so a fork has
-at most one change that is not. Each change makes a new *set* and is stated in the header (`NextAuthorities`). An *era*
-begins with each elected set; a set never spans two eras, so its votes belong to one.
-
-A new key counts three sessions later: the randomness of a session is made from outputs of the session two before it,
-and nobody may choose a key with that in view. The members' Merkle root of each session is kept for as long as anyone
-can be slashed for it, so that a report need only bring one path. Where one author makes every block nothing of this
-happens.
-"""
+"""Records, storage, events and errors of the session pallet."""
 
 from __future__ import annotations
 
@@ -23,7 +10,8 @@ from solvent.runtime.state import Map, Value
 PALLET = Pallet("session")
 
 KEY_DELAY = 3
-"""Sessions from `set_keys` until the key can be used."""
+"""Sessions from `set_keys` until the key can be used. A session's randomness is made from VRF outputs of the session
+two before it, and nobody may choose a key with those in view."""
 NO_KEY = bytes(32)
 VRF_OUTPUT_BYTES = 64
 PRUNED_AT_ONCE = 64
@@ -31,37 +19,52 @@ PRUNED_AT_ONCE = 64
 
 
 class Keys(Record):
-    """A validator's session key from session ``effective`` on, and the one before it (`NO_KEY` if there was none)."""
+    """A validator's session keys."""
 
     old: Hash
+    """The key for sessions before ``effective``, or `NO_KEY`."""
     key: Hash
+    """The key that was set last."""
     effective: U63
+    """The first session in which ``key`` can be used."""
 
 
 class Member(Record):
-    """One validator of a session: its account, the session key it signs with, and its weight."""
+    """One validator of a session."""
 
     account: AccountId
+    """The account that holds its stake."""
     key: AccountId
+    """The session key with which it signs blocks and votes."""
     weight: U63
+    """The stake that it was elected with, in units."""
 
 
 class Session(Record):
-    """One session. It answers for slots of the epochs after ``after_epoch`` up to ``epoch``, whose blocks its members
-    made or, where epochs were skipped, should have made. ``root`` commits to its ``count`` members; ``era_first`` and
-    ``set_first`` are the first sessions of its era and of its set; ``started`` is its first block."""
+    """One session, with what is needed to judge offences in it."""
 
     index: U63
+    """Its number, from 0 at genesis."""
     after_epoch: U63
+    """The previous session's epoch. Offences in skipped epochs after that one belong to this session."""
     epoch: U63
+    """The epoch of its blocks."""
     era: U63
+    """The number of its era."""
     era_first: U63
+    """The index of that era's first session."""
     set_id: U63
+    """The number of its GRANDPA authority set."""
     set_first: U63
+    """The index of that set's first session."""
     started: U63
+    """The height of its first block."""
     count: U32
+    """The number of its members."""
     total: U63
+    """The sum of their weights."""
     root: Hash
+    """The Merkle root of its members."""
 
     def covers(self, epoch: int) -> bool:
         """Return whether offences in slots of that epoch are this session's."""
@@ -69,30 +72,40 @@ class Session(Record):
 
 
 class KeyOwnership(Record):
-    """Proof that ``member`` is member number ``position`` of a past or present session."""
+    """The proof that a validator was a member of a past or the current session."""
 
     session: U63
+    """The session's index."""
     position: U32
+    """The member's index in that session."""
     member: Member
+    """The validator, with its key and weight in that session."""
     path: tuple[Hash, ...]
+    """The Merkle path from the member to `Session.root`."""
 
 
 # --- storage
 
 INDEX = PALLET.value("index", U63, 0)
+"""The current session's index."""
 OLDEST = PALLET.value("oldest", U63, 0)
 """The oldest session that is still known."""
 SESSIONS: Map[int, Session] = PALLET.map("sessions", U63, Session)
+"""Index -> a session that is not pruned yet."""
 MEMBERS: Value[tuple[Member, ...]] = PALLET.value("members", tuple[Member, ...], ())
+"""The active validator set."""
 QUEUED: Value[tuple[Member, ...]] = PALLET.value("queued", tuple[Member, ...], ())
 """The members announced for the next session."""
 ELECTED = PALLET.value("elected", bool, False)
 """Whether the queue is a newly elected set, so that a new era begins with it."""
 SLOT = PALLET.value("slot", U63, 0)
+"""The last block's slot."""
 CHANGED = PALLET.value("changed", U63, 0)
 """The block that activated the current set."""
 KEYS: Map[bytes, Keys] = PALLET.map("keys", AccountId, Keys)
+"""Validator -> its session keys."""
 KEY_OWNERS: Map[bytes, bytes] = PALLET.map("key_owners", AccountId, AccountId)
+"""Session key -> the validator that set it."""
 KNOWN_RULES: Map[bytes, int] = PALLET.map("known_rules", AccountId, U32)
 """Validator -> the newest runtime version that it supports, as last noted in one of its blocks (`readiness`)."""
 
@@ -101,22 +114,30 @@ KNOWN_RULES: Map[bytes, int] = PALLET.map("known_rules", AccountId, U32)
 
 @PALLET.event
 class SessionStarted(Record):
-    """A new session started, with authority set ``set_id``."""
+    """A new session started."""
 
     index: U63
+    """The session's index."""
     epoch: U63
+    """Its epoch."""
     era: U63
+    """Its era."""
     set_id: U63
+    """The number of its GRANDPA authority set."""
     members: U32
+    """The number of its validators."""
 
 
 @PALLET.event
 class KeysSet(Record):
-    """A validator set a session key, which is used from session ``effective``."""
+    """A validator set a session key."""
 
     account: AccountId
+    """The validator."""
     key: AccountId
+    """The new session key."""
     effective: U63
+    """The first session in which the key can be used."""
 
 
 @PALLET.event
@@ -124,6 +145,7 @@ class KeysPurged(Record):
     """A validator's session keys were removed."""
 
     account: AccountId
+    """The validator."""
 
 
 @PALLET.event
@@ -131,6 +153,7 @@ class Disabled(Record):
     """A validator was disabled for the coming sessions, until it is elected again."""
 
     account: AccountId
+    """The validator."""
 
 
 # --- errors

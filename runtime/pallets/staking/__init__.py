@@ -1,7 +1,24 @@
 """Staking pallet: validator stakes, elections, slashing and rewards.
 
-`storage` explains the rules and declares records, storage, events and errors. `calls` has the calls, `stakes` ranks and
-slashes stakes, `elections` runs once per era, and `rewards` pays validators for their blocks.
+Each era, the candidates with the largest own stakes are elected; equal stakes are ranked by account id. The stake at
+that moment is a validator's weight in the slot lottery, in finality votes and in slashes. If nobody stands, the set
+continues and its era does not end.
+
+Storage: each account's stake (`LEDGERS`), the `CANDIDATES`, validators' `EARNINGS`, and the `AUTHORS` of unpaid blocks.
+
+Calls, and the transitions that they make:
+
+- `bond`, `bond_more`: free balance -> stake.
+- `unbond`: stake -> unbonding.
+- `withdraw`: unbonding -> free balance, after ``unbonding_eras``.
+- `validate`: an account with a stake and a session key becomes a candidate. `chill` undoes that.
+
+Unbonding stake counts in no new election, but can be slashed until it is withdrawn. That outlasts the time to report an
+offence of any set that it was part of (`session.is_punishable`). The delay counts eras, and an era ends only when the
+next set is active, so a stall of the chain or of finality frees no stake that still has weight.
+
+Start at `calls`, then read `elections.hold_election` and `stakes.slash`. `storage` has the declarations, and `rewards`
+pays validators for their blocks.
 """
 
 # Every import is a re-export.

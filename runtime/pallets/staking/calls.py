@@ -41,18 +41,21 @@ class Bond(Record):
     """Bond ``amount`` units as a first stake."""
 
     amount: U63
+    """The units to bond: at least the minimum stake."""
 
 
 class BondMore(Record):
     """Add ``amount`` units to the stake (Substrate's ``bond_extra``). They count from the next election."""
 
     amount: U63
+    """The units to add, out of the free balance."""
 
 
 class Unbond(Record):
     """Start unbonding ``amount`` units. What remains must be at least the minimum stake, or zero."""
 
     amount: U63
+    """The units to take out of the stake."""
 
 
 class Withdraw(Record):

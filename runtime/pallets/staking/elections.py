@@ -60,8 +60,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: stakes are really held, chunks are ordered and not empty, and only accounts with a stake
-    stand for election."""
+    """Check that stakes are held, that chunks are ordered and not empty, and that every candidate has a stake."""
     for account, ledger in LEDGERS.items(state):
         waiting = sum(chunk.amount for chunk in ledger.chunks)
         if balances.held(state, account, REASON) != ledger.stake + waiting:

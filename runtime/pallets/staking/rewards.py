@@ -22,16 +22,20 @@ REWARD_REASON = b"rewards"
 
 
 class Earnings(Record):
-    """The ``blocks`` that a validator has authored, and what it was paid out of task fees and transaction fees.
-    ``unpaid_blocks`` are those of the present session."""
+    """A validator's blocks and pay so far."""
 
     blocks: U63
+    """The number of blocks that it has authored."""
     unpaid_blocks: U63
+    """Those of the current session, which are not rewarded yet."""
     task_fees: U63
+    """The units that it received out of task fees."""
     transaction_fees: U63
+    """The units that it received out of transaction fees and tips."""
 
 
 EARNINGS: Map[bytes, Earnings] = PALLET.map("earnings", AccountId, Earnings)
+"""Validator -> its blocks and pay."""
 AUTHORS: Value[tuple[bytes, ...]] = PALLET.value("authors", tuple[AccountId, ...], ())
 """The validators with unpaid blocks."""
 
@@ -47,7 +51,7 @@ def validators_part(protocol_share: int) -> int:
 
 
 def reserve_reward(ctx: Context, protocol_share: int) -> None:
-    """Hold the validators' part of a share that the treasury has just received. One author alone gets none."""
+    """Hold the validators' part of a share that the treasury has just received, unless the chain has one author."""
     if not system.has_one_author(ctx.state):
         balances.hold(ctx, balances.TREASURY, REWARD_REASON, validators_part(protocol_share))
 

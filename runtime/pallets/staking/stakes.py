@@ -24,8 +24,7 @@ from solvent.runtime.state import State
 
 
 def elect(stakes: Iterable[tuple[bytes, int]], seats: int) -> list[bytes]:
-    """Return the accounts with the ``seats`` largest stakes, the largest first; equal ones in the order of
-    their ids."""
+    """Return the accounts with the ``seats`` largest stakes: the largest first, and equal ones by account id."""
     ranked = sorted(stakes, key=lambda item: (-item[1], item[0]))
     return [account for account, _ in ranked[:seats]]
 
@@ -53,8 +52,10 @@ def stop_validating(ctx: Context, account: bytes) -> None:
 
 
 def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[int, int]:
-    """Take up to ``amount`` of an account's stake, then of its unbonded stake, the latest first; returns what was taken
-    and the part of it that the reporter received. The treasury gets the rest, remainder included."""
+    """Slash up to ``amount`` units. Return the units taken, and the reporter's part of them.
+
+    The bonded stake goes first, then the unbonding chunks, newest first. The treasury gets what the reporter does not.
+    """
     ledger = LEDGERS.get(ctx.state, account) or Ledger(stake=0, chunks=(), slashed=0)
     from_stake = min(amount, ledger.stake)
     missing, chunks = amount - from_stake, []

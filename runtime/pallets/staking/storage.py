@@ -1,15 +1,4 @@
-"""Records, storage, events and errors of the staking pallet.
-
-An account *bonds* part of its balance as its *stake*. With a session key it may *validate*, that is stand for
-election; `chill` withdraws that. Each era the accounts with the largest own stakes are elected, and the stake they
-have at that moment is their weight everywhere: in the lottery for slots, in votes and in slashes. Equal stakes are
-ranked by account id. If nobody stands, the set continues and its era does not end.
-
-*Unbonded* stake backs nothing new, but can be slashed until it is withdrawn, eras later: longer than an offence of any
-set that it was part of can be reported (`session.is_punishable`). Eras, not blocks, are counted, and an era ends only
-with its successor in the active set, so a long stop of the chain or of finality sets no stake free that still has
-weight.
-"""
+"""Records, storage, events and errors of the staking pallet."""
 
 from __future__ import annotations
 
@@ -23,29 +12,35 @@ from solvent.runtime.state import Map, State, Value
 PALLET = Pallet("staking")
 
 REASON = b"stake"
-"""Why stake, and stake that is being unbonded, is held."""
+"""The reason under which bonded and unbonding stake is held."""
 MAXIMUM_CHUNKS = 32
-"""Withdrawals that one account may have waiting; those of one era are one."""
+"""The most unbonding chunks of one account. Amounts unbonded in the same era share a chunk."""
 
 
 class Chunk(Record):
-    """Unbonded stake, to be withdrawn from era ``release`` on."""
+    """Stake that is unbonding."""
 
     amount: U63
+    """The units that are unbonding."""
     release: U63
+    """The first era in which they can be withdrawn."""
 
 
 class Ledger(Record):
-    """One account's stake: what is bonded, what is being unbonded (the oldest first), and what slashes have taken."""
+    """One account's stake."""
 
     stake: U63
+    """The bonded units, which count in elections."""
     chunks: tuple[Chunk, ...]
+    """The unbonding units, oldest first."""
     slashed: U63
+    """The units that slashes have taken so far."""
 
 
 # --- storage
 
 LEDGERS: Map[bytes, Ledger] = PALLET.map("ledgers", AccountId, Ledger)
+"""Account -> its stake."""
 CANDIDATES: Value[tuple[bytes, ...]] = PALLET.value("candidates", tuple[AccountId, ...], ())
 """The accounts that stand for election."""
 
@@ -57,18 +52,25 @@ class Bonded(Record):
     """An account added ``amount`` to its stake."""
 
     account: AccountId
+    """The staker."""
     amount: U63
+    """The units added."""
     stake: U63
+    """Its stake afterwards."""
 
 
 @PALLET.event
 class Unbonded(Record):
-    """Stake started unbonding. It no longer counts in elections, and can be withdrawn from era ``release``."""
+    """Stake started unbonding, and no longer counts in elections."""
 
     account: AccountId
+    """The staker."""
     amount: U63
+    """The units that started unbonding."""
     stake: U63
+    """The stake that is left."""
     release: U63
+    """The first era in which ``amount`` can be withdrawn."""
 
 
 @PALLET.event
@@ -76,7 +78,9 @@ class Withdrawn(Record):
     """Unbonded stake was withdrawn to the free balance."""
 
     account: AccountId
+    """The staker."""
     amount: U63
+    """The units withdrawn."""
 
 
 @PALLET.event
@@ -84,7 +88,9 @@ class Validating(Record):
     """An account became a validator candidate."""
 
     account: AccountId
+    """The new candidate."""
     stake: U63
+    """Its stake, in units."""
 
 
 @PALLET.event
@@ -92,24 +98,31 @@ class Chilled(Record):
     """An account stopped being a validator candidate."""
 
     account: AccountId
+    """The former candidate."""
 
 
 @PALLET.event
 class Elected(Record):
-    """The next era's validators were elected. ``validators`` is their number, and ``total`` their stake."""
+    """The next era's validators were elected."""
 
     era: U63
+    """The era in which they will serve."""
     validators: U63
+    """Their number."""
     total: U63
+    """The sum of their stakes."""
 
 
 @PALLET.event
 class Slashed(Record):
-    """A stake was slashed: ``reward`` went to the reporter, the rest of ``amount`` to the treasury."""
+    """A stake was slashed."""
 
     account: AccountId
+    """The offender."""
     amount: U63
+    """The units taken."""
     reward: U63
+    """The units of ``amount`` that went to the reporter. The treasury got the rest."""
 
 
 # --- errors
