@@ -20,14 +20,14 @@ from solvent.cli.paths import UserPath
 from solvent.cli.stored_files import Stored, find_work_dirs, list_stored, list_unused_downloads
 from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
 from solvent.ml.submitter.engine.cache_limit import prune_weights
-from solvent.ml.workers.common.retention import close_ended, find_ended
-from solvent.ml.workers.common.task_folders import (
+from solvent.ml.workers.resources.task_folders import (
     CHECKPOINTS,
     delete_files,
     delete_task_folder,
     list_task_folders,
     read_end_time,
 )
+from solvent.ml.workers.service.retention import close_ended, find_ended
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import SolventError

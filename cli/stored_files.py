@@ -14,8 +14,8 @@ from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_files, measure_size
 from solvent.ml import training
 from solvent.ml.submitter.engine.cache_limit import list_weights, read_limit
-from solvent.ml.workers.common.limits import BLOBS
-from solvent.ml.workers.common.task_folders import CHECKPOINTS, list_task_folders, list_used_downloads, read_end_time
+from solvent.ml.workers.resources.limits import BLOBS
+from solvent.ml.workers.resources.task_folders import CHECKPOINTS, list_task_folders, list_used_downloads, read_end_time
 
 SUBMITTER_FOLDERS = ("tasks", "runs", "workloads", "compared", "verify", "replaced", "results")
 """What a submitter keeps in the data directory, besides its cache of weights."""

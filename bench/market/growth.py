@@ -20,9 +20,9 @@ from solvent.bench.market.harness.tasks import TRAINING, TaskPlan
 from solvent.bench.report import Progress, Report, Table
 from solvent.ml.adversaries.cheats import Forger, stay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks

@@ -40,7 +40,7 @@ from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root
-from solvent.ml.workers.common.activations import KEEP_VARIABLE
+from solvent.ml.workers.resources.activations import KEEP_VARIABLE
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.trees import Tree

@@ -34,7 +34,7 @@ def worker_arguments(folder: Path, role: str, url: str) -> list[str]:
 
 def watch_workers(folder: Path) -> Callable[[bytes, Task], bool]:
     """Return a test of whether these workers have finished with a task: they trained it, and have rechecked it."""
-    from solvent.ml.workers.common.result_cache import ResultCache, finished_note
+    from solvent.ml.workers.audit.result_cache import ResultCache, finished_note
 
     solver, notes = _account_of(folder, "solver"), ResultCache(_folder_of(folder, "whistleblower"))
     return lambda name, task: task.solver == solver and notes.read(name, finished_note(task)) is not None

@@ -15,7 +15,7 @@ from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     from solvent.ml.workers.cluster.coordinator import Cluster
-    from solvent.ml.workers.common.event_log import EventLog
+    from solvent.ml.workers.telemetry.event_log import EventLog
 
 SCHEDULER = "check --cluster, the scheduler and the TLS settings"
 STORAGE = "check that --cluster-storage exists and is writable, and for S3 check AWS's variables"
@@ -51,7 +51,7 @@ def open_cluster(options: dict[str, Any], name: str, journal: EventLog) -> Clust
 def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     """Check the scheduler, and the release, storage and kernels of each machine."""
     from solvent.ml.workers.cluster.storage import StorageFailed
-    from solvent.ml.workers.common.event_log import EventLog
+    from solvent.ml.workers.telemetry.event_log import EventLog
 
     journal = EventLog("check", stream=io.StringIO())
     try:

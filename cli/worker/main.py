@@ -41,8 +41,8 @@ from solvent.node.signals import get_stop_signals
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
-    from solvent.ml.workers.common.session import Session, Worker
     from solvent.ml.workers.registration import Offer
+    from solvent.ml.workers.service.session import Session, Worker
 
 
 def default_work_dir() -> Path:
@@ -238,7 +238,7 @@ def _choose_speed(session: Session, options: dict[str, Any]) -> int:
     """Return the operations per second to promise. At worst, all of a worker's tasks share its cores."""
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.exact.speed import measure_speed, promise_speed
-    from solvent.ml.workers.common.gpus import Gpus
+    from solvent.ml.workers.resources.gpus import Gpus
 
     if options["speed"] is not None:
         return int(options["speed"] * 10**9)
@@ -453,12 +453,12 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
-    from solvent.ml.workers.common.event_log import EventLog, format_error
-    from solvent.ml.workers.common.jobs import ThreadedJobs
-    from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
-    from solvent.ml.workers.common.monitor import Monitor
-    from solvent.ml.workers.common.session import Session, claim_folder, run
-    from solvent.ml.workers.common.wakeups import Notifications, WakeTimer
+    from solvent.ml.workers.resources.limits import Limits, default_memory, hold_memory, usable_disk
+    from solvent.ml.workers.service.jobs import ThreadedJobs
+    from solvent.ml.workers.service.monitor import Monitor
+    from solvent.ml.workers.service.session import Session, claim_folder, run
+    from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
+    from solvent.ml.workers.telemetry.event_log import EventLog, format_error
     from solvent.runtime.crypto import to_ss58
 
     require_cluster_options(options)

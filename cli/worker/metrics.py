@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from solvent.ml.workers.common.monitor import CAUSES, Monitor
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.monitor import CAUSES, Monitor
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.errors import SolventError
 
 PREFIX = "solvent_worker_"

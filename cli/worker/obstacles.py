@@ -12,8 +12,8 @@ from typing import Any
 
 from solvent.cli.output import say, show_amount
 from solvent.client import Client, RpcFailed
-from solvent.ml.workers.common.fines import read_fines
-from solvent.ml.workers.common.status_file import WRITE_SECONDS, read_status
+from solvent.ml.workers.telemetry.fines import read_fines
+from solvent.ml.workers.telemetry.status_file import WRITE_SECONDS, read_status
 from solvent.runtime.crypto import to_ss58
 
 ROLES = ("solver", "verifier", "whistleblower")

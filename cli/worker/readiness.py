@@ -230,7 +230,7 @@ def _check_disk(folder: Path, limit: int) -> Check:
 
 def _check_memory(limit: int | None) -> Check:
     """Compare free memory with the limit, which defaults to three quarters of the total."""
-    from solvent.ml.workers.common.limits import default_memory
+    from solvent.ml.workers.resources.limits import default_memory
 
     free = available_memory()
     wanted = limit or default_memory()

@@ -24,9 +24,9 @@ from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, tasks

@@ -17,9 +17,9 @@ from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers
 from solvent.runtime.vm.tolerance import MAGNITUDE

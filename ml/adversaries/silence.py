@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from solvent.client import Outcome
 from solvent.ml.adversaries.garbling import garble as garble_move
 from solvent.ml.adversaries.strategies import GARBLING, become, falls_silent_at
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError

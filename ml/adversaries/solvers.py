@@ -11,8 +11,8 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.replay import State, StepRunner
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import Task

@@ -14,7 +14,7 @@ from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.tolerance_reports import Reporter
 from solvent.ml.workers.audit.witnesses import Witness, secret_of
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import profiles, proofs, reports, tasks
 from solvent.runtime.pallets.profiles import Profile

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from solvent.ml.workers.common.session import Chain
+from solvent.ml.workers.service.session import Chain
 from solvent.runtime.pallets import balances, workers
 from solvent.runtime.pallets.proofs.rewards import spoils_share
 from solvent.runtime.pallets.tasks import TOLERANT, Task, replayed_gas

@@ -9,10 +9,10 @@ from solvent.amounts import format_amount
 from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefused, WaitTimedOut
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
-from solvent.ml.workers.common.compute import Supply
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.limits import UNLIKELY_REACHED
-from solvent.ml.workers.common.session import CallFailed, Chain, HasLeft, Session
+from solvent.ml.workers.resources.compute import Supply
+from solvent.ml.workers.resources.limits import UNLIKELY_REACHED
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers

@@ -28,24 +28,24 @@ from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.admission.declining import prepare_or_decline
+from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.contest_report import answer_reports, find_next_accusation
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.withheld_checkpoints import deliver
-from solvent.ml.workers.common.declining import prepare_or_decline
-from solvent.ml.workers.common.dispute_limits import require_playable
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.lazy_upload import LazyUploader
-from solvent.ml.workers.common.limits import TaskRefused
-from solvent.ml.workers.common.metrics import TaskProgress
-from solvent.ml.workers.common.own_start import find_own_start, link_start
-from solvent.ml.workers.common.private_tasks import blobs_of, find_readers, naming_of
-from solvent.ml.workers.common.publishing import Heartbeats, Publisher
-from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.strategy import HasStrategy, Strategy
-from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
-from solvent.ml.workers.common.training import Trainer
+from solvent.ml.workers.inputs.own_start import find_own_start, link_start
+from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers, naming_of
+from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
+from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.session import CallFailed, Session
+from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.solving.lazy_upload import LazyUploader
+from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
+from solvent.ml.workers.solving.training import Trainer
+from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse, explain_risk
 from solvent.pacing import due_at
 from solvent.runtime.codec import replace as change

@@ -19,8 +19,8 @@ from solvent.ml.tolerant.measuring import Meter
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, State
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters

@@ -11,18 +11,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
+from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
+from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.profile_duties import continue_profile, profile_stage
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
-from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
-from solvent.ml.workers.common.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.common.dispute_limits import require_playable
-from solvent.ml.workers.common.limits import TaskRefused
-from solvent.ml.workers.common.session import Session, read_options
-from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
+from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.pacing import due_at
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey

@@ -14,18 +14,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from solvent.ml.workers.admission.declining import downloading_before
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.jackpot_bets import Bettor
 from solvent.ml.workers.audit.profile_duties import question_profile
+from solvent.ml.workers.audit.result_cache import ResultCache, finished_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
-from solvent.ml.workers.common.declining import downloading_before
-from solvent.ml.workers.common.private_tasks import can_read, find_readers
-from solvent.ml.workers.common.result_cache import ResultCache, finished_note
-from solvent.ml.workers.common.session import Session, read_options
-from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
+from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
 from solvent.ml.workers.registration import report_end
+from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof

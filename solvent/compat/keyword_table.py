@@ -456,52 +456,52 @@ RENAMED_KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
         "Cluster.allocate": {"task": "task_id"},
         "RemoteAllocation": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.base_models": {
+    "solvent.ml.workers.inputs.base_models": {
         "BaseModel": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.compute": {
+    "solvent.ml.workers.resources.compute": {
         "Compute.allocation": {"task": "task_id"},
         "Compute.hold": {"tasks": "task_ids"},
         "Compute.allocate": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.gpus": {
+    "solvent.ml.workers.resources.gpus": {
         "Gpus.allocate": {"task": "task_id"},
         "GpuAllocation": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.jobs": {
+    "solvent.ml.workers.service.jobs": {
         "Jobs.run": {"task": "task_id"},
         "ThreadedJobs.free_slot": {"task": "task_id"},
         "ThreadedJobs.run": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.lazy_upload": {
+    "solvent.ml.workers.solving.lazy_upload": {
         "LazyUploader.takes": {"materials": "task_inputs"},
         "LazyUploader.bring": {"names": "task_ids"},
     },
-    "solvent.ml.workers.common.limits": {
+    "solvent.ml.workers.resources.limits": {
         "Reservations.hold": {"tasks": "task_ids"},
         "Reservations.admit": {"task": "task_id"},
         "Reservations.working": {"task": "task_id"},
         "Reservations.keep": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.private_tasks": {
+    "solvent.ml.workers.inputs.private_tasks": {
         "find_readers": {"task": "task_id"},
         "can_read": {"task": "task_id"},
         "blobs_of": {"task": "task_id"},
         "naming_of": {"task": "task_id"},
         "find_keys": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.result_cache": {
+    "solvent.ml.workers.audit.result_cache": {
         "ResultCache.read": {"task": "task_id"},
         "ResultCache.write": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.session": {
+    "solvent.ml.workers.service.session": {
         "Session.hold": {"names": "task_ids"},
         "read_options": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.task_inputs": {
+    "solvent.ml.workers.inputs.task_inputs": {
         "fetch_task_inputs": {"task": "task_id"},
     },
-    "solvent.ml.workers.common.training": {
+    "solvent.ml.workers.solving.training": {
         "initial_state": {"materials": "task_inputs"},
     },
     "solvent.ml.workers.registration": {

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.training import Trainer
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.solving.training import Trainer
 from solvent.runtime.pallets import disputes, proofs
 from tests.scenarios.market import Market
 from tests.scenarios.tiny import tiny_task

@@ -16,8 +16,8 @@ from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_size
 from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.training.checkpoints.store import checkpoint_name
-from solvent.ml.workers.common.session import claim_folder
-from solvent.ml.workers.common.task_folders import DOWNLOADS, TaskDownloads, close_task_folder, open_task_folder
+from solvent.ml.workers.resources.task_folders import DOWNLOADS, TaskDownloads, close_task_folder, open_task_folder
+from solvent.ml.workers.service.session import claim_folder
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import tasks

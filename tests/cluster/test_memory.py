@@ -20,7 +20,7 @@ from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import MAX_INTERRUPTIONS, Cluster
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.job import DataSource, Field
 from tests.cluster.conftest import Dask

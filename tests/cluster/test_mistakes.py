@@ -21,7 +21,7 @@ from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.connection import ClusterFailed, connect
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.telemetry.event_log import EventLog
 from tests.cluster.conftest import Dask, make_certificate
 from tests.support.waiting import until
 

@@ -55,7 +55,7 @@ if __name__ == "__main__":
 PAUSING_SOLVER = """
 import os, signal
 from solvent.cli.main import main
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.telemetry.event_log import EventLog
 
 def log_and_pause(self, name, log=EventLog.event, /, **fields):
     log(self, name, **fields)

@@ -22,8 +22,8 @@ from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.workers.cluster import machine
 from solvent.ml.workers.cluster.messages import pack
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.gpus import measure_reservation
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.resources.gpus import measure_reservation
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import disputes, workers

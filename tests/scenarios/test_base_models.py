@@ -34,7 +34,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.training.weights.base_files import Search
-from solvent.ml.workers.common.limits import BLOBS
+from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workloads.shards import Shards
 from solvent.node.config import development_genesis
 from solvent.node.keystore import SeedSigner

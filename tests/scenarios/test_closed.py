@@ -26,8 +26,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed

@@ -33,9 +33,9 @@ from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
-from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
-from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
+from solvent.ml.workers.resources.limits import BLOBS as DOWNLOADS
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58

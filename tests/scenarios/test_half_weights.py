@@ -31,8 +31,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs
 from solvent.ml.training.weights.weight_cache import cache_folder
-from solvent.ml.workers.common.session import claim_folder
-from solvent.ml.workers.common.task_inputs import fetch_task_inputs
+from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
+from solvent.ml.workers.service.session import claim_folder
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.releases.versions import draft_version

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.training.proof import fetch_manifest, fetch_state
-from solvent.ml.workers.common.training import Trainer
+from solvent.ml.workers.solving.training import Trainer
 from solvent.runtime.pallets import proofs, treasury
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import INTERVAL, STEPS, tiny_task

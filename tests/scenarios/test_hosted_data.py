@@ -10,7 +10,7 @@ import pytest
 
 from solvent.downloads.url_policy import Reach
 from solvent.errors import BlobFailed, FetchFailed
-from solvent.ml.workers.common.task_inputs import fetch_task_inputs
+from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import tasks

@@ -11,7 +11,7 @@ import pytest
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
-from solvent.ml.workers.common.session import Worker
+from solvent.ml.workers.service.session import Worker
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.ml.workers.whistleblower import Whistleblower

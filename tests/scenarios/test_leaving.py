@@ -9,8 +9,8 @@ import pytest
 
 from solvent.cli.worker.leave import leave
 from solvent.client import Client
-from solvent.ml.workers.common.session import HasLeft, run
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import HasLeft, run
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.pallets import workers
 from tests.scenarios.market import BOND, Market

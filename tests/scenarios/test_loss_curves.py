@@ -14,7 +14,7 @@ from solvent.cli.task import losses as command
 from solvent.following import fetch_losses
 from solvent.ml.training.checkpoints.loss_log import LOSS_FILE, LossLog
 from solvent.ml.training.replay import StepRunner
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.curves import UNKNOWN_LOSS
 from tests.runtime.market import market as pallets

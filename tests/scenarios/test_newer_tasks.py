@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.workers.common.limits import TaskRefused
+from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.releases.versions import newest_sealed

@@ -12,12 +12,12 @@ import pytest
 from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.chain.storage.views import Layer
 from solvent.ml.training.checkpoints.store import checkpoint_name
-from solvent.ml.workers.common import retention
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.limits import BLOBS, Limits, Need, NoRoom
-from solvent.ml.workers.common.retention import KEPT_SECONDS, Sweeper
-from solvent.ml.workers.common.session import Worker, run
-from solvent.ml.workers.common.task_folders import DOWNLOADS, ENDED, KEY_FILE, list_task_folders
+from solvent.ml.workers.resources.limits import BLOBS, Limits, Need, NoRoom
+from solvent.ml.workers.resources.task_folders import DOWNLOADS, ENDED, KEY_FILE, list_task_folders
+from solvent.ml.workers.service import retention
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.retention import KEPT_SECONDS, Sweeper
+from solvent.ml.workers.service.session import Worker, run
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.tasks.storage import LIVE
 from tests.scenarios.market import BALANCES, Market

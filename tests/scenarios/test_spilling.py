@@ -12,8 +12,8 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.ml.exact.backend import allocate
-from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Reservations
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.resources.limits import Limits, Need, NoRoom, Reservations
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.parameters import TOKEN

@@ -18,9 +18,9 @@ from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
-from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.session import CallFailed, Session
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import blobs, disputes, proofs, tasks

@@ -38,8 +38,8 @@ from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError, layout_of
 from solvent.ml.training.transfers import put_tensors
 from solvent.ml.workers.audit.withheld_checkpoints import size_of
-from solvent.ml.workers.common.own_start import find_own_start
-from solvent.ml.workers.common.private_tasks import KEY_FILE
+from solvent.ml.workers.inputs.own_start import find_own_start
+from solvent.ml.workers.inputs.private_tasks import KEY_FILE
 from solvent.runtime import commitments
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets.tasks.programs import check_bytes

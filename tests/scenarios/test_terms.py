@@ -10,8 +10,8 @@ import pytest
 from solvent.cli.worker.status import read_eligibilities
 from solvent.client import Client
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
-from solvent.ml.workers.common.session import HasLeft
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import HasLeft
 from solvent.ml.workers.solver import Solver
 from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime.crypto import to_ss58

@@ -12,7 +12,7 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.replay import Runner, State
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.runtime.pallets import disputes, proofs, reports
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.vm.job import Job

@@ -65,7 +65,7 @@ def test_every_part_of_a_printer_takes_strings_as_text() -> None:
 @pytest.mark.extended
 def test_the_events_of_a_run_and_a_workers_log_are_escaped(capsys: pytest.CaptureFixture[str]) -> None:
     from solvent.ml.submitter.events import Display, TaskReplaced
-    from solvent.ml.workers.common.event_log import EventLog
+    from solvent.ml.workers.telemetry.event_log import EventLog
 
     Display()(TaskReplaced("mnist", "\x1b[2J\n"))
     for as_json in (False, True):

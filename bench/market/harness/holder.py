@@ -14,7 +14,7 @@ from solvent.bench.market.harness.connection import Connection
 from solvent.client import BlobFailed
 from solvent.ml.adversaries.silence import KeptSilent
 from solvent.ml.adversaries.strategies import HONEST
-from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.units import UnitHasher
 from solvent.node.blobs.validator import ValidatorHolder

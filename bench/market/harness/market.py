@@ -17,12 +17,12 @@ from solvent.ml.adversaries.silence import KeptSilent, with_silence
 from solvent.ml.adversaries.strategies import HONEST, SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.jobs import Jobs, Work
-from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits
-from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits
+from solvent.ml.workers.service.jobs import Jobs, Work
+from solvent.ml.workers.service.session import Session, Worker
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.verifier import Verifier
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import system, tasks

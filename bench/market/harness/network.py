@@ -23,9 +23,9 @@ from solvent.bench.market.harness.node_line import NodeConnection
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
-from solvent.ml.workers.common.event_log import EventLog, format_error
-from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
-from solvent.ml.workers.common.session import Worker
+from solvent.ml.workers.service.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
+from solvent.ml.workers.service.session import Worker
+from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer, validator_genesis
 from solvent.node.simulation.machine import Machine, MachineConfig
@@ -193,7 +193,7 @@ class NetworkMarket(SimulatedWorld, Market):
 class Turns(InlineJobs):
     """Runs a worker's jobs in its turns, so that a scenario is the same every time. Mutable.
 
-    A job that fails is tried again after a pause that doubles, as `solvent.ml.workers.common.jobs.ThreadedJobs` has it.
+    A job that fails is tried again after a pause that doubles, as in `solvent.ml.workers.service.jobs.ThreadedJobs`.
     """
 
     market: NetworkMarket
@@ -202,7 +202,7 @@ class Turns(InlineJobs):
     """Task -> (seconds, until when)."""
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
-        """See `solvent.ml.workers.common.jobs.Jobs`."""
+        """See `solvent.ml.workers.service.jobs.Jobs`."""
         pause, until = self._pauses.get(task, (FIRST_PAUSE / 2, 0.0))
         if self.market.now < until:
             return False

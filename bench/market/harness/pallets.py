@@ -28,9 +28,9 @@ from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnesses import Witness
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.jobs import Jobs
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.jobs import Jobs
+from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import caps, proofs, proxy, system
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS

@@ -33,12 +33,12 @@ from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.event_log import EventLog, Field, format_error
-from solvent.ml.workers.common.jobs import Work
-from solvent.ml.workers.common.limits import BLOBS
-from solvent.ml.workers.common.session import HasLeft, Session, Worker
-from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.resources.limits import BLOBS
+from solvent.ml.workers.service.jobs import Work
+from solvent.ml.workers.service.session import HasLeft, Session, Worker
+from solvent.ml.workers.solving.training import initial_state
+from solvent.ml.workers.telemetry.event_log import EventLog, Field, format_error
 from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record

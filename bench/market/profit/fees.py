@@ -15,7 +15,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.profit.findings import COSTLY_DEMANDS, SLACK, Fault
 from solvent.bench.market.profit.world import SUBMITTER, World
-from solvent.ml.workers.common.demand_costs import compute_prepaid_fees
+from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees
 from solvent.runtime.pallets import blobs, disputes, tasks
 from solvent.runtime.pallets.transaction_payment import prepaid_reason
 from solvent.runtime.pallets.workers.bonds import tab_reason

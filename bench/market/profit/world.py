@@ -24,8 +24,8 @@ from solvent.bench.market.harness.tasks import Order, TaskPlan, build_task, pric
 from solvent.bench.market.profit.strategies import LARGE_BOND, Setting
 from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import Session, Worker
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.governance_parameters import first_figures

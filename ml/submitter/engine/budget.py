@@ -193,7 +193,7 @@ def price_demand(client: Client, task_id: bytes) -> int:
 
 def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
     """Return the most that a call pays in advance for the fees of its answer."""
-    from solvent.ml.workers.common.demand_costs import compute_prepaid_fees  # the workers are slow to import
+    from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees  # the workers are slow to import
 
     return _allow_for_rise(compute_prepaid_fees(client, call))
 

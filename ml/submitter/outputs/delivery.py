@@ -36,9 +36,9 @@ from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.session import CallFailed, Session, read_options
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.session import CallFailed, Session, read_options
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError

@@ -434,7 +434,7 @@ class _CachedBlobs:
     may_map: bool = False
 
     def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
-        from solvent.ml.workers.common.start_state import fetch_cached
+        from solvent.ml.workers.inputs.start_state import fetch_cached
 
         folder = kept_folder() / self.task_id.hex()
         if self.stores_downloads or (folder / root.hex()).exists():

@@ -16,9 +16,9 @@ from solvent.machine.directories import data_path
 from solvent.ml.submitter.engine.retry import repeat
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
-from solvent.ml.workers.common.event_log import EventLog, Field
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.session import Session, claim_folder
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.session import Session, claim_folder
+from solvent.ml.workers.telemetry.event_log import EventLog, Field
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)

@@ -19,8 +19,8 @@ from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays, choose_segments, count_segments
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, has_challenges, require_bond
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
-from solvent.ml.workers.common.private_tasks import find_readers
-from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.inputs.private_tasks import find_readers
+from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import disputes, proofs, tasks

@@ -6,15 +6,15 @@ from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
+from solvent.ml.workers.admission.dispute_limits import TooSlow, require_playable
 from solvent.ml.workers.audit.commit_reveal import contest_passes
 from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.noise_profiles import Profiler
+from solvent.ml.workers.audit.players import Players
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.tolerance_reports import Reporter
-from solvent.ml.workers.common.dispute_limits import TooSlow, require_playable
-from solvent.ml.workers.common.players import Players
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes

@@ -12,8 +12,8 @@ from itertools import product
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.workers.audit.magnitude_checks import Misstated
-from solvent.ml.workers.common.result_cache import ResultCache
-from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.audit.result_cache import ResultCache
+from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
 from solvent.runtime.pallets.profiles import Profile, ProfileKey

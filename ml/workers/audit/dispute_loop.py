@@ -14,7 +14,7 @@ from functools import partial
 from typing import Protocol
 
 from solvent.ml.dispute import Challenger
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal

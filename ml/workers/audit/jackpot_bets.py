@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import require_bond
 from solvent.ml.workers.audit.witnesses import secret_of
-from solvent.ml.workers.common.session import Session, read_options
+from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.jackpot.calls import compute_fee

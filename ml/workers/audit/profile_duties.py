@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from solvent.ml.workers.admission.declining import prepare_or_decline
+from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
-from solvent.ml.workers.common.declining import prepare_or_decline
-from solvent.ml.workers.common.dispute_limits import require_playable
-from solvent.ml.workers.common.private_tasks import can_read
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.inputs.private_tasks import can_read
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import profiles, tasks
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
 from solvent.runtime.pallets.tasks import Task

@@ -11,10 +11,10 @@ from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.workers.audit.result_cache import ResultCache
 from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
-from solvent.ml.workers.common.result_cache import ResultCache
-from solvent.ml.workers.common.session import Session, read_options
-from solvent.ml.workers.common.task_inputs import TaskInputs, fetch_task_inputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
+from solvent.ml.workers.service.session import Session, read_options
 from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks

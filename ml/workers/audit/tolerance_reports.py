@@ -17,7 +17,7 @@ from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.replaying import Replayer
-from solvent.ml.workers.common.session import CallFailed
+from solvent.ml.workers.service.session import CallFailed
 from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.disputes import Dispute

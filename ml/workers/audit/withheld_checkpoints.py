@@ -29,9 +29,9 @@ from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_c
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
-from solvent.ml.workers.common.private_tasks import blobs_of, find_keys
-from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.proofs import Audit
 from solvent.runtime.pallets.proofs.witness import witness_leaves

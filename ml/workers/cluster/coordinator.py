@@ -28,10 +28,10 @@ from solvent.ml.workers.cluster.machine import GPU, GPU_MEMORY, MEMORY, PLAYERS,
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.segments import SegmentRunner
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
-from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.gpus import measure_reservation
-from solvent.ml.workers.common.tolerant_runner import TolerantRunner
+from solvent.ml.workers.resources.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
+from solvent.ml.workers.resources.gpus import measure_reservation
+from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
 
 T = TypeVar("T")

@@ -16,13 +16,13 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import measure_speed
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.large_arrays import MAPPED_PAGES_COUNT
+from solvent.ml.workers.audit.players import suspend
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
-from solvent.ml.workers.common.compute import Compute
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.gpus import Gpus, open_compute
-from solvent.ml.workers.common.players import suspend
-from solvent.ml.workers.common.tolerant_runner import TolerantRunner
+from solvent.ml.workers.resources.compute import Compute
+from solvent.ml.workers.resources.gpus import Gpus, open_compute
+from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"

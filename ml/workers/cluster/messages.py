@@ -20,8 +20,8 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.tensors import DTYPES
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.service.session import Session
 
 INLINE_BYTES = 64
 """Tensors up to this size, such as losses, stay in the pickle."""

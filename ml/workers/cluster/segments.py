@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from solvent.ml.training.replay import State, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.tolerant_runner import TolerantRunner
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 
 
 class SegmentRunner:

@@ -20,8 +20,8 @@ from solvent.cli.node.main import warn_of_outdated_runtime
 from solvent.cli.root import solvent
 from solvent.client import Client
 from solvent.connection import outdated_runtime
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.session import Session, run
+from solvent.ml.workers.service.session import Session, run
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.node import networks
 from solvent.node.networks import LATEST
 from solvent.runtime.codec import encode

@@ -17,10 +17,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from solvent.cli.worker import main as worker
 from solvent.cli.worker.earnings import collect_earnings, print_earnings
 from solvent.cli.worker.metrics import MetricsPortTaken, serve_metrics
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.limits import Limits, Need
-from solvent.ml.workers.common.metrics import TaskProgress
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.resources.limits import Limits, Need
+from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.rpc.index.earnings import PREPAID
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58

@@ -29,7 +29,7 @@ from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.replay import Inputs
-from solvent.ml.workers.common import task_inputs
+from solvent.ml.workers.inputs import task_inputs
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS, Settlement

@@ -17,10 +17,10 @@ from solvent.ml.adversaries.solvers import DeviantSolver
 from solvent.ml.adversaries.strategies import HONEST, SOLVER
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.adversaries.whistleblowers import ShamWhistleblower, whistleblower_strategy
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.verifier import Verifier
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import tasks

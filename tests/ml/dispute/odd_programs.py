@@ -19,9 +19,9 @@ from solvent.ml.training.datasets.data import build_data_top
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.compute import Compute
-from solvent.ml.workers.common.players import Players
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.audit.players import Players
+from solvent.ml.workers.resources.compute import Compute
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.dispute.game import apply_move, open_game, turn

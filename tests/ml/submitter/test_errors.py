@@ -6,7 +6,7 @@ import pytest
 
 from solvent import errors as client_errors
 from solvent.ml.submitter import errors
-from solvent.ml.workers.common.event_log import format_error
+from solvent.ml.workers.telemetry.event_log import format_error
 
 
 @pytest.mark.filterwarnings("error")

@@ -23,16 +23,16 @@ from solvent.cli.worker.obstacles import read_processes
 from solvent.cli.worker.status import print_status, status_document
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.adversaries.cheats import solver_strategy
-from solvent.ml.workers.common import monitor as monitors
-from solvent.ml.workers.common import session as sessions
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.jobs import ThreadedJobs
-from solvent.ml.workers.common.monitor import Monitor
-from solvent.ml.workers.common.publishing import Heartbeats
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.registration import Offer, refresh_registration
+from solvent.ml.workers.service import monitor as monitors
+from solvent.ml.workers.service import session as sessions
+from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.monitor import Monitor
+from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.solving.publishing import Heartbeats
+from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.ml.workers.telemetry.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.verifier import Verifier
 from solvent.node.config import development_genesis
 from solvent.node.service import Node

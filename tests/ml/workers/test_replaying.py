@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from solvent.ml.training.checkpoints.store import CheckpointStore
-from solvent.ml.workers.common.task_inputs import TaskInputs
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from tests.scenarios.market import Market
 from tests.scenarios.tiny import tiny_task
 

@@ -12,7 +12,7 @@ import torch
 import solvent.ml.workers.tolerant_training
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.event_log import EventLog
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.tolerance import PARTS, Judgement

@@ -15,8 +15,8 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan, key_of
 from solvent.connection import blobs as downloads
 from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.ml.workers.admission.declining import SPARE_BLOCKS, downloading_before
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.common.declining import SPARE_BLOCKS, downloading_before
 from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.blobs.test_markets import phase

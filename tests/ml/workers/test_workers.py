@@ -14,12 +14,12 @@ from solvent.client import NodeUnreachable, SubmissionRefused
 from solvent.errors import InsufficientBalance
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import ArtifactError
-from solvent.ml.workers.common import training
-from solvent.ml.workers.common.event_log import EventLog
-from solvent.ml.workers.common.session import CallFailed, FolderInUse, Session, claim_folder, run
-from solvent.ml.workers.common.task_inputs import fetch_inputs
+from solvent.ml.workers.inputs.task_inputs import fetch_inputs
 from solvent.ml.workers.registration import BondNotPossible, Offer, OfferNotPossible, ensure_registered
+from solvent.ml.workers.service.session import CallFailed, FolderInUse, Session, claim_folder, run
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.solving import training
+from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import ProgramError

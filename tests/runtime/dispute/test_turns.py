@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from solvent.ml.workers.audit.dispute_loop import MAX_MOVES_AT_ONCE, play_disputes
-from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes
 from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, DisputeMarket

@@ -10,7 +10,7 @@ import pytest
 
 from solvent.machine import resources
 from solvent.machine.resources import available_memory, count_cores, total_memory
-from solvent.ml.workers.common.limits import default_memory
+from solvent.ml.workers.resources.limits import default_memory
 
 MIB = 2**20
 V2 = "30 25 0:26 {root} {folder}/fs rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate"

@@ -27,11 +27,11 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.task_inputs import TaskInputs
-from solvent.ml.workers.common.training import initial_state
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.blobs.test_markets import (

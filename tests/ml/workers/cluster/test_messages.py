@@ -19,8 +19,8 @@ from solvent.ml.workers.cluster.machine import Resident, Setup
 from solvent.ml.workers.cluster.messages import Unpacker, pack
 from solvent.ml.workers.cluster.segments import train_steps
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
-from solvent.ml.workers.common.compute import Allocation
-from solvent.ml.workers.common.limits import Limits, Need, NoRoom, Reservations
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.resources.limits import Limits, Need, NoRoom, Reservations
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.vm.schedule import compute_schedule
 from tests.cli.worker.test_worker import session_of

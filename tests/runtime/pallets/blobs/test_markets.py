@@ -15,8 +15,8 @@ from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.chain.rules import rules_of_block
 from solvent.errors import WaitTimedOut
 from solvent.ml.training.proof import read_manifest
-from solvent.ml.workers.common.demand_costs import compute_answer_fee
-from solvent.ml.workers.common.limits import Limits
+from solvent.ml.workers.admission.demand_costs import compute_answer_fee
+from solvent.ml.workers.resources.limits import Limits
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.pallets import balances, blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.pallets.disputes.fees import compute_receipt_fees

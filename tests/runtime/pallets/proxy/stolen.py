@@ -12,7 +12,7 @@ from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Overrides, Rules, build_call
 from solvent.keys import ProxySeed
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.runtime import registry
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import caps, disputes, proxy, system, tasks, workers

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from solvent.keys import ProxySeed
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.service.session import Session
 from solvent.proxies import batch_all
 from solvent.rpc.causes import find_cause
 from solvent.rpc.views.disputes import recall

@@ -11,8 +11,8 @@ from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.exact.executor import Executor, Step
-from solvent.ml.workers.common.activations import KEEP_VARIABLE, choose_schedule
-from solvent.ml.workers.common.limits import Need
+from solvent.ml.workers.resources.activations import KEEP_VARIABLE, choose_schedule
+from solvent.ml.workers.resources.limits import Need
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import system, tasks, workers

@@ -1,1 +1,0 @@
-"""Code that all worker roles share: the chain connection, files, resource limits and jobs."""

@@ -1,0 +1,1 @@
+"""Fetching, decrypting and checking a task's programs, data and start state."""

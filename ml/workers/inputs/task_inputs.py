@@ -1,0 +1,284 @@
+"""A task's programs and data in a worker, fetched once and checked against the spec's roots.
+
+Programs come from the chain, samples and step scalars from the blob store, or from where somebody hosts them
+(`solvent.ml.workers.inputs.hosted_data`); so does the state that a task starts from
+(`solvent.ml.workers.inputs.start_state`). Downloads are kept in the worker's folder under their blob root, bounded by
+what the spec says they hold before the first byte is read; `solvent.ml.workers.resources.limits` counts what they take.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Protocol
+
+import numpy as np
+
+from solvent.connection.blobs import root_of_file
+from solvent.machine.resources import count_cores
+from solvent.ml.dispute.costs import Workload
+from solvent.ml.exact.executor import Executor
+from solvent.ml.training.checkpoints.partial_checkpoints import (
+    Elsewhere,
+    PartialCheckpointStore,
+    is_worth_listing,
+    refuse_omitted,
+)
+from solvent.ml.training.checkpoints.store import CheckpointStore
+from solvent.ml.training.datasets.data import build_data_top
+from solvent.ml.training.proof import Blobs, state_layout
+from solvent.ml.training.replay import Inputs, Runner, StepRunner
+from solvent.ml.training.tensor_files import file_limit, map_tensors
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.weights.start_weights import find_sources, find_untouched
+from solvent.ml.workers.inputs.hosted_data import HostedBlobs
+from solvent.ml.workers.inputs.own_start import find_own_start
+from solvent.ml.workers.inputs.private_tasks import blobs_of
+from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
+from solvent.ml.workers.resources.activations import choose_schedule
+from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, compute_need, data_layout
+from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
+from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
+from solvent.ml.workers.service.session import Session, read_options
+from solvent.runtime import codec
+from solvent.runtime.commitments import tensor_bytes, tensor_root
+from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.reports.claims import count_replays
+from solvent.runtime.pallets.tasks import TaskSpec, segment_job
+from solvent.runtime.pallets.tasks.pricing import scalar_bytes
+from solvent.runtime.releases.versions import worker_version
+from solvent.runtime.trees import PADDING
+from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
+from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.schedule import Schedule
+
+MIN_OMITTED_SHARE = 1 / 16
+"""Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
+(`solvent.ml.training.checkpoints.full_checkpoints`)."""
+
+
+@dataclass(frozen=True)
+class TaskInputs:
+    """A task's programs and data, ready to be computed.
+
+    ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
+    ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
+    then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
+    worker of release 0.1.0 can be drawn for it. It has a ``schedule`` only with the option ``recompute``: otherwise a
+    dispute's clocks leave no time to compute values again, so they are kept. ``workloads`` are what its
+    disputes can be about.
+    """
+
+    task: bytes
+    spec: TaskSpec
+    program: CheckedProgram
+    init_program: CheckedProgram | None
+    inputs: Inputs
+    folder: Path
+    threads: int = 1
+    allocation: Allocation = field(default_factory=Allocation)
+    replays: int = 0
+    start_state: StartState | None = None
+    may_be_lean: bool = False
+    schedule: Schedule | None = None
+    workloads: Sequence[Workload] = ()
+
+    def start(self) -> Tensors:
+        """Return the state that the task starts from; no tensors, if there is none."""
+        return self.start_state.read() if self.start_state else {}
+
+    def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
+        """Return the tensors that a checkpoint leaves out."""
+        return self.start_state.find(wanted) if self.start_state else refuse_omitted(wanted)
+
+    @cached_property
+    def left_out(self) -> Sequence[Elsewhere]:
+        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes, if
+        they are at least `MIN_OMITTED_SHARE` of the state."""
+        if self.start_state is None or not self.may_be_lean:
+            return ()
+        places = {tensor.name: tensor for tensor in self.start_state.places}
+        untouched = find_untouched(self.program)
+        sources = find_sources(self.init_program or self.program)
+        frozen = []
+        for name in sorted(untouched):
+            if sources.get(name) in places:
+                tensor = codec.replace(places[sources[name]], name=name)
+                if is_worth_listing(tensor):
+                    frozen.append(tensor)
+        frozen_bytes = sum(tensor_bytes(tensor.dtype, tensor.shape) for tensor in frozen)
+        state_bytes = sum(tensor_bytes(*kind) for kind in self.layout.values())
+        return frozen if frozen_bytes >= MIN_OMITTED_SHARE * state_bytes else ()
+
+    @property
+    def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:
+        """Names, dtypes and shapes of the training state."""
+        return state_layout(self.program)
+
+    @property
+    def store(self) -> CheckpointStore:
+        return PartialCheckpointStore(self.folder, self.layout, self.find)
+
+    @cached_property
+    def trainer(self) -> StepRunner:
+        """The runner of training steps (segments from 1 on)."""
+        return self._runner(self.program, 1, self.threads)
+
+    @cached_property
+    def initializer(self) -> StepRunner:
+        """The runner of the init program (segment 0), if there is one."""
+        assert self.init_program is not None
+        return self._runner(self.init_program, 0, 1)
+
+    @cached_property
+    def learner(self) -> Runner:
+        """The runner that a solver trains with: ordinary PyTorch kernels if the task allows them."""
+        if self.spec.mode != tasks.TOLERANT:
+            return self.trainer
+        return TolerantRunner(self.program, self._job(1), self.inputs, self.spec.precision, self.allocation)
+
+    def reserve(self) -> None:
+        """Set GPU memory aside for training or replaying, before the job is accepted. Raises `NoGpuMemory`."""
+        segments = (1, 0) if self.init_program else (1,)
+        self.allocation.reserve(lambda: [self.runner(segment).executor for segment in segments])
+
+    def runner(self, segment: int) -> StepRunner:
+        return self.trainer if segment else self.initializer
+
+    def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
+        recompute: Schedule | bool = self.schedule is not None
+        if segment and self.schedule:  # it is the training program's; the init program's executor finds its own
+            recompute = self.schedule
+        executor = Executor(program, backend=self.allocation.backend(threads), recompute=recompute)
+        return StepRunner(program, self._job(segment), self.inputs, executor=executor)
+
+    def _job(self, segment: int) -> Job:
+        """A job with the task's seed, data and scalars; its start state does not matter to a runner."""
+        return segment_job(self.spec, (PADDING[0],) * (segment + 1), segment)
+
+
+class FileBlobs(Blobs, Protocol):
+    """Blobs that may be larger than the memory."""
+
+    def save_blob(self, root: bytes, path: Path, max_bytes: int = ...) -> None: ...
+
+
+def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
+    """Return a blob's verified file in the cache folder, fetching it if necessary."""
+    path = cache / root.hex()
+    if not path.exists() or path.stat().st_size > limit or root_of_file(path) != root:
+        blobs.save_blob(root, path, limit)
+    return path
+
+
+def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
+    """Fetch the task's samples and step scalars, and check them against its spec. Raises `ArtifactError`."""
+    layout: Layout = data_layout(spec)
+    fields = map_tensors(fetch_file(blobs, spec.data_blob, file_limit(layout), cache), layout)
+    data_top = build_data_top(fields, spec.data.fields)
+    if data_top.root != spec.data.root:
+        raise ArtifactError(f"the data blob does not hold the samples of root {spec.data.root.hex()}")
+    size = scalar_bytes(spec)
+    table = fetch_cached(blobs, spec.scalars_blob, size, cache) if size else b""
+    if len(table) != size or tensor_root(table) != spec.scalars_root:
+        raise ArtifactError(f"the scalars blob does not hold the table of root {spec.scalars_root.hex()}")
+    scalars = np.frombuffer(table, "<f4").reshape(spec.scalar_rows, len(spec.scalar_names))
+    return Inputs(fields, scalars, data_top)
+
+
+def fetch_task_inputs(
+    session: Session, task_id: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
+) -> TaskInputs:
+    """Fetch a task's programs, samples and scalars, reserving space before anything large is downloaded.
+
+    A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
+    ``is_taken``, or if it needs a newer runtime version than this release supports.
+    """
+    needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
+    supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
+    if needed > supported:
+        raise TaskRefused(
+            f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
+            "install a newer one"
+        )
+    program = _read_program(session, spec.program)
+    init_program = _read_program(session, spec.init_program) if spec.init_program else None
+    claims = [(program, spec.checkpoint_interval)]
+    if init_program is not None:
+        claims.append((init_program, 1))
+    distance_program = None
+    if spec.mode == tasks.TOLERANT:
+        audit_programs = session.chain.read(tasks.AUDIT_PROGRAMS, task_id)
+        claims.append((_read_program(session, audit_programs.perturbed), spec.checkpoint_interval))
+        distance_program = _read_program(session, audit_programs.distance)
+        claims.append((distance_program, 1))
+    start_items = session.chain.read(tasks.STARTS, task_id) or ()
+    hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id) or ())
+    options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
+
+    need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
+    table_bytes = scalar_bytes(spec)
+    workloads = [Workload(checked, steps, spec.data, table_bytes, options.recompute) for checked, steps in claims]
+    schedule = None
+    if options.recompute:
+        schedule, need = choose_schedule(program, need, session.room.limits.memory)
+    start = None
+    blobs = need.blobs
+    if start_items:
+        start = StartState(session, spec, start_items, init_program or program, options.base_url)
+        blobs += tuple(item.root for item in start.sealed)
+    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
+    stake = lock.amount if lock else 0
+    session.room.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
+    single_use = _list_inherited(start, program, init_program) if start and spec.base else set()
+    downloads = TaskDownloads(reusable=tuple(sorted(set(blobs) - single_use)), single_use=tuple(sorted(single_use)))
+    open_task_folder(session.folder / task_id.hex(), downloads)
+
+    inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
+    threads = max(1, min(session.threads, count_cores()))
+    replays = 0 if distance_program is None else count_replays(program, distance_program)
+    needs_start = find_own_start(session, task_id, spec) is None if trains else init_program is not None
+    if start and needs_start and not is_taken:
+        start.read()  # do not accept a task whose start state is unavailable
+    allocation = session.compute.allocation(task_id)
+    allocation.memory = need.memory
+    return TaskInputs(
+        task=task_id,
+        spec=spec,
+        program=program,
+        init_program=init_program,
+        inputs=inputs,
+        folder=session.folder / task_id.hex(),
+        threads=threads,
+        allocation=allocation,
+        replays=replays,
+        start_state=start,
+        may_be_lean=needed > system.FIRST_RULES,
+        schedule=schedule,
+        workloads=workloads,
+    )
+
+
+def _list_inherited(start: StartState, program: CheckedProgram, init_program: CheckedProgram | None) -> set[bytes]:
+    """Return the blobs of a continued task's start that are not frozen. In a private task, no blob is just those."""
+    if start.sealed:
+        return set()
+    sources = find_sources(init_program or program)
+    frozen_names = {sources.get(name) for name in find_untouched(program)}
+    frozen = {tensor.blob for tensor in start.places if tensor.name in frozen_names}
+    return {tensor.blob for tensor in start.places} - frozen
+
+
+def _read_program(session: Session, root: bytes) -> CheckedProgram:
+    data = session.chain.read(tasks.PROGRAMS, root)
+    if not isinstance(data, bytes):
+        raise TaskRefused(f"the chain holds no program {root.hex()}")
+    return check_program(decode_program(data))
+
+
+# The names in releases up to 0.4.0.
+Materials = TaskInputs
+fetch_materials = fetch_task_inputs

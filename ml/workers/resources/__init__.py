@@ -1,0 +1,1 @@
+"""A worker's devices, memory and disk, and their allocation to tasks."""

@@ -1,0 +1,344 @@
+"""A worker's memory and disk limits, and the reservations that it makes before it accepts a task.
+
+A task's *needs* follow from its spec and programs, before anything is downloaded. A worker holds a reservation for
+every task from acceptance until the task ends, so their sum never exceeds the limits. If the disk is full, what ended
+tasks have left (`solvent.ml.workers.service.retention`) is deleted early, oldest first.
+
+Otherwise one cheap task could take all of a verifier's memory until it settles, and keep it from auditing others. So an
+audit that stakes more than the idle ones together has them *spilled*: from then on their arrays are files on disk. They
+can still be disputed, and are slower only while the system has to page them.
+"""
+
+from __future__ import annotations
+
+import resource
+import shutil
+import threading
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from solvent.machine.resources import total_memory
+from solvent.ml.exact.spilling import SPILL_FOLDER
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.workers.resources.task_folders import (
+    delete_files,
+    delete_task_folder,
+    list_task_folders,
+    list_used_downloads,
+    read_end_time,
+)
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import workers
+from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.tasks import TaskSpec, compute_footprint
+from solvent.runtime.vm.check import CheckedProgram
+
+GIB = 1024**3
+PROGRAM_BYTES = GIB
+"""What the worker itself may take besides its tasks: Python, NumPy, the stacks of its threads."""
+OVERHEAD_BYTES = PROGRAM_BYTES // 2
+"""The part of that which all tasks together may take beyond their footprints."""
+BLOBS = "blobs"
+"""The folder of downloads, beside one folder for each task."""
+SPILLED = "spilled"
+"""The file in a task's folder by which a restarted worker knows that it was spilled."""
+
+
+class TaskRefused(SolventError):
+    """The task's materials are not what its spec promises, or it does not fit this worker."""
+
+
+class NoRoom(TaskRefused):
+    """A task needs more bytes of a resource than the limit leaves after the other ``tasks``."""
+
+    def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int) -> None:
+        others = ""
+        if taken:
+            noun = "task" if tasks == 1 else "tasks"
+            others = f", of which {tasks} other {noun} may take {_mib(taken)}"
+        super().__init__(f"it may need {_mib(wanted)} of {what}; the limit is {_mib(limit)} (--max-{what}){others}")
+        self.is_lasting = wanted > limit
+        """Whether it would not fit alone either."""
+
+
+@dataclass(frozen=True)
+class Limits:
+    """Bytes that all tasks of a worker may take together."""
+
+    memory: int
+    disk: int
+
+
+UNLIKELY_REACHED = Limits(memory=64 * GIB, disk=1024 * GIB)
+"""The limits of a program that sets none. They are not declared on chain."""
+
+
+@dataclass(frozen=True)
+class Need:
+    """The most that one task takes, in bytes, and the blobs of it that are kept on disk."""
+
+    memory: int
+    disk: int
+    blobs: tuple[bytes, ...] = ()
+    states: int = 0
+    """The part of ``disk`` that is for the checkpoints which an auditor keeps."""
+    stake: int = 0
+    """What the worker can lose by the task, in units."""
+    overhead: int = 0
+    """Memory that disputes may take beyond ``memory`` (`solvent.ml.dispute.costs`)."""
+
+    def spilled(self) -> Need:
+        """Return the need with its memory on disk."""
+        return replace(self, memory=0, disk=self.disk + self.memory)
+
+
+def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """Return the layout of the data blob: one array [samples, *field shape] for each field."""
+    count = spec.data.sample_count
+    return {data_field.name: (data_field.dtype, (count, *data_field.shape)) for data_field in spec.data.fields}
+
+
+def compute_need(
+    spec: TaskSpec,
+    programs: Sequence[CheckedProgram],
+    trains: bool = False,
+    start: Sequence[Item] = (),
+    recompute: bool = False,
+) -> Need:
+    """Return a task's maximum needs, from the footprint that the chain's draws use (`tasks.compute_footprint`)."""
+    role = workers.SOLVER if trains else workers.VERIFIER
+    footprint = compute_footprint(spec, programs, start, recompute).of(role)
+    blobs = (spec.data_blob, spec.scalars_blob, *(item.root for item in start))
+    return Need(footprint.memory, footprint.disk, blobs)
+
+
+def default_memory() -> int:
+    """Return the memory limit of a worker that is given none: three quarters of what its process may use."""
+    return total_memory() // 4 * 3
+
+
+def usable_disk(folder: Path, limit: int) -> int:
+    """Return the ``limit``, or the space for a worker's folder if that is less. That is rounded down by up to a
+    quarter, or it would change at every start, and declaring it costs a fee."""
+    available = shutil.disk_usage(folder).free + Reservations(folder, Limits(0, limit)).used_disk()
+    if available >= limit:
+        return limit
+    dropped_bits = max(available.bit_length() - 3, 0)  # keep the three leading bits
+    return available >> dropped_bits << dropped_bits
+
+
+@dataclass
+class Reservations:
+    """The reservations of one worker, and its folder on the disk. Mutable; any thread may use it."""
+
+    folder: Path
+    limits: Limits
+    held: set[bytes] = field(default_factory=set)
+    """Tasks whose files must stay, whether or not anything is reserved for them."""
+    unload: Callable[[bytes], bool] = lambda task: False
+    """Frees a task's arrays, unless a dispute needs them, and returns whether it did."""
+    pooled_memory: int = 0
+    """The memory of all machines of a cluster together. The limit is then that of one task."""
+    _working: set[bytes] = field(default_factory=set)
+    _needs: dict[bytes, Need] = field(default_factory=dict)
+    _lock: threading.RLock = field(default_factory=threading.RLock)
+    may_return: Callable[[bytes], bool] = lambda task: False
+    """Returns whether a task that is no longer held would be held again if another fork won."""
+
+    def hold(self, task_ids: Collection[bytes]) -> None:
+        """Keep the reservations of these tasks, and release all others."""
+        with self._lock:
+            self.held = set(task_ids)
+            self._needs = {task_id: need for task_id, need in self._needs.items() if task_id in self.held}
+
+    def admit(self, task_id: bytes, need: Need, is_taken: bool = False) -> None:
+        """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
+
+        A task that ``is_taken`` already is always admitted: dropping it would cost the worker its bond.
+        """
+        with self._lock:
+            if task_id in self._needs:
+                return
+            if self._is_spilled(task_id):
+                need = need.spilled()
+                is_taken = True
+            if not is_taken:
+                self._spill_for(need)
+                taken = self.reserved_memory()
+                limit = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
+                if taken + need.memory > limit:
+                    raise NoRoom("memory", need.memory, taken, limit, len(self._needs))
+                self._make_room(need)
+            self._needs[task_id] = need
+            self.held.add(task_id)
+
+    def reserve_overhead(self, task_id: bytes, overhead: int) -> None:
+        """Reserve memory beyond an admitted task's footprint, out of `OVERHEAD_BYTES` first. Raises `NoRoom`."""
+        with self._lock:
+            need = self._needs.get(task_id)
+            if need is None:
+                return
+            others = [other for other_id, other in self._needs.items() if other_id != task_id]
+            wanted = need.memory + max(overhead - OVERHEAD_BYTES, 0)
+            others_overhead = sum(other.overhead for other in others)
+            spare = max(OVERHEAD_BYTES - overhead, 0)
+            taken = sum(other.memory for other in others) + max(others_overhead - spare, 0)
+            limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
+            if taken + wanted > limit:
+                raise NoRoom("memory", wanted, taken, limit, len(others))
+            self._needs[task_id] = replace(need, overhead=overhead)
+
+    @contextmanager
+    def working(self, task_id: bytes) -> Iterator[None]:
+        """Run a task's job. It is not spilled meanwhile; if it was before, its arrays are allocated on disk."""
+        with self._lock:
+            self._working.add(task_id)
+            token = SPILL_FOLDER.set(self.folder / task_id.hex() if self._is_spilled(task_id) else None)
+        try:
+            yield
+        finally:
+            SPILL_FOLDER.reset(token)
+            self._working.discard(task_id)
+
+    @property
+    def _total_memory(self) -> int:
+        return max(self.limits.memory, self.pooled_memory)
+
+    def _is_spilled(self, task_id: bytes) -> bool:
+        return (self.folder / task_id.hex() / SPILLED).exists()
+
+    def _spill_for(self, need: Need) -> None:
+        """Spill idle tasks, the cheapest first, until ``need`` fits. Together they must stake less than it does."""
+        idle = [
+            (reserved.stake, task_id)
+            for task_id, reserved in self._needs.items()
+            if reserved.memory and task_id not in self._working
+        ]
+        stake_left = need.stake if need.memory <= self.limits.memory else 0
+        for stake, task_id in sorted(idle):
+            if stake >= stake_left or self.reserved_memory() + need.memory <= self._total_memory:
+                return
+            self._make_room(replace(need, disk=need.disk + self._needs[task_id].memory))
+            if self.unload(task_id):
+                write_atomically(self.folder / task_id.hex() / SPILLED, b"")
+                self._needs[task_id] = self._needs[task_id].spilled()
+                stake_left -= stake
+
+    def keep(self, task_id: bytes, states: int, is_taken: bool = False) -> None:
+        """Reserve at least ``states`` bytes of disk for the checkpoints that an auditor keeps of an admitted task.
+
+        Raises `NoRoom`, unless the job ``is_taken`` already.
+        """
+        with self._lock:
+            need = self._needs.get(task_id)
+            if need is None or states <= need.states:
+                return
+            enlarged = replace(need, disk=need.disk + states - need.states, states=states)
+            if not is_taken:
+                if enlarged.disk > self.limits.disk:
+                    raise NoRoom("disk", enlarged.disk, 0, self.limits.disk, 0)
+                self._make_room(Need(0, states - need.states))
+            self._needs[task_id] = enlarged
+
+    def reserved_memory(self) -> int:
+        """Return the bytes of memory that are reserved for the current tasks."""
+        with self._lock:
+            return sum(need.memory for need in self._needs.values())
+
+    def used_disk(self) -> int:
+        """Return the bytes of the files on disk."""
+        return sum(_size(path) for path in self._entries())
+
+    def delete_unused(self, task_id: bytes, roots: Collection[bytes]) -> int:
+        """Delete those of an ended task's downloads that no task keeps, and return the bytes freed."""
+        with self._lock:  # a task that is admitted later finds them gone, and downloads them
+            used = list_used_downloads(list_task_folders(self.folder))
+            if used is None:
+                return 0
+            for other_id, need in self._needs.items():
+                if other_id != task_id:
+                    used.update(root.hex() for root in need.blobs)
+            return delete_files(self.folder / BLOBS / root.hex() for root in roots if root.hex() not in used)
+
+    def _entries(self) -> Iterator[Path]:
+        """List every download and every task's folder."""
+        if not self.folder.exists():
+            return
+        for path in self.folder.iterdir():
+            if path.name == BLOBS:
+                yield from path.iterdir()
+            elif len(path.name) == 64:
+                yield path
+
+    def _make_room(self, need: Need) -> None:
+        """Delete what is left of tasks that are over, the oldest first, until the reservations fit."""
+        reserved = sum(reservation.disk for reservation in self._needs.values())
+        kept = {root.hex() for reservation in (need, *self._needs.values()) for root in reservation.blobs}
+        unreserved = {task_id.hex() for task_id in self.held if task_id not in self._needs}
+        counted = {task_id.hex() for task_id in self._needs}
+        idle: list[tuple[float, Path, int]] = []
+        for path in self._entries():
+            if path.name in unreserved:
+                reserved += _size(path)
+            elif path.name not in counted and path.name not in kept:
+                with suppress(FileNotFoundError):  # its time was over
+                    idle.append((path.stat().st_mtime, path, _size(path)))
+        if reserved + need.disk > self.limits.disk:
+            raise NoRoom("disk", need.disk, reserved, self.limits.disk, len(self.held))
+        excess = reserved + need.disk + sum(size for _, _, size in idle) - self.limits.disk
+        if excess <= 0:
+            return
+        at_stake = self._list_at_stake()
+        reserved += sum(size for _, path, size in idle if path.name in at_stake)
+        if reserved + need.disk > self.limits.disk:
+            raise NoRoom("disk", need.disk, reserved, self.limits.disk, len(self.held))
+        for _, path, size in sorted(idle):
+            if excess > 0 and path.name not in at_stake:
+                _delete(path)
+                excess -= size
+
+    def _list_at_stake(self) -> set[str]:
+        """Return the names of the folders and known downloads of tasks that are held, or may return."""
+        names: set[str] = set()
+        for folder in list_task_folders(self.folder):
+            task_id = bytes.fromhex(folder.name)
+            if task_id in self.held or (read_end_time(folder) is None and self.may_return(task_id)):
+                names.add(folder.name)
+                names.update(list_used_downloads([folder]) or ())
+        return names
+
+
+def _delete(path: Path) -> None:
+    if path.is_dir():
+        delete_task_folder(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def _size(path: Path) -> int:
+    try:
+        if not path.is_dir():
+            return path.stat().st_size
+        return sum(file.stat().st_size for file in path.iterdir())
+    except FileNotFoundError:
+        return 0  # a temporary file that was renamed meanwhile
+
+
+def _mib(count: int) -> str:
+    return f"{count / 2**20:.1f} MiB"
+
+
+def hold_memory(limit: int) -> None:
+    """Have the system refuse this process more than the limit and `PROGRAM_BYTES`: a task that needs more than it was
+    counted with fails with ``MemoryError``, instead of making the machine swap or stop others."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
+    soft_limit = limit + PROGRAM_BYTES
+    if hard_limit >= 0:  # negative means unlimited
+        soft_limit = min(soft_limit, hard_limit)
+    resource.setrlimit(resource.RLIMIT_DATA, (soft_limit, hard_limit))
+
+
+Room = Reservations
+"""The name in releases up to 0.4.0."""

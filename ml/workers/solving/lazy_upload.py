@@ -1,0 +1,176 @@
+"""Lazy upload: checkpoints stay on the solver's disk until somebody requests them.
+
+A proof lists the states of a training. Verifiers replay from only a few, and the submitter needs the last, so only the
+last is uploaded unasked. The solver's node records requests for the others, by its users or peers, and notifies the
+solver, which uploads them. A solver that is offline then gets a demand on chain, and must answer in time or pay
+(`solvent.ml.workers.audit.withheld_checkpoints`). A private task's states are named by their encrypted blobs, and are
+encrypted again for upload.
+
+The task's data and start state are uploaded on request too. The submitter gave them to one node, which may be gone, and
+then the solver has the only copy that a verifier can get.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from solvent.client import BadAnswer, BlobFailed, RpcFailed
+from solvent.ml.privacy.blobs import SealedBlobs
+from solvent.ml.training.checkpoints.full_checkpoints import put_whole
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
+from solvent.ml.training.checkpoints.store import StoredState, checkpoint_name
+from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
+from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.resources.limits import BLOBS
+from solvent.ml.workers.service.session import Session
+from solvent.runtime.commitments import tensor_bytes
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets.proofs import Proof
+
+AT_ONCE = 16 * 1024 * 1024
+"""If a task's states have at most this many bytes together, they are uploaded at once: requests would take longer."""
+
+
+class NotBrought(SolventError):
+    """The node asked for a state, and did not take it."""
+
+
+class LocalFile(NamedTuple):
+    """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0. A file
+    that ``is_verbatim`` is the blob itself, even in a private task."""
+
+    task: bytes
+    path: Path
+    is_made_whole: bool
+    is_verbatim: bool = False
+    is_input: bool = False
+    """Whether the submitter supplied it."""
+
+
+class LazyUploader:
+    """Uploads a solver's files when its node is asked for them. Mutable: it remembers the file of each blob."""
+
+    def __init__(
+        self, session: Session, find_frozen: Callable[[bytes, Sequence[Elsewhere]], Tensors], at_once: int = AT_ONCE
+    ) -> None:
+        """Create an uploader. ``find_frozen`` returns the tensors that a task's files leave out."""
+        self._session = session
+        self._find_frozen = find_frozen
+        self.at_once = at_once
+        self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
+        """Task -> blob -> file; None where that is not known yet."""
+
+    def takes(self, task_inputs: TaskInputs) -> bool:
+        """Return whether a task's states stay on this disk until they are requested.
+
+        They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
+        verifiers their fee. Nor do they if the node does not report requests, as in release 0.1.0.
+        """
+        parameters = self._session.chain.read(system.PARAMETERS)
+        absent = {tensor.name for tensor in task_inputs.left_out}
+        size = sum(tensor_bytes(*kind) for name, kind in task_inputs.layout.items() if name not in absent)
+        size *= len(checkpoint_steps(task_inputs.spec))
+        if size <= self.at_once or not (parameters.blobs.receipts or parameters.block.instant_finality):
+            return False
+        try:
+            self._session.chain.wanted_blobs(())
+        except RpcFailed:
+            return False
+        return True
+
+    def bring(self, task_ids: Collection[bytes]) -> None:
+        """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
+        files_by_task = {}
+        for task_id in task_ids:
+            task_files = self._kept.get(task_id)
+            files_by_task[task_id] = self._find(task_id) if task_files is None else task_files
+        self._kept = files_by_task
+        files: dict[bytes, LocalFile] = {}
+        for task_files in files_by_task.values():
+            files.update(task_files or {})
+        if not files:
+            return
+        if self._session.news is not None:
+            self._session.news.keep(files)
+        for root in self._find_wanted(files):
+            task_id = files[root].task
+            if files[root].is_input:  # upload all inputs: a verifier would request only one with each attempt
+                inputs = {blob: file for blob, file in (self._kept[task_id] or {}).items() if file.is_input}
+                self._session.jobs.run(task_id + b"inputs", partial(self._hand_over, inputs))
+            else:
+                self._session.jobs.run(task_id + root, partial(self._hand_over, {root: files[root]}))
+
+    def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
+        try:
+            news = self._session.news
+            return sorted(news.find_wanted(roots) if news else self._session.chain.wanted_blobs(roots))
+        except RpcFailed:  # a node of release 0.1.0, which has got everything
+            return []
+
+    def _find(self, task_id: bytes) -> dict[bytes, LocalFile] | None:
+        """Return the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
+        proof: Proof | None = self._session.chain.read(proofs.PROOFS, task_id)
+        if proof is None:
+            return None
+        try:
+            blobs = blobs_of(self._session, task_id)
+            named = read_manifest(blobs, proof.manifest)
+            on_disk = find_partial_manifest(blobs, named)
+        except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
+            return None
+        files = self._find_inputs(task_id)
+        for manifest in (named, on_disk):
+            for state in manifest.states:
+                files[state.blob] = LocalFile(
+                    task_id, self._path(task_id, state), is_made_whole=manifest is not on_disk
+                )
+        return files
+
+    def _find_inputs(self, task_id: bytes) -> dict[bytes, LocalFile]:
+        """Return the downloads of a task's data, step scalars and start state, by their blobs."""
+        chain = self._session.chain
+        readers = find_readers(self._session, task_id)
+        spec = chain.read(tasks.TASKS, task_id).spec
+        start = readers.start if readers is not None else chain.read(tasks.STARTS, task_id) or ()
+        verbatim = {spec.data_blob: False, spec.scalars_blob: True} | {item.root: True for item in start}
+        paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
+        return {
+            root: LocalFile(task_id, path, False, verbatim[root], is_input=True)
+            for root, path in paths.items()
+            if path.exists()
+        }
+
+    def _path(self, task_id: bytes, state: StoredState) -> Path:
+        return self._session.folder / task_id.hex() / checkpoint_name(state.step, state.root)
+
+    def _hand_over(self, files: Mapping[bytes, LocalFile]) -> bool:
+        for root, file in files.items():
+            try:
+                size = self._put(root, file)
+            except (BlobFailed, ArtifactError, OSError) as error:
+                raise NotBrought(f"cannot upload the requested file {file.path} to the node: {error}") from None
+            self._session.journal.event("state_brought", file=file.path.name, bytes=size)
+        return True
+
+    def _put(self, root: bytes, file: LocalFile) -> int:
+        """Upload a blob to the node, and return its file's size in bytes."""
+        blobs = self._session.chain if file.is_verbatim else blobs_of(self._session, file.task)
+        seed = self._session.seed
+        if file.is_made_whole:
+            return put_whole(blobs, seed, file.path, partial(self._find_frozen, file.task), root)
+        if isinstance(blobs, SealedBlobs):
+            blobs.bring(file.path, seed, root)
+        else:
+            blobs.put_blob(file.path, seed, root)
+        return file.path.stat().st_size
+
+
+# The names in releases up to 0.4.0.
+Shelf = LazyUploader
+Kept = LocalFile

@@ -1,0 +1,1 @@
+"""What a worker reports to its operator: its log, counters, fines and status file."""
