@@ -22,7 +22,7 @@ from solvent.bench.report import Progress, Report, Table
 from solvent.ml.capture.passes.features import extract_features_locally
 from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.secret_map import map_samples
-from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.privacy.encryption import HEADER_BYTES, seal, unseal
 from solvent.ml.privacy.keys import make_key
 from solvent.ml.training.datasets.data import Dataset

@@ -43,12 +43,12 @@ from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import using_idle_cores
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
-from solvent.ml.capture.trace.eager import Trainable, Training, restoring_state
-from solvent.ml.capture.trace.eager_step import Loop, as_loop
-from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
-from solvent.ml.capture.trace.step_arguments import find_parts
-from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap
+from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_state
+from solvent.ml.capture.user_step.eager_step import Loop, as_loop
+from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
+from solvent.ml.capture.user_step.step_arguments import find_parts
+from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap
 from solvent.ml.capture.validate.checkpointing import Blocks, describe_checkpointing
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once

@@ -14,8 +14,8 @@ from solvent.ml.capture.batches.arrangement import Arrangement
 from solvent.ml.capture.init.distributions import Draw
 from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval
-from solvent.ml.capture.trace.objective import Loss, Objective, Preprocess
-from solvent.ml.capture.trace.step_arguments import Step
+from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess
+from solvent.ml.capture.user_step.step_arguments import Step
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import Dataset
 

@@ -30,7 +30,7 @@ from solvent.ml.capture.process import (
 )
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.task_file import from_settings, from_task_file
-from solvent.ml.capture.trace.wrappers import disabling_wrappers
+from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.weights.weight_cache import cache_folder

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.trace.eager import Trainable
+from solvent.ml.capture.user_step.eager import Trainable
 
 SWITCHED = (
     "The model is in eval(), and is trained in train() mode: dropout is on, and batch norm updates its statistics "

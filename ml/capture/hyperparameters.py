@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from solvent.ml.capture.batches.arrangement import count_rows
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.trace.eager import Trainable, Training
+from solvent.ml.capture.user_step.eager import Trainable, Training
 
 
 def describe_hyperparameters(config: TrainingConfig, training: Trainable) -> dict[str, str]:

@@ -18,7 +18,7 @@ from torch import Tensor, nn
 from torch.nn.utils.parametrize import type_before_parametrizations
 
 from solvent.ml.capture.saving import UNSAVED
-from solvent.ml.capture.trace.operation_digest import bytes_of
+from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
 """The packages whose hooks and wrappers only serve training, such as those of gradient checkpointing."""

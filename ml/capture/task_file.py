@@ -35,8 +35,8 @@ from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.optim.schedules import Interval, choose_interval, count_epoch_steps
 from solvent.ml.capture.threads import using_idle_cores
 from solvent.ml.capture.trace.source_lines import recording_layer_lines
-from solvent.ml.capture.trace.step_arguments import find_all
-from solvent.ml.capture.trace.wrappers import disabling_wrappers, unwrap, widen
+from solvent.ml.capture.user_step.step_arguments import find_all
+from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.released_loaders import as_released, count_released

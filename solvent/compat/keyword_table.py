@@ -207,21 +207,21 @@ RENAMED_KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
     "solvent.ml.capture.optim.schedules": {
         "choose_interval": {"said": "requested"},
     },
-    "solvent.ml.capture.trace.composites": {
+    "solvent.ml.capture.decompose.composites": {
         "bilinear": {"one": "first"},
         "multi_margin_loss": {"found": "scores"},
     },
-    "solvent.ml.capture.trace.masks": {
+    "solvent.ml.capture.data_dependent.masks": {
         "Selecting.key_of": {"one": "value"},
         "is_mask": {"one": "value"},
     },
-    "solvent.ml.capture.trace.python_state": {
+    "solvent.ml.capture.user_step.python_state": {
         "seed_generator": {"one": "generator"},
     },
-    "solvent.ml.capture.trace.selections": {
+    "solvent.ml.capture.data_dependent.selections": {
         "apply_to_rows": {"one": "selection"},
     },
-    "solvent.ml.capture.trace.side_effects": {
+    "solvent.ml.capture.user_step.side_effects": {
         "as_traced": {"one": "value"},
     },
     "solvent.ml.capture.validate.comparison": {

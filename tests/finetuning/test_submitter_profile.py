@@ -59,7 +59,7 @@ def test_time_counts_for_the_innermost_activity(monkeypatch):
     ("innermost", "outer", "activity"),
     [
         ("torch.fx", "solvent.ml.capture.trace.tracer:_trace", TRACING),
-        ("solvent.ml.capture.trace.wrappers", "solvent.ml.capture.trace.tracer:_trace", HOOKS),
+        ("solvent.ml.capture.user_step.wrappers", "solvent.ml.capture.trace.tracer:_trace", HOOKS),
         (offloading.__name__, "solvent.ml.capture.validate.reference_loop:_run_loop", PYTORCH_UPDATES),
         ("solvent.ml.exact.kernels", "solvent.ml.exact.executor:Executor.advance", PROGRAM_UPDATES),
     ],

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.optim.accumulation import MicroSteps
-from solvent.ml.capture.trace.objective import Argument, Objective
+from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sample_fields import Array, build_fields

@@ -11,8 +11,8 @@ from solvent.ml.capture.batches.arrangement import Change, Trial, describe_chang
 from solvent.ml.capture.batches.probe import MARGIN, ROUNDINGS, Probe, measure_gap, probing
 from solvent.ml.capture.batches.trials import CHEAP, estimate_cost, measure_side, measure_stored
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.trace.eager import nudge
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.eager import nudge
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.progress import stage
 
 DIFFERS = (

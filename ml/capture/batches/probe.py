@@ -24,12 +24,12 @@ from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Training, restoring_state
-from solvent.ml.capture.trace.eager_step import suppressing_output
-from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.lazy_weights import ROUNDING
-from solvent.ml.capture.trace.objective import Objective
-from solvent.ml.capture.trace.wrappers import disabling_wrappers
+from solvent.ml.capture.user_step.eager import Training, restoring_state
+from solvent.ml.capture.user_step.eager_step import suppressing_output
+from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.lazy_weights import ROUNDING
+from solvent.ml.capture.user_step.objective import Objective
+from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.samples.recording import Recording, seeded
 
 BatchLoss = Callable[[nn.Module, dict[str, Any]], Tensor]

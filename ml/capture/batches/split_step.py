@@ -22,10 +22,10 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.batches.probe import ConstantRandomFloats, agree, sample_outcome
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, restoring_state
-from solvent.ml.capture.trace.eager_step import Loop, answering_steps, suppressing_output
-from solvent.ml.capture.trace.objective import Argument, Objective
-from solvent.ml.capture.trace.side_effects import TraceableSideEffects
+from solvent.ml.capture.user_step.eager import Batch, Training, as_tensors, restoring_state
+from solvent.ml.capture.user_step.eager_step import Loop, answering_steps, suppressing_output
+from solvent.ml.capture.user_step.objective import Argument, Objective
+from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.updates import ACCUMULATED
 from solvent.runtime.codec import encode, replace

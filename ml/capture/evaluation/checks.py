@@ -16,7 +16,7 @@ from solvent.ml.capture.evaluation.binding import CannotEvaluate, predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import build_step, list_batches
 from solvent.ml.capture.evaluation.reference import Results, compare_rows
-from solvent.ml.capture.trace.eager import as_tensors
+from solvent.ml.capture.user_step.eager import as_tensors
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage

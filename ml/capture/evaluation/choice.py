@@ -35,7 +35,7 @@ from solvent.ml.capture.evaluation.binding import (
 )
 from solvent.ml.capture.evaluation.own_loss import Reading, compute_own_loss, read_ignored_label, read_loss
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS, Rows
-from solvent.ml.capture.trace.objective import TARGETS, Loss, Preprocess, find_logits
+from solvent.ml.capture.user_step.objective import TARGETS, Loss, Preprocess, find_logits
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.errors import SolventError
 

@@ -41,9 +41,9 @@ from solvent.ml.capture.evaluation.rows import Rows, read_rows
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.threads import using_idle_cores
-from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.objective import Loss, Objective, Preprocess, find_logits
-from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
+from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits
+from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.misreadings import noting_misreadings

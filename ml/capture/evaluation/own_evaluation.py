@@ -19,8 +19,8 @@ from torch import Tensor, nn
 from solvent.ml.capture.evaluation.binding import LABELS, MASK, CannotEvaluate, bind, predict
 from solvent.ml.capture.evaluation.choice import Choice
 from solvent.ml.capture.evaluation.rows import Rows, describe_other_rows, load_batch
-from solvent.ml.capture.trace.eager import as_tensors
-from solvent.ml.capture.trace.objective import Argument, Objective
+from solvent.ml.capture.user_step.eager import as_tensors
+from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.capture.validate.coercion import types_of
 from solvent.ml.capture.validate.diagnosis import MistakeDetector
 from solvent.ml.samples.sample_fields import Array, build_fields

@@ -18,7 +18,7 @@ from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.evaluation.binding import predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import as_logits
-from solvent.ml.capture.trace.eager import as_tensors
+from solvent.ml.capture.user_step.eager import as_tensors
 from solvent.ml.samples.sample_fields import Array
 
 TOLERANCE = 1e-4

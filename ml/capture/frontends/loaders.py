@@ -23,9 +23,9 @@ from solvent.ml.capture.config import (
     validate_sizes,
 )
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
-from solvent.ml.capture.trace.eager import Training, as_tensors
-from solvent.ml.capture.trace.objective import Preprocess, find_objective
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.eager import Training, as_tensors
+from solvent.ml.capture.user_step.objective import Preprocess, find_objective
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.samples.loaders import find_loader, record_loader

@@ -15,7 +15,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, OriginalData, Supervised, TrainingConfig
 from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.optim.schedules import choose_interval, count_epoch_steps
-from solvent.ml.capture.trace.objective import Loss
+from solvent.ml.capture.user_step.objective import Loss
 from solvent.ml.progress import stage
 from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source

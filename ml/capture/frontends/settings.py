@@ -21,9 +21,9 @@ from torch import nn
 from torch.optim import Optimizer
 
 from solvent.ml.capture.passes.features import find_first_part
-from solvent.ml.capture.trace.objective import ObjectiveError
-from solvent.ml.capture.trace.step_arguments import bind_step, find_all
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.capture.user_step.step_arguments import bind_step, find_all
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.samples.sources import TaskFileError
 
 PREFIX = "SOLVENT_"

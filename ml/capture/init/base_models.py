@@ -7,7 +7,7 @@ from pathlib import Path
 
 from torch import nn
 
-from solvent.ml.capture.trace.step_arguments import find_all
+from solvent.ml.capture.user_step.step_arguments import find_all
 
 REPOSITORY = re.compile(r"\w[\w.-]*(/\w[\w.-]*)?", re.ASCII)
 

@@ -26,7 +26,7 @@ from solvent.ml.capture.init.distributions import Uniform as Uniform
 from solvent.ml.capture.init.distributions import normal_of as normal_of
 from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
 from solvent.ml.capture.init.rng_replay import DrawnTensor, find_replayed
-from solvent.ml.capture.trace.lazy_weights import (
+from solvent.ml.capture.user_step.lazy_weights import (
     is_unknown,
 )
 from solvent.runtime.commitments import element_count

@@ -1,7 +1,7 @@
 """Muon (Jordan 2024), as in `torch.optim` but in float32: a matrix moves along its orthogonalised momentum.
 
-PyTorch computes the orthogonal matrix in bfloat16; `solvent.ml.capture.trace.wrappers` widens that for the comparison,
-too.
+PyTorch computes the orthogonal matrix in bfloat16; `solvent.ml.capture.user_step.wrappers` widens that for the
+comparison, too.
 """
 
 from __future__ import annotations

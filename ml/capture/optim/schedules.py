@@ -20,7 +20,7 @@ from torch.utils.data import DataLoader
 from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.updates import momentum_of
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
-from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.samples.sources import TaskFileError
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'

@@ -26,7 +26,7 @@ from solvent.ml.capture.passes.local_layers import (
     take_rows,
 )
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.trace.objective import Loss, Objective, find_objective
+from solvent.ml.capture.user_step.objective import Loss, Objective, find_objective
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import FEATURES_FIELD
 from solvent.ml.training.datasets.data import Dataset

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
-from solvent.ml.capture.trace.objective import Objective
+from solvent.ml.capture.user_step.objective import Objective
 from solvent.ml.progress import stage
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import allocate_array

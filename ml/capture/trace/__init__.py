@@ -1,1 +1,1 @@
-"""Tracing: from a PyTorch step to an ATen graph, despite wrappers, data-dependent branches and Python state."""
+"""Tracing: from a PyTorch step to an ATen graph. Start with `tracer`."""

@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.builder import Builder, Ref, UnsupportedOperator
+from solvent.ml.capture.data_dependent.masks import find_use
 from solvent.ml.capture.init.distributions import Draw
 from solvent.ml.capture.lowering.base import Application, lowers
 from solvent.ml.capture.optim.optimizers import Optimizer, join_optimizers, read_groups
@@ -33,12 +34,11 @@ from solvent.ml.capture.task import (
     state_inputs,
     training_mode,
 )
-from solvent.ml.capture.trace.eager_step import Loop, Stepped, answering_steps, shown_loss, suppressing_output
 from solvent.ml.capture.trace.functional_call import substituting_tensors
-from solvent.ml.capture.trace.masks import find_use
-from solvent.ml.capture.trace.objective import ObjectiveError, find_logits, find_objective
-from solvent.ml.capture.trace.side_effects import TraceableAssignments, TraceableSideEffects, UnreadItem
 from solvent.ml.capture.trace.tracer import lower_function
+from solvent.ml.capture.user_step.eager_step import Loop, Stepped, answering_steps, shown_loss, suppressing_output
+from solvent.ml.capture.user_step.objective import ObjectiveError, find_logits, find_objective
+from solvent.ml.capture.user_step.side_effects import TraceableAssignments, TraceableSideEffects, UnreadItem
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Program

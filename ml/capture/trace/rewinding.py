@@ -2,7 +2,7 @@
 
 In a program, every draw of every step has random numbers of its own. A step that repeats its draws, as for the same
 augmentation of input and target, would therefore train otherwise than in PyTorch. Gradient checkpointing rewinds too,
-but `solvent.ml.capture.trace.wrappers` turns it off.
+but `solvent.ml.capture.user_step.wrappers` turns it off.
 """
 
 from __future__ import annotations

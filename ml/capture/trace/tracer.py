@@ -26,23 +26,23 @@ from torch.fx.experimental.proxy_tensor import make_fx
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 
 from solvent.ml.capture.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.data_dependent.branches import without_branches
+from solvent.ml.capture.data_dependent.coin_flips import flipping_coins
+from solvent.ml.capture.data_dependent.conditions import AssumeNonEmptyMasks
+from solvent.ml.capture.data_dependent.experts import asking_every_expert
+from solvent.ml.capture.data_dependent.masks import Selecting
+from solvent.ml.capture.data_dependent.packed_sequences import packing
+from solvent.ml.capture.decompose.composites import by_definition
+from solvent.ml.capture.decompose.decompositions import find_decompositions
 from solvent.ml.capture.garbage import pausing_collection
 from solvent.ml.capture.init.initializers import MAX_EMBEDDED, list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
-from solvent.ml.capture.trace.branches import without_branches
-from solvent.ml.capture.trace.coin_flips import flipping_coins
-from solvent.ml.capture.trace.composites import by_definition
-from solvent.ml.capture.trace.conditions import AssumeNonEmptyMasks
-from solvent.ml.capture.trace.decompositions import find_decompositions
-from solvent.ml.capture.trace.experts import asking_every_expert
-from solvent.ml.capture.trace.masks import Selecting
-from solvent.ml.capture.trace.objective import ObjectiveError
-from solvent.ml.capture.trace.packed_sequences import packing
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.rewinding import refusing_rewinds
 from solvent.ml.capture.trace.source_lines import keeping_whole_stacks, locate, locate_error
+from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input
 

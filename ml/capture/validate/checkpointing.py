@@ -16,8 +16,8 @@ from torch import Tensor, nn
 from torch.utils import checkpoint
 from torch.utils._pytree import tree_leaves
 
-from solvent.ml.capture.trace.eager import Trainable
-from solvent.ml.capture.trace.wrappers import RECOMPUTATION
+from solvent.ml.capture.user_step.eager import Trainable
+from solvent.ml.capture.user_step.wrappers import RECOMPUTATION
 from solvent.ml.capture.validate.diagnosis import trying
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.training.datasets.data import Dataset

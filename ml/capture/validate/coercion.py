@@ -14,8 +14,8 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.ml.capture.trace.eager import Training
-from solvent.ml.capture.trace.objective import OF_FRACTIONS, TARGETS, is_of_classes
+from solvent.ml.capture.user_step.eager import Training
+from solvent.ml.capture.user_step.objective import OF_FRACTIONS, TARGETS, is_of_classes
 from solvent.ml.capture.validate.samples import accepts_batch
 from solvent.ml.capture.validate.short_batches import (
     count_trial_rows,

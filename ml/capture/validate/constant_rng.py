@@ -12,8 +12,8 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.builder import float_bits
-from solvent.ml.capture.trace.eager import SuppliedRandomNumbers
-from solvent.ml.capture.trace.gamma import TRIES
+from solvent.ml.capture.decompose.gamma import TRIES
+from solvent.ml.capture.user_step.eager import SuppliedRandomNumbers
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.program import Node, Program
 

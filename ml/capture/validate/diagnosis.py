@@ -22,12 +22,14 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from solvent.ml.capture.data_dependent.branches import without_branches
+from solvent.ml.capture.data_dependent.conditions import MaskBranchMode
+from solvent.ml.capture.data_dependent.masks import Selecting
+from solvent.ml.capture.data_dependent.selections import Selection
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.branches import without_branches
-from solvent.ml.capture.trace.conditions import MaskBranchMode
-from solvent.ml.capture.trace.eager import (
+from solvent.ml.capture.user_step.eager import (
     REPLACED_STEP,
     Batch,
     Draws,
@@ -36,10 +38,8 @@ from solvent.ml.capture.trace.eager import (
     has_replaced_step,
     restoring_state,
 )
-from solvent.ml.capture.trace.masks import Selecting
-from solvent.ml.capture.trace.objective import ObjectiveError, describe_spreading
-from solvent.ml.capture.trace.python_state import PythonState, seed_generator
-from solvent.ml.capture.trace.selections import Selection
+from solvent.ml.capture.user_step.objective import ObjectiveError, describe_spreading
+from solvent.ml.capture.user_step.python_state import PythonState, seed_generator
 from solvent.ml.capture.validate.counters import PYTHON_STATE, LaterSteps, Snapshot, Variables
 from solvent.runtime.errors import SolventError
 

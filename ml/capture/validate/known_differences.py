@@ -7,7 +7,7 @@ import math
 from torch.utils.data import DataLoader
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.trace.eager import REPLACED_STEP, Trainable, has_replaced_step
+from solvent.ml.capture.user_step.eager import REPLACED_STEP, Trainable, has_replaced_step
 
 INT8 = (
     "This training differs from PyTorch's in all {count:,} updates, because linear layers multiply in int8; "

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
-from solvent.ml.capture.trace.objective import TARGETS
+from solvent.ml.capture.user_step.objective import TARGETS
 
 IGNORED = -100
 """The label that PyTorch's losses ignore by default."""

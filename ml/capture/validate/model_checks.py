@@ -12,9 +12,9 @@ from torch.nn.modules.dropout import _DropoutNd
 from torch.utils.data import DataLoader, default_collate
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.trace.eager import Trainable, Training
-from solvent.ml.capture.trace.objective import LABELS, TARGETS
-from solvent.ml.capture.trace.step_arguments import find_all
+from solvent.ml.capture.user_step.eager import Trainable, Training
+from solvent.ml.capture.user_step.objective import LABELS, TARGETS
+from solvent.ml.capture.user_step.step_arguments import find_all
 from solvent.ml.capture.validate.labels import IGNORED, NOTHING_LEARNED, find_unlabelled
 from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sources import TaskFileError

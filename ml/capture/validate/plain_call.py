@@ -1,7 +1,7 @@
 """The user's model and loss on the user's batches, called as a plain PyTorch loop calls them.
 
 This is a second reading of the set-up, for the comparison. It shares no code with the capture's
-(`solvent.ml.capture.trace.objective`, `solvent.ml.samples`), so a mistake there shows as a difference. Keep it so.
+(`solvent.ml.capture.user_step.objective`, `solvent.ml.samples`), so a mistake there shows as a difference. Keep it so.
 """
 
 from __future__ import annotations

@@ -25,8 +25,8 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.half_weights import Halves
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.task import CapturedTask, training_mode
-from solvent.ml.capture.trace.eager import Trainable, Training, nudge
-from solvent.ml.capture.trace.eager_step import suppressing_output
+from solvent.ml.capture.user_step.eager import Trainable, Training, nudge
+from solvent.ml.capture.user_step.eager_step import suppressing_output
 from solvent.ml.capture.validate.comparison import (
     FIRST_STEPS,
     LONG_STEP,

@@ -11,8 +11,8 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_leaves
 
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Training, as_tensors, restoring_state
-from solvent.ml.capture.trace.lazy_weights import is_unknown
+from solvent.ml.capture.user_step.eager import Training, as_tensors, restoring_state
+from solvent.ml.capture.user_step.lazy_weights import is_unknown
 from solvent.ml.training.datasets.data import Dataset
 
 

@@ -18,7 +18,7 @@ from solvent.client import Client
 from solvent.formats.model_format import ModelFormat
 from solvent.machine.directories import expand_home
 from solvent.ml.capture.companions import find_processor
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.engine.journal import find_run, record_result
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.engine.task_names import find_task, read_note

@@ -156,7 +156,7 @@ class _StoredTensor(NamedTuple):
         import numpy as np
         import torch
 
-        from solvent.ml.capture.trace.operation_digest import bytes_of
+        from solvent.ml.capture.user_step.operation_digest import bytes_of
 
         is_dense = type(tensor) in (torch.Tensor, torch.nn.Parameter) and tensor.layout == torch.strided
         if not is_dense or not tensor.is_cpu or tensor.dtype != self.dtype:

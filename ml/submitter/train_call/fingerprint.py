@@ -18,8 +18,8 @@ import torch
 from solvent.ml.capture.init.initializers import list_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
-from solvent.ml.capture.trace.eager import Training, restoring_state
-from solvent.ml.capture.trace.operation_digest import digest_operations
+from solvent.ml.capture.user_step.eager import Training, restoring_state
+from solvent.ml.capture.user_step.operation_digest import digest_operations
 from solvent.ml.capture.validate.short_batches import list_shorter
 from solvent.ml.progress import stage
 from solvent.ml.submitter.compat.request_text import describe_terms
@@ -40,9 +40,9 @@ COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
 """The sources that decide which program the user's code becomes."""
 TRACER = (
     "ml/capture/validate/coercion.py",
-    "ml/capture/trace/objective.py",
-    "ml/capture/trace/wrappers.py",
-    "ml/capture/trace/operation_digest.py",
+    "ml/capture/user_step/objective.py",
+    "ml/capture/user_step/wrappers.py",
+    "ml/capture/user_step/operation_digest.py",
 )
 """The sources that decide what `digest_operations` sees of the user's code."""
 

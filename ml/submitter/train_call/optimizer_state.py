@@ -18,8 +18,8 @@ from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.optim.step_counts import ETA, STEP
 from solvent.ml.capture.tensor_copies import copy_to_tensor
-from solvent.ml.capture.trace.eager import KEPT, set_step_counts
-from solvent.ml.capture.trace.operation_digest import bytes_of
+from solvent.ml.capture.user_step.eager import KEPT, set_step_counts
+from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained
 from solvent.ml.submitter.train_call.user_objects import find_root
 from solvent.ml.training.hashing import get_root

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.compat.earlier_calls import REARRANGED, is_arranged_alike, rearrange
 from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops

@@ -24,11 +24,11 @@ from solvent.ml.capture.compiler import compile_task, on_cpu
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.trace.eager import Training, restoring_state
-from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.objective import Objective, find_logits, find_objective
-from solvent.ml.capture.trace.operation_digest import bytes_of
-from solvent.ml.capture.trace.wrappers import FoundWrappers, disabling_wrappers, unwrap
+from solvent.ml.capture.user_step.eager import Training, restoring_state
+from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.objective import Objective, find_logits, find_objective
+from solvent.ml.capture.user_step.operation_digest import bytes_of
+from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.progress import interrupting, stage
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers

@@ -17,9 +17,9 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.trace.float32_models import as_float32
-from solvent.ml.capture.trace.lazy_weights import LazyStorage, LazyWeight, find_stored
-from solvent.ml.capture.trace.wrappers import FoundWrappers
+from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.lazy_weights import LazyStorage, LazyWeight, find_stored
+from solvent.ml.capture.user_step.wrappers import FoundWrappers
 from solvent.ml.capture.validate import short_batches
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle

@@ -14,7 +14,7 @@ from torch.utils.data import (
 )
 
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
-from solvent.ml.capture.trace.objective import ObjectiveError
+from solvent.ml.capture.user_step.objective import ObjectiveError
 from tests.support.evaluations import evaluate_locally
 
 FEATURES = torch.arange(80.0).reshape(20, 4).sin()

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 from solvent.ml.capture.tensor_copies import HUGE_PAGES_FROM, copy_tensor, copy_to_tensor
-from solvent.ml.capture.trace.lazy_weights import LazyWeight, find_stored
+from solvent.ml.capture.user_step.lazy_weights import LazyWeight, find_stored
 
 
 def make_large():

@@ -55,7 +55,7 @@ from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
-from solvent.ml.capture.trace.side_effects import TraceableSideEffects
+from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.moved import forward

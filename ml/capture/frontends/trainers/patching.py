@@ -11,7 +11,7 @@ from operator import setitem
 from typing import Any
 from unittest import mock
 
-from solvent.ml.capture.trace.eager_step import suppressing_output
+from solvent.ml.capture.user_step.eager_step import suppressing_output
 
 
 @contextmanager

@@ -8,8 +8,8 @@ from torch.nn.utils import clip_grad_norm_
 
 from solvent.ml.capture.batches.split_step import split_step
 from solvent.ml.capture.task_file import from_settings
-from solvent.ml.capture.trace.eager_step import Loop
-from solvent.ml.capture.trace.step_arguments import find_parts
+from solvent.ml.capture.user_step.eager_step import Loop
+from solvent.ml.capture.user_step.step_arguments import find_parts
 from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.batches.recorded import given, train_in_solvent
 

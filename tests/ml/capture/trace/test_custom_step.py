@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.file import capture_file
-from solvent.ml.capture.trace.objective import ObjectiveError
+from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle

@@ -12,8 +12,8 @@ from torch import nn
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
-from solvent.ml.capture.trace.eager import Training, restoring_state
-from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
+from solvent.ml.capture.user_step.eager import Training, restoring_state
+from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import TaskFileError

@@ -13,8 +13,8 @@ from torch import Tensor, nn
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.trace.eager import Training
-from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.user_step.eager import Training
+from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate.diagnosis import find_frozen
 
 X = torch.sin(torch.arange(64.0)).reshape(16, 4)

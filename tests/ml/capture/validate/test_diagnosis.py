@@ -9,8 +9,8 @@ import pytest
 import torch
 from torch import nn
 
-from solvent.ml.capture.trace.eager import Training
-from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.user_step.eager import Training
+from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate import counters
 from solvent.ml.capture.validate.diagnosis import find_frozen
 

@@ -19,8 +19,8 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
-from solvent.ml.capture.trace import objective
-from solvent.ml.capture.trace.eager import SuppliedRandomNumbers
+from solvent.ml.capture.user_step import objective
+from solvent.ml.capture.user_step.eager import SuppliedRandomNumbers
 from solvent.ml.capture.validate import comparison, constant_rng, offloading, reference_loop
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.spare_memory import KEEP_VARIABLE

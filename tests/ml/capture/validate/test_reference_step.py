@@ -16,7 +16,7 @@ from torch.nn import functional as F
 
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.trace.objective import ObjectiveError, own_loss
+from solvent.ml.capture.user_step.objective import ObjectiveError, own_loss
 from solvent.ml.training.local import run_locally
 from tests.ml.capture.by_hand import assert_trains_as, compiled, first_tensors
 

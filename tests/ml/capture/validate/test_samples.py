@@ -9,8 +9,8 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.trace.eager import Training
-from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.user_step.eager import Training
+from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.samples.sources import as_dataset
 from solvent.ml.training.datasets.data import DataMalformed

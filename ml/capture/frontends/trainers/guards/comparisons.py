@@ -24,7 +24,7 @@ import numpy as np
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import DEPENDS
-from solvent.ml.capture.trace.side_effects import is_unread
+from solvent.ml.capture.user_step.side_effects import is_unread
 
 ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
 STOP_FLAGS = frozenset({"should_training_stop", "should_epoch_stop", "should_stop"})

@@ -27,9 +27,9 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
 from solvent.ml.capture.frontends.trainers.guards.checksums import hex_digest
-from solvent.ml.capture.trace.float32_models import MAP_NORESERVE
-from solvent.ml.capture.trace.operation_digest import bytes_of
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN
+from solvent.ml.capture.user_step.float32_models import MAP_NORESERVE
+from solvent.ml.capture.user_step.operation_digest import bytes_of
+from solvent.ml.capture.user_step.side_effects import UNREAD_NAN
 
 UNINITIALIZED = ("empty", "empty_strided", "empty_like", "new_empty", "new_empty_strided")
 FILLED = ("zeros_like", "ones_like", "full_like", "new_zeros", "new_ones", "new_full")

@@ -24,6 +24,13 @@ from torch.autograd.function import BackwardCFunction
 from torch.autograd.graph import Node
 
 from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.data_dependent.branches import without_branches
+from solvent.ml.capture.data_dependent.coin_flips import flipping_coins
+from solvent.ml.capture.data_dependent.conditions import AssumeNonEmptyMasks
+from solvent.ml.capture.data_dependent.experts import asking_every_expert
+from solvent.ml.capture.data_dependent.masks import Selecting
+from solvent.ml.capture.data_dependent.packed_sequences import packing
+from solvent.ml.capture.decompose.composites import by_definition
 from solvent.ml.capture.frontends.trainers.callers import get_module, list_frames
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.comparisons import (
@@ -43,17 +50,10 @@ from solvent.ml.capture.frontends.trainers.guards.hook_source import may_change_
 from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
-from solvent.ml.capture.trace.branches import without_branches
-from solvent.ml.capture.trace.coin_flips import flipping_coins
-from solvent.ml.capture.trace.composites import by_definition
-from solvent.ml.capture.trace.conditions import AssumeNonEmptyMasks
-from solvent.ml.capture.trace.eager_step import suppressing_output
-from solvent.ml.capture.trace.experts import asking_every_expert
-from solvent.ml.capture.trace.masks import Selecting
-from solvent.ml.capture.trace.packed_sequences import packing
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN, TraceableSideEffects
 from solvent.ml.capture.trace.source_lines import locate_error
-from solvent.ml.capture.trace.wrappers import NARROW, disabling_wrappers
+from solvent.ml.capture.user_step.eager_step import suppressing_output
+from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, TraceableSideEffects
+from solvent.ml.capture.user_step.wrappers import NARROW, disabling_wrappers
 from solvent.runtime.errors import SolventError
 
 Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]

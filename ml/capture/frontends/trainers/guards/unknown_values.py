@@ -19,7 +19,7 @@ from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
 from solvent.ml.capture.frontends.trainers.metrics import Unlogged
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem
+from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, UnreadItem
 
 DECISIONS = ("__bool__", "__int__", "__index__")
 SCALINGS = ("mul", "div")

@@ -31,7 +31,7 @@ from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
     list_parameter_hooks,
 )
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.trace.operation_digest import bytes_of
+from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 WITHOUT_VALUES = frozenset(
     {"__get__", "__hash__", "__len__", "size", "dim", "numel", "nelement", "stride", "element_size", "detach"}

@@ -27,6 +27,7 @@ from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR, align_special_toke
 
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
+from solvent.ml.capture.decompose.fused_heads import with_plain_heads
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
@@ -65,9 +66,8 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
-from solvent.ml.capture.trace.fused_heads import with_plain_heads
-from solvent.ml.capture.trace.side_effects import UnreadItem
-from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.user_step.side_effects import UnreadItem
+from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.moved import forward
 
 __getattr__ = forward(__name__)

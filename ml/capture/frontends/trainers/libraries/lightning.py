@@ -54,7 +54,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     without_scaling,
 )
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
-from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line

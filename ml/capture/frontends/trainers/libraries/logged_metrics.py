@@ -27,7 +27,7 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
 )
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.capture.trace.side_effects import UNREAD_NAN, UnreadItem, is_unread
+from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, UnreadItem, is_unread
 
 DEFAULT_NAME = "train_loss"
 """The name of the loss in the logs, if the module logs nothing by that name."""

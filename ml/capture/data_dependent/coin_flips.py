@@ -17,7 +17,7 @@ from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_flatten, tree_map_only, tree_unflatten
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.side_effects import UnreadItem
+from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 MAX_FLIPS = 4
 """The most random branches of one layer. Each doubles its runs."""

@@ -21,7 +21,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from solvent.ml.capture.optim.optimizers import Rates
 from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval, RecordedSchedule, SchedulerClock, run_schedules
 from solvent.ml.capture.optim.updates import momentum_of
-from solvent.ml.capture.trace.eager import (
+from solvent.ml.capture.user_step.eager import (
     Batch,
     Draws,
     SuppliedRandomNumbers,
@@ -32,10 +32,10 @@ from solvent.ml.capture.trace.eager import (
     place_in_schedule,
     restoring_state,
 )
-from solvent.ml.capture.trace.objective import ObjectiveError
-from solvent.ml.capture.trace.python_state import PythonState
-from solvent.ml.capture.trace.side_effects import OutsideTensorFinder
-from solvent.ml.capture.trace.step_arguments import ALL_FIELDS, Parts, Step
+from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.capture.user_step.python_state import PythonState
+from solvent.ml.capture.user_step.side_effects import OutsideTensorFinder
+from solvent.ml.capture.user_step.step_arguments import ALL_FIELDS, Parts, Step
 
 Stepped = torch.optim.Optimizer | LRScheduler
 RATES_IN_A_STEP = (

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.capture.trace.experts import LIBRARY, WAYS, ask_every_expert, asking_every_expert
+from solvent.ml.capture.data_dependent.experts import LIBRARY, WAYS, ask_every_expert, asking_every_expert
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, STEPS, WIDTH, vectors
 

@@ -13,7 +13,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.selections import Selection
+from solvent.ml.capture.data_dependent.selections import Selection
 
 IGNORES_NAN = {torch.quantile: False, Tensor.quantile: False, torch.nanquantile: True, Tensor.nanquantile: True}
 ROUNDING = {"lower": torch.floor, "higher": torch.ceil, "nearest": torch.round}

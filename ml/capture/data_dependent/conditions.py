@@ -15,9 +15,9 @@ import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from solvent.ml.capture.trace.masks import Selecting, is_mask
-from solvent.ml.capture.trace.selections import Selection
-from solvent.ml.capture.trace.side_effects import UnreadItem
+from solvent.ml.capture.data_dependent.masks import Selecting, is_mask
+from solvent.ml.capture.data_dependent.selections import Selection
+from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 
 class Question(NamedTuple):

@@ -10,9 +10,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.trace.lazy_weights import SUFFIXES, LazyWeight
-from solvent.ml.capture.trace.step_arguments import find_all
-from solvent.ml.capture.trace.wrappers import FoundWrappers
+from solvent.ml.capture.user_step.lazy_weights import SUFFIXES, LazyWeight
+from solvent.ml.capture.user_step.step_arguments import find_all
+from solvent.ml.capture.user_step.wrappers import FoundWrappers
 
 MIN_LAZY_ELEMENTS = 1 << 18
 """The number of elements from which a frozen float32 parameter is lazy too, so that trials do not copy it."""

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.side_effects import UnreadItem
+from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 INSTEAD = "use torch.where, or multiply by the mask"
 Given = tuple[Any, ...]

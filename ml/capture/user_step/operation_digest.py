@@ -16,8 +16,8 @@ from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, restoring_state
-from solvent.ml.capture.trace.lazy_weights import (
+from solvent.ml.capture.user_step.eager import Batch, Training, as_tensors, restoring_state
+from solvent.ml.capture.user_step.lazy_weights import (
     LazyWeight,
 )
 

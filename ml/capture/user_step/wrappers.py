@@ -2,7 +2,7 @@
 
 They do not change what is learned. `disabling_wrappers` makes ``torch.compile``, activation checkpointing and loss
 scaling no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32. Weights that are loaded in
-half precision only act as float32 (`solvent.ml.capture.trace.lazy_weights`).
+half precision only act as float32 (`solvent.ml.capture.user_step.lazy_weights`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from torch.overrides import TorchFunctionMode
 from torch.utils import checkpoint
 
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.trace.lazy_weights import (
+from solvent.ml.capture.user_step.lazy_weights import (
     LazyWeight,
 )
 

@@ -10,7 +10,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.selections import (
+from solvent.ml.capture.data_dependent.selections import (
     INSTEAD,
     ONE_BY_ONE,
     Selection,
@@ -19,7 +19,7 @@ from solvent.ml.capture.trace.selections import (
     first_for_others,
     refuse,
 )
-from solvent.ml.capture.trace.side_effects import as_traced
+from solvent.ml.capture.user_step.side_effects import as_traced
 
 Index = tuple[Any, ...]
 

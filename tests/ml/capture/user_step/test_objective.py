@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from solvent.ml.capture.task import capture_task
-from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
+from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import as_dataset
 from solvent.ml.training.job import JobInputs, run_segment

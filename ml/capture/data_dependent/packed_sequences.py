@@ -17,8 +17,8 @@ from torch import _VF, Tensor
 from torch.nn import functional
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.masks import Selecting
-from solvent.ml.capture.trace.selections import Selection, broadcast_mask
+from solvent.ml.capture.data_dependent.masks import Selecting
+from solvent.ml.capture.data_dependent.selections import Selection, broadcast_mask
 
 Hidden = tuple[Tensor, ...]
 """What a layer carries from step to step: of an LSTM, its output and its cell."""

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 from torch._decomp import core_aten_decompositions
 
-from solvent.ml.capture.trace.gamma import digamma, log_gamma, polygamma
+from solvent.ml.capture.decompose.gamma import digamma, log_gamma, polygamma
 
 HALVINGS, TERMS = 5, 8
 

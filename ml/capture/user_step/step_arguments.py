@@ -15,8 +15,8 @@ import torch
 from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.trace.objective import KINDS, ObjectiveError, Preprocess, scale_bytes
-from solvent.ml.capture.trace.wrappers import unwrap, widen
+from solvent.ml.capture.user_step.objective import KINDS, ObjectiveError, Preprocess, scale_bytes
+from solvent.ml.capture.user_step.wrappers import unwrap, widen
 
 ALL_FIELDS = "batch"
 Step = Callable[..., Any]

@@ -16,9 +16,9 @@ from torch.distributions import Distribution
 from torch.nn import functional
 
 from solvent.ml.capture.builder import Refused
-from solvent.ml.capture.trace.gamma import draw_dirichlet, draw_gamma
-from solvent.ml.capture.trace.quantiles import Float32Quantiles
-from solvent.ml.capture.trace.selections import Selection
+from solvent.ml.capture.data_dependent.selections import Selection
+from solvent.ml.capture.decompose.gamma import draw_dirichlet, draw_gamma
+from solvent.ml.capture.decompose.quantiles import Float32Quantiles
 
 POOLS = "max_pool", "avg_pool", "adaptive_avg_pool", "adaptive_max_pool"
 NEVER = -1e30

@@ -1,0 +1,1 @@
+"""Static graphs for code whose branches or shapes depend on tensor values."""
