@@ -113,7 +113,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _no_traces(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+def _temporary_data_home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """What Solvent keeps of a user lies elsewhere meanwhile."""
     with pytest.MonkeyPatch.context() as patches:
         patches.setenv("XDG_DATA_HOME", str(tmp_path_factory.mktemp("data")))

@@ -65,16 +65,16 @@ def run(tmp_path: Path) -> Run:
 
 
 def test_with_consent_run_installs_what_is_missing_and_continues(run: Run) -> None:
-    code, said = run("demo", "--yes", lacks="make gcc")
-    assert code == 0, said
-    assert "install -y --no-install-recommends make gcc libc6-dev libgmp-dev\n" in said
-    assert said.endswith("make demo with python3\n")
+    code, output = run("demo", "--yes", lacks="make gcc")
+    assert code == 0, output
+    assert "install -y --no-install-recommends make gcc libc6-dev libgmp-dev\n" in output
+    assert output.endswith("make demo with python3\n")
 
 
 def test_an_ordinary_user_installs_with_sudo(run: Run) -> None:
-    code, said = run("demo", "--yes", lacks="make", USER_ID="1000")
-    assert code == 0, said
-    assert said.endswith("make demo with python3\n")
+    code, output = run("demo", "--yes", lacks="make", USER_ID="1000")
+    assert code == 0, output
+    assert output.endswith("make demo with python3\n")
 
 
 def test_the_second_time_run_starts_at_once(run: Run, tmp_path: Path) -> None:
@@ -88,8 +88,8 @@ def test_the_tools_are_installed_after_the_demo_and_only_after_asking(run: Run, 
     assert "tools" not in run("demo")[1]
     (tmp_path / "clone" / ".venv").mkdir()
     (tmp_path / "clone" / ".venv" / ".installed").touch()
-    code, said = run(target)
-    assert (code, "development tools" in said, "PyTorch" in said) == (1, True, False), said
+    code, output = run(target)
+    assert (code, "development tools" in output, "PyTorch" in output) == (1, True, False), output
     (tmp_path / "clone" / ".venv" / ".installed-dev").touch()
     assert run(target) == (0, f"make {target} with \n")
 
@@ -98,13 +98,18 @@ def test_the_tools_are_installed_after_the_demo_and_only_after_asking(run: Run, 
 def test_run_accepts_exactly_the_pythons_that_the_package_admits(run: Run, minor: int) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     is_admitted = f"3.{minor}" in SpecifierSet(project["requires-python"])
-    code, said = run("demo", "--yes", PYTHON="python3", PYTHON3_MINOR=str(minor))
-    assert (code == 0, "needs Python 3.11 to 3.13" not in said) == (is_admitted, is_admitted), said
+    code, output = run("demo", "--yes", PYTHON="python3", PYTHON3_MINOR=str(minor))
+    assert (code == 0, "needs Python 3.11 to 3.13" not in output) == (is_admitted, is_admitted), output
 
 
 def test_python_3_14_is_skipped_for_an_older_one_or_refused_with_the_reason(run: Run, tmp_path: Path) -> None:
-    code, said = run("demo", "--yes", PYTHON3_MINOR="14")
-    assert (code, "python3 is Python 3.14.0" in said, "coincurve" in said, "apt-get" in said) == (1, True, True, False)
+    code, output = run("demo", "--yes", PYTHON3_MINOR="14")
+    assert (code, "python3 is Python 3.14.0" in output, "coincurve" in output, "apt-get" in output) == (
+        1,
+        True,
+        True,
+        False,
+    )
     older = tmp_path / "commands" / "python3.13"
     older.write_text(f"#!/bin/sh\n{PYTHON.replace('MINOR', '13')}\n")
     older.chmod(0o755)
@@ -117,21 +122,23 @@ def test_the_python_of_an_existing_environment_suffices(run: Run, tmp_path: Path
     python.write_text(f"#!/bin/sh\n{PYTHON.replace('MINOR', '11')}\n")
     python.chmod(0o755)
     (tmp_path / "clone" / ".venv" / ".installed").touch()
-    code, said = run("test", "--yes", PYTHON3_MINOR="14")
-    assert (code, "apt-get" in said) == (0, False), said
+    code, output = run("test", "--yes", PYTHON3_MINOR="14")
+    assert (code, "apt-get" in output) == (0, False), output
 
 
 def test_run_lists_the_targets_for_users_apart_from_the_rest(run: Run) -> None:
-    code, said = run()
-    for_users, for_developers = (re.findall(r"^  \./run (\S+) +\S", part, re.MULTILINE) for part in said.split("\n\n"))
+    code, output = run()
+    for_users, for_developers = (
+        re.findall(r"^  \./run (\S+) +\S", part, re.MULTILINE) for part in output.split("\n\n")
+    )
     assert (code, for_users) == (0, ["demo", "testnet", "install", "docs", "test", "clean"])
     targets = re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE)
     assert sorted(for_users + for_developers) == sorted(targets)
 
 
 def test_on_macos_run_points_to_docker(run: Run) -> None:
-    code, said = run("demo", "--yes", lacks="gcc apt-get", SYSTEM="Darwin")
-    assert (code, "docker compose up" in said, "Debian" in said) == (1, True, False), said
+    code, output = run("demo", "--yes", lacks="gcc apt-get", SYSTEM="Darwin")
+    assert (code, "docker compose up" in output, "Debian" in output) == (1, True, False), output
 
 
 @pytest.mark.parametrize(
@@ -149,14 +156,14 @@ def test_on_macos_run_points_to_docker(run: Run) -> None:
 def test_without_consent_run_installs_nothing_and_prints_the_command(
     run: Run, tmp_path: Path, lacks: str, settings: dict[str, str], words: str
 ) -> None:
-    code, said = run("demo", lacks=lacks, **settings)
-    assert (code, words in said, "apt-get -o" in said) == (1, True, False), said
+    code, output = run("demo", lacks=lacks, **settings)
+    assert (code, words in output, "apt-get -o" in output) == (1, True, False), output
     assert {path.name for path in (tmp_path / "packages").iterdir()} == set(lacks.split())
 
 
 def test_a_clone_without_symlinks_is_reported(run: Run, tmp_path: Path) -> None:
     (tmp_path / "clone" / "solvent" / "ml").rmdir()
     (tmp_path / "clone" / "solvent" / "ml").write_text("../ml")
-    code, said = run("demo", "--yes")
-    assert (code, said.count("\n")) == (1, 1)
-    assert "solvent/ml is a file here" in said
+    code, output = run("demo", "--yes")
+    assert (code, output.count("\n")) == (1, 1)
+    assert "solvent/ml is a file here" in output

@@ -130,6 +130,6 @@ def test_the_wheel_copies_the_examples_and_runs_the_demo_in_an_empty_folder(site
     copied = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "examples", "--json"))["files"]
     assert len(copied) == len([name for name in tracked_files() if name.startswith("examples/")])
     assert all((tmp_path / file["path"]).read_bytes() == (ROOT / file["path"]).read_bytes() for file in copied)
-    told = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "demo", "--steps", "10", "--json"))
-    assert told["ok"]
-    assert [(tmp_path / task["model"]).is_file() for task in told["tasks"]] == [True, True]
+    outcome = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "demo", "--steps", "10", "--json"))
+    assert outcome["ok"]
+    assert [(tmp_path / task["model"]).is_file() for task in outcome["tasks"]] == [True, True]

@@ -33,9 +33,9 @@ def test_a_copied_commitment_opens_nothing_and_costs_its_bond() -> None:
     market.submit(BOB, market.commitment(ALICE))
     (made,) = market.events(disputes.CommitmentMade)
     market.to_hearing()
-    market.submit(ALICE, market.revelation(before=2))
-    market.reject(BOB, market.revelation(), "WrongRevelation")
-    market.reject(BOB, replace(market.revelation(), number=0), "UnknownCommitment")
+    market.submit(ALICE, market.reveal_call(before=2))
+    market.reject(BOB, market.reveal_call(), "WrongRevelation")
+    market.reject(BOB, replace(market.reveal_call(), number=0), "UnknownCommitment")
     pot, owned = balances.free(market.state, treasury.ACCOUNT), market.owned(BOB)
     while commitments(market):
         market.skip(1)
@@ -50,11 +50,11 @@ def test_an_observer_cannot_join_a_challenge_that_it_sees() -> None:
     """What is revealed comes after the last commitment, whatever fork wins."""
     market = DisputeMarket()
     market.submit(ALICE, market.commitment())
-    market.reject(ALICE, market.revelation(), "NotHeardYet")
+    market.reject(ALICE, market.reveal_call(), "NotHeardYet")
     while market.board.phase == "window":
-        receipts = market.author((ALICE, market.revelation()))
+        receipts = market.author((ALICE, market.reveal_call()))
         assert receipts[0].error.code == "NotHeardYet"
-    market.submit(ALICE, market.revelation())
+    market.submit(ALICE, market.reveal_call())
     market.reject(BOB, market.commitment(BOB), "WindowClosed")
 
 
@@ -146,7 +146,7 @@ def test_a_challenge_committed_to_in_the_last_block_of_the_window_still_counts()
     market.reject(BOB, market.commitment(BOB), "WindowClosed")
     market.skip(3)
     assert market.record.status == "auditing", "nothing settles before the challenge is known"
-    market.submit(ALICE, market.revelation())
+    market.submit(ALICE, market.reveal_call())
     market.play()
     assert market.dispute().status == "challenger_won"
 

@@ -15,11 +15,11 @@ def test_a_jump_of_finality_over_the_whole_hearing_leaves_time_to_reveal() -> No
     began = market.board.window
     with finalized_by(lambda parent: began - 1 if parent < began + 20 else parent):
         market.skip(18)
-        market.reject(ALICE, market.revelation(), "NotHeardYet")
+        market.reject(ALICE, market.reveal_call(), "NotHeardYet")
         while not market.number > began + 21:
             market.skip(1)
         assert market.board.commitments == 1
-        market.submit(ALICE, market.revelation())
+        market.submit(ALICE, market.reveal_call())
     market.skip(20)  # the clock of deadlines catches up, two blocks in each
     market.play()
     assert market.dispute().status == disputes.CHALLENGER_WON

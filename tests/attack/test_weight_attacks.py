@@ -72,7 +72,7 @@ def test_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> N
     challenges = ((ALICE, 2), (BOB, 1), (VERIFIERS[5], 0))
     dispute_market.author(*[(who, dispute_market.commitment(who, segment)) for who, segment in challenges])
     dispute_market.to_hearing()
-    calls = [(who, dispute_market.revelation(segment, 3 - number)) for number, (who, segment) in enumerate(challenges)]
+    calls = [(who, dispute_market.reveal_call(segment, 3 - number)) for number, (who, segment) in enumerate(challenges)]
     for (who, args), check in zip(calls, (train, train, init), strict=True):
         ctx = dispute_market.start_block()
         before, raw = ctx.weight, dispute_market.sign(who, args)
@@ -96,7 +96,7 @@ def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch:
     dispute_market, check = DisputeMarket(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
     dispute_market.submit(ALICE, dispute_market.commitment())
     dispute_market.to_hearing()
-    opened = dispute_market.submit(ALICE, dispute_market.revelation())
+    opened = dispute_market.submit(ALICE, dispute_market.reveal_call())
     ((number, dispute),) = disputes.DISPUTES.items(dispute_market.state)
     moved = dispute_market.reject(
         dispute_market.solver, disputes.Play(number, dispute.moves, Reveal(())), "InvalidMove"

@@ -62,7 +62,7 @@ def importing(tmp_path: Path) -> Iterator[ImporterWithNetwork]:
     both.close()
 
 
-def points(effects: list[ImportEffect]) -> list[tuple[str, int]]:
+def penalties(effects: list[ImportEffect]) -> list[tuple[str, int]]:
     return [(effect.peer, effect.points) for effect in effects if isinstance(effect, Punish)]
 
 
@@ -124,7 +124,7 @@ def test_an_early_block_waits_for_its_slot_and_a_later_one_is_dropped_without_a_
     assert numbers(importing.drive(importing.importer.on_time(START), START)) == [1]
 
 
-def lies(importing: ImporterWithNetwork, layer: Layer) -> dict[str, Block]:
+def forge_blocks(importing: ImporterWithNetwork, layer: Layer) -> dict[str, Block]:
     header, body = layer.block.header, layer.block.body
     slot, output = header.digest[:2]
     assert isinstance(slot, Slot)
@@ -144,32 +144,32 @@ def lies(importing: ImporterWithNetwork, layer: Layer) -> dict[str, Block]:
 @pytest.mark.parametrize("kind", ["seal", "vrf", "vrf of another slot", "state root", "no seal", "no digest"])
 def test_an_invalid_block_gets_its_sender_banned_and_is_remembered(importing: ImporterWithNetwork, kind: str) -> None:
     [layer] = importing.source.grow(1)
-    block = lies(importing, layer)[kind]
+    block = forge_blocks(importing, layer)[kind]
     hash_ = header_hash(block.header)
-    assert points(importing.send(block, "liar")) == [("liar", 100)]
+    assert penalties(importing.send(block, "liar")) == [("liar", 100)]
     assert importing.target.ledger.head_number == 0
     assert importing.importer.is_bad(hash_)
-    assert points(importing.send(block, "gullible")) == [("gullible", 25)]
+    assert penalties(importing.send(block, "gullible")) == [("gullible", 25)]
     assert numbers(importing.send(layer.block)) == [1]
 
 
 def test_a_body_that_does_not_match_the_header_does_not_taint_the_block(importing: ImporterWithNetwork) -> None:
     [layer] = importing.source.grow(1)
     forged = Block(layer.block.header, layer.block.body[:-1])
-    assert points(importing.send(forged, "liar")) == [("liar", 100)]
+    assert penalties(importing.send(forged, "liar")) == [("liar", 100)]
     assert not importing.importer.is_bad(layer.hash)
     assert numbers(importing.send(layer.block)) == [1]
 
 
 def test_descendants_of_an_invalid_block_are_rejected_with_it(importing: ImporterWithNetwork) -> None:
     first, second = importing.source.grow(2)
-    bad = lies(importing, first)["state root"]
+    bad = forge_blocks(importing, first)["state root"]
     child = Block(importing.reseal(replace(second.header, parent=header_hash(bad.header))), second.block.body)
     importing.send(child, "follower")
-    assert points(importing.send(bad, "liar")) == [("liar", 100), ("follower", 100)]
+    assert penalties(importing.send(bad, "liar")) == [("liar", 100), ("follower", 100)]
     assert importing.importer.is_bad(header_hash(child.header))
     grandchild = Block(importing.reseal(replace(second.header, parent=header_hash(child.header))), second.block.body)
-    assert points(importing.send(grandchild, "late")) == [("late", 100)]
+    assert penalties(importing.send(grandchild, "late")) == [("late", 100)]
 
 
 def test_a_block_that_overstates_finality_is_held_until_that_is_true_or_the_block_is_old(

@@ -19,10 +19,10 @@ def deciding() -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "said"), [("y\n", "agreed: True"), ("n\n", "agreed: False"), ("\n", "agreed: False")]
+    ("typed", "message"), [("y\n", "agreed: True"), ("n\n", "agreed: False"), ("\n", "agreed: False")]
 )
-def test_a_prompt_accepts_its_answer_from_any_input(typed: str, said: str) -> None:
-    assert said in CliRunner().invoke(deciding, input=typed).output
+def test_a_prompt_accepts_its_answer_from_any_input(typed: str, message: str) -> None:
+    assert message in CliRunner().invoke(deciding, input=typed).output
 
 
 def test_an_unanswered_prompt_names_the_option_that_skips_it(tmp_path: Path) -> None:

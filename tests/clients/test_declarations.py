@@ -36,7 +36,7 @@ def test_a_typescript_program_compiles_and_sends_money(tmp_path: Path) -> None:
     with running_node(tmp_path / "chain", seal_seconds=0.2) as (_, client):
         while client.head().number < 1:
             pass
-        said = json.loads(run(node, "use.mjs", client.url))
-    assert int(said.pop("number"), 16) >= 1
-    assert said.pop("estimated") == pytest.approx(1, rel=0.1)
-    assert said == {"name": "solvent", "ok": True, "got": 10**9}
+        output = json.loads(run(node, "use.mjs", client.url))
+    assert int(output.pop("number"), 16) >= 1
+    assert output.pop("estimated") == pytest.approx(1, rel=0.1)
+    assert output == {"name": "solvent", "ok": True, "got": 10**9}

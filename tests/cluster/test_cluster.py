@@ -220,6 +220,6 @@ def test_a_tolerant_task_is_profiled_trained_and_measured_on_the_cluster(market:
     joined = join("//Solver1", Solver), join("//Verifier1", Verifier)
     name = market.submit(tolerant_task("bf16", 100_000_000))
     assert not market.run_until(name, "settled").slashes
-    said = {event for worker in joined for event in worker.session.journal.names()}
-    assert {"task_measured", "compared_with_exact", "segment_measured"} <= said
-    assert not {"computing_locally", "training_exactly"} & said
+    logged = {event for worker in joined for event in worker.session.journal.names()}
+    assert {"task_measured", "compared_with_exact", "segment_measured"} <= logged
+    assert not {"computing_locally", "training_exactly"} & logged

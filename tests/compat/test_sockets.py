@@ -37,15 +37,15 @@ def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path
         return ["node", "--chain", "local", f"--{who}", "--no-prometheus", *places]
 
     with (
-        ChildProcesses(tmp_path / "logs") as family,
+        ChildProcesses(tmp_path / "logs") as processes,
         Client(f"http://127.0.0.1:{old_rpc}") as old,
         Client(f"http://127.0.0.1:{new_rpc}") as new,
     ):
         command = [sys.executable, "-P", "-c", program, *arguments("alice", old_rpc)]
-        child = family.children["old"] = Child("old", command, family.log_of("old"))
+        child = processes.children["old"] = Child("old", command, processes.log_of("old"))
         address = until(lambda: old.call("system_localListenAddresses"))[0]
         assert str(release) in child.tail(100)
-        family.start("new", *arguments("bob", new_rpc), "--bootnodes", address)
+        processes.start("new", *arguments("bob", new_rpc), "--bootnodes", address)
         until(lambda: new.call("system_health")["peers"])
         for seed, (holder, fetcher) in enumerate([(old, new), (new, old)]):
             data = Random(seed).randbytes(12_000_000)

@@ -103,8 +103,8 @@ def test_a_workers_settings_are_accepted(file: Path) -> None:
 
 def import_blocks(file: Path, genesis: Path, height: int, folder: Path) -> str:
     """Execute a file's blocks in a fresh folder; returns the hash of the block at a height."""
-    said = solvent("import-blocks", "--chain", genesis, "--base-path", folder, file)
-    assert f"best #{height}, final #{height}" in said
+    output = solvent("import-blocks", "--chain", genesis, "--base-path", folder, file)
+    assert f"best #{height}, final #{height}" in output
     return json.loads(solvent("check-block", "--base-path", folder, height, "--json"))["hash"]
 
 

@@ -128,13 +128,13 @@ def count_tokens(market: PalletMarket) -> int:
     return sum(units.free + units.held for _, units in balances.ACCOUNTS.items(market.state))
 
 
-def require_right_end(market: PalletMarket, task: bytes, story: UpgradeScenario) -> None:
+def require_right_end(market: PalletMarket, task: bytes, scenario: UpgradeScenario) -> None:
     market.run(lambda: has_ended(market, task))
     record = market.task(task)
     stake = record.estimate.solver_lock
-    if story.winner:
+    if scenario.winner:
         assert (record.status, market.slashes(task)[account(SOLVER)]) == ("pooled", stake)
-        assert gain(market, story.winner) > stake // 2 - FEES
+        assert gain(market, scenario.winner) > stake // 2 - FEES
         assert market.step([(SUBMITTER, tasks.Cancel(task))])[0].ok
         assert gain(market, SUBMITTER) > -record.estimate.listing_fee - FEES
     else:
@@ -147,10 +147,10 @@ def require_right_end(market: PalletMarket, task: bytes, story: UpgradeScenario)
     market.check()
 
 
-def upgrade_at_each_stage(story: UpgradeScenario, version: int, is_wanted: Callable[[frozenset[str]], bool]) -> None:
+def upgrade_at_each_stage(scenario: UpgradeScenario, version: int, is_wanted: Callable[[frozenset[str]], bool]) -> None:
     stages: set[frozenset[str]] = set()
-    with playing(story.preset, version=version, market={"forced_rarity": 2**31}) as market:
-        task = story.begin(market)
+    with playing(scenario.preset, version=version, market={"forced_rarity": 2**31}) as market:
+        task = scenario.begin(market)
         market.step()
         while not has_ended(market, task):
             stage = read_stage(market, task)
@@ -161,24 +161,24 @@ def upgrade_at_each_stage(story: UpgradeScenario, version: int, is_wanted: Calla
                     upgraded(copy)
                     assert count_tokens(copy) == tokens
                     copy.check()
-                    require_right_end(copy, task, story)
+                    require_right_end(copy, task, scenario)
             market.advance()
-        require_right_end(market, task, story)
-    assert any(story.reaches in stage for stage in stages), stages
+        require_right_end(market, task, scenario)
+    assert any(scenario.reaches in stage for stage in stages), stages
 
 
-def name_story(story: UpgradeScenario) -> str:
-    return story.begin.__name__
+def name_scenario(scenario: UpgradeScenario) -> str:
+    return scenario.begin.__name__
 
 
 @pytest.mark.parametrize("version", [4, 5])
-@pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_correctly_after_an_upgrade_in_its_decisive_stage(story: UpgradeScenario, version: int) -> None:
-    upgrade_at_each_stage(story, version, lambda stage: story.reaches in stage)
+@pytest.mark.parametrize("scenario", STORIES, ids=name_scenario)
+def test_a_task_ends_correctly_after_an_upgrade_in_its_decisive_stage(scenario: UpgradeScenario, version: int) -> None:
+    upgrade_at_each_stage(scenario, version, lambda stage: scenario.reaches in stage)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [4, 5])
-@pytest.mark.parametrize("story", STORIES, ids=name_story)
-def test_a_task_ends_correctly_after_an_upgrade_in_any_stage(story: UpgradeScenario, version: int) -> None:
-    upgrade_at_each_stage(story, version, lambda stage: True)
+@pytest.mark.parametrize("scenario", STORIES, ids=name_scenario)
+def test_a_task_ends_correctly_after_an_upgrade_in_any_stage(scenario: UpgradeScenario, version: int) -> None:
+    upgrade_at_each_stage(scenario, version, lambda stage: True)

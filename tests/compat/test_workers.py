@@ -95,11 +95,11 @@ def require_paid_despite_a_demand(client: Client, name: bytes, logs: list[Path])
     while (task := client.read(tasks.TASKS, name)).status not in tasks.OVER:
         time.sleep(0.5)
     assert client.read(system.RUNTIME_VERSION) == newest_version()
-    said = "\n".join(log.read_text() for log in logs)
-    assert task.status == "settled", said
-    assert not task.slashes, said
+    output = "\n".join(log.read_text() for log in logs)
+    assert task.status == "settled", output
+    assert not task.slashes, output
     assert {"solver", "verifier"} <= {payment.role for payment in task.payments}
-    assert task.attempt == 1, said
+    assert task.attempt == 1, output
 
 
 def train(folder: Path, submitters: Sequence[str], worker_release: str, mode: str) -> None:

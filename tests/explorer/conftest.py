@@ -75,7 +75,7 @@ class Chain:
         self.folder = folder
         self.port = reserve_port()
         self.url = f"http://127.0.0.1:{self.port}"
-        self.story = tell_story(folder, steps)
+        self.story = run_demo(folder, steps)
         (self.base,) = folder.glob("run-*/chain")
         self.node: Child | None = None
         self.start()
@@ -97,7 +97,7 @@ class Chain:
         return self.client.call(method, *params)
 
 
-def tell_story(folder: Path, steps: int) -> dict[str, Any]:
+def run_demo(folder: Path, steps: int) -> dict[str, Any]:
     """Run the demo and keep its chain; returns what it says of itself."""
     command = solvent_command(
         "demo", "--json", "--steps", str(steps), "--keep", str(folder), "--output", str(folder / "out")
@@ -136,13 +136,13 @@ def recorded(window: Browser) -> Iterator[RecordedNode]:
 
 
 @pytest.fixture(scope="session")
-def guarded_story(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> HolderAndJackpotChain:
-    return HolderAndJackpotChain(tmp_path_factory.mktemp("guarded"))
+def one_holder_chain(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> HolderAndJackpotChain:
+    return HolderAndJackpotChain(tmp_path_factory.mktemp("holders"))
 
 
 @pytest.fixture
-def guarded(guarded_story: HolderAndJackpotChain, window: Browser) -> Iterator[HolderAndJackpotChain]:
+def holder_chain(one_holder_chain: HolderAndJackpotChain, window: Browser) -> Iterator[HolderAndJackpotChain]:
     """A chain with holders, a withheld state and a forced error, with the browser looking at it."""
-    with StagedNode(guarded_story.view) as node:
+    with StagedNode(one_holder_chain.view) as node:
         window.base = node.url
-        yield guarded_story
+        yield one_holder_chain

@@ -30,7 +30,7 @@ TALLER_THAN_ANY_PAGE = 6000
 MARGIN = 12
 COLORS = 128
 DEMO_STEPS = 300
-STORY_BLOCKS = 120
+SCENARIO_BLOCKS = 120
 VALIDATORS = 4
 
 
@@ -87,7 +87,7 @@ def capture_demo(camera: Camera, folder: Path) -> None:
 
 def capture_witness(camera: Camera, folder: Path) -> None:
     # The story's blocks are a second apart, and would otherwise be dated 1970.
-    with patch.object(LedgerChain, "began", 1000 * (int(time.time()) - STORY_BLOCKS)):
+    with patch.object(LedgerChain, "began", 1000 * (int(time.time()) - SCENARIO_BLOCKS)):
         story = HolderAndJackpotChain(folder)
     with StagedNode(story.view) as node:
         camera.open(node.url, f"task/0x{story.second.hex()}")

@@ -110,7 +110,7 @@ def test_a_wrong_argument_is_named_and_nothing_is_signed(client: Client, window:
         return Promise.all(tried.map(sign));
         """,
     )
-    assert [words for words, said in zip(MISTAKES.values(), found, strict=True) if words not in said] == []
+    assert [words for words, output in zip(MISTAKES.values(), found, strict=True) if words not in output] == []
 
 
 SECRETS = {
@@ -132,7 +132,7 @@ def test_a_wrong_secret_is_explained_without_being_quoted(client: Client, window
         return Promise.all({json.dumps(list(SECRETS))}.map(take));
         """,
     )
-    assert [words for words, said in zip(SECRETS.values(), found, strict=True) if words not in said] == []
+    assert [words for words, output in zip(SECRETS.values(), found, strict=True) if words not in output] == []
     assert "yelow" not in found[3]
 
 
@@ -160,8 +160,8 @@ def test_the_page_of_the_guide_sends_money(client: Client, window: Browser, page
     for name, text in {"secret": "//Alice", "to": to_ss58(BOB), "amount": "1.5"}.items():
         window.one(f"[name={name}]").send_keys(text)
     window.one("button").click()
-    said = window.wait(lambda: window.one("#said").text)
-    assert re.fullmatch(r"Sent in block \d+", said)
+    output = window.wait(lambda: window.one("#said").text)
+    assert re.fullmatch(r"Sent in block \d+", output)
     after = client.read(balances.ACCOUNTS, BOB)
     assert after.free - (before.free if before else 0) == 1_500_000_000
     window.one("[name=amount]").send_keys("e30")
@@ -197,6 +197,6 @@ def test_calls_and_subscriptions_resume_after_a_restart_and_report_what_was_miss
         assert gap["seconds"] > 0
         heads = window.script("return mine.heads")
         last = max(head for head in heads if head < gap["next"])
-        told = {"first": last + 1, "last": gap["next"] - 1} if gap["next"] > last + 1 else None
-        assert gap["blocks"] == told
+        expected_gap = {"first": last + 1, "last": gap["next"] - 1} if gap["next"] > last + 1 else None
+        assert gap["blocks"] == expected_gap
         window.driver.get("about:blank")

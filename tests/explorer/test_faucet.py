@@ -11,7 +11,7 @@ from solvent.node.keystore import development_signer
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances
 from tests.explorer.browser import PHONE, Browser
-from tests.explorer.test_sending import fill, said
+from tests.explorer.test_sending import fill, wait_for_text
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.timeout(300)
@@ -26,7 +26,7 @@ def test_a_newcomer_gets_tokens_once(window: Browser, tmp_path: Path) -> None:
         window.wait(lambda: window.one("#nav a[aria-current]").text == "Faucet")
         for account, words in (("5nobody", "account"), (to_ss58(NEWCOMER), "arrived"), (to_ss58(NEWCOMER), "retry in")):
             fill(window, "faucet", account=account)
-            said(window, "#faucet + .said", words)
+            wait_for_text(window, "#faucet + .said", words)
         assert client.read(balances.ACCOUNTS, NEWCOMER).free == FAUCET_AMOUNT
         window.resize(PHONE)
         assert window.overflow() <= 0

@@ -19,16 +19,16 @@ pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")
-def one_assembly(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
-    return ReferendumHistory(tmp_path_factory.mktemp("assembly"))
+def one_governance_chain(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
+    return ReferendumHistory(tmp_path_factory.mktemp("governance"))
 
 
 @pytest.fixture
-def assembly(one_assembly: ReferendumHistory, window: Browser) -> Iterator[ReferendumHistory]:
+def governance_chain(one_governance_chain: ReferendumHistory, window: Browser) -> Iterator[ReferendumHistory]:
     """A chain on which people govern, with the browser looking at it."""
-    with StagedNode(one_assembly.view) as node:
+    with StagedNode(one_governance_chain.view) as node:
         window.base = node.url
-        yield one_assembly
+        yield one_governance_chain
 
 
 def width(window: Browser, selector: str) -> float:
@@ -39,9 +39,9 @@ def width(window: Browser, selector: str) -> float:
 
 
 def test_a_referendum_shows_its_tally_threshold_and_remaining_time(
-    assembly: ReferendumHistory, window: Browser
+    governance_chain: ReferendumHistory, window: Browser
 ) -> None:
-    vote = assembly.result("governance_referendum", 3)
+    vote = governance_chain.result("governance_referendum", 3)
     window.open("governance")
     window.wait_for("Referendum #3", "The treasury's share of all fees", "not passing", "108 seconds left")
     first = "[key='vote-3']"
@@ -52,7 +52,7 @@ def test_a_referendum_shows_its_tally_threshold_and_remaining_time(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_upcoming_decisions_are_listed_by_time(assembly: ReferendumHistory, window: Browser) -> None:
+def test_upcoming_decisions_are_listed_by_time(governance_chain: ReferendumHistory, window: Browser) -> None:
     window.open("governance")
     window.wait_for("Upcoming")
     assert [one.text for one in window.all("ol.agenda strong:first-child")] == [
@@ -67,7 +67,7 @@ def test_upcoming_decisions_are_listed_by_time(assembly: ReferendumHistory, wind
 
 
 def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(
-    assembly: ReferendumHistory, window: Browser
+    governance_chain: ReferendumHistory, window: Browser
 ) -> None:
     window.open("governance")
     window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "received 10\u202f000", "paid 210", "owed 150")
@@ -77,7 +77,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(
 
 
 def test_a_referendum_has_a_page_that_shows_its_progress_and_threshold(
-    assembly: ReferendumHistory, window: Browser
+    governance_chain: ReferendumHistory, window: Browser
 ) -> None:
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
@@ -90,7 +90,7 @@ def test_a_referendum_has_a_page_that_shows_its_progress_and_threshold(
     window.wait_for("No such referendum")
 
 
-def test_a_search_finds_a_referendum_by_its_number(assembly: ReferendumHistory, window: Browser) -> None:
+def test_a_search_finds_a_referendum_by_its_number(governance_chain: ReferendumHistory, window: Browser) -> None:
     window.open("search/%233")
     window.one("a[href='#/referendum/3']").click()
     window.wait_for("Progress")
@@ -98,7 +98,7 @@ def test_a_search_finds_a_referendum_by_its_number(assembly: ReferendumHistory, 
 
 
 def test_accounts_and_events_link_to_votes_and_show_when_tokens_unlock(
-    assembly: ReferendumHistory, window: Browser
+    governance_chain: ReferendumHistory, window: Browser
 ) -> None:
     window.open(f"account/{to_ss58(account('//Dave'))}")
     window.wait_for("delegated to this account", "× 3", "in 108 seconds", "council candidacy", "when it ends")
@@ -113,7 +113,7 @@ def test_accounts_and_events_link_to_votes_and_show_when_tokens_unlock(
 
 
 @pytest.mark.thorough
-def test_no_page_about_votes_is_wider_than_a_phone(assembly: ReferendumHistory, window: Browser) -> None:
+def test_no_page_about_votes_is_wider_than_a_phone(governance_chain: ReferendumHistory, window: Browser) -> None:
     window.resize(PHONE)
     for path in ("governance", "referendum/3", "referendum/2", f"account/{to_ss58(account('//Dave'))}"):
         window.open(path)

@@ -17,18 +17,18 @@ NO_SOCKET = "WebSocket connection to"
 
 
 def test_a_task_shows_its_verifiers_witness_from_the_commitment_to_the_jackpot(
-    guarded: HolderAndJackpotChain, window: Browser
+    holder_chain: HolderAndJackpotChain, window: Browser
 ) -> None:
-    window.open(f"task/0x{guarded.first.hex()}")
+    window.open(f"task/0x{holder_chain.first.hex()}")
     window.wait_for("Witnesses", "Committed", "Witness revealed", "Jackpot", "was a forced error")
     assert [one.get_attribute("class") for one in window.all(".witness .station")] == ["station done"] * 5
     assert window.errors(NO_SOCKET) == []
 
 
 def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(
-    guarded: HolderAndJackpotChain, window: Browser
+    holder_chain: HolderAndJackpotChain, window: Browser
 ) -> None:
-    window.open(f"task/0x{guarded.second.hex()}")
+    window.open(f"task/0x{holder_chain.second.hex()}")
     window.wait_for(
         "Checkpoint demands",
         "withheld",
@@ -43,7 +43,7 @@ def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(
 
 
 def test_a_holder_links_to_its_receipts_and_those_to_the_whole_committee(
-    guarded: HolderAndJackpotChain, window: Browser
+    holder_chain: HolderAndJackpotChain, window: Browser
 ) -> None:
     window.open("holders")
     window.wait_for("Holders", "3 of 5", "Placements", "available", "released")
@@ -55,7 +55,9 @@ def test_a_holder_links_to_its_receipts_and_those_to_the_whole_committee(
     assert window.errors(NO_SOCKET) == []
 
 
-def test_the_jackpot_page_shows_open_bets_and_found_errors(guarded: HolderAndJackpotChain, window: Browser) -> None:
+def test_the_jackpot_page_shows_open_bets_and_found_errors(
+    holder_chain: HolderAndJackpotChain, window: Browser
+) -> None:
     window.open("jackpots")
     window.wait_for("Challenge fee", "open to challenges", "Results", "found the forced error")
     assert len(window.all("table tbody tr")) == 1
@@ -65,9 +67,14 @@ def test_the_jackpot_page_shows_open_bets_and_found_errors(guarded: HolderAndJac
 
 
 @pytest.mark.thorough
-def test_holder_and_jackpot_pages_fit_a_phone(guarded: HolderAndJackpotChain, window: Browser) -> None:
+def test_holder_and_jackpot_pages_fit_a_phone(holder_chain: HolderAndJackpotChain, window: Browser) -> None:
     window.resize(PHONE)
-    for path in ("holders", "jackpots", f"placement/0x{guarded.first.hex()}", f"task/0x{guarded.first.hex()}"):
+    for path in (
+        "holders",
+        "jackpots",
+        f"placement/0x{holder_chain.first.hex()}",
+        f"task/0x{holder_chain.first.hex()}",
+    ):
         window.open(path)
         assert window.overflow() <= 0, path
         assert window.script(MIXED_COMPONENTS) == [], path

@@ -128,10 +128,10 @@ def test_the_csv_file_has_the_whole_history_with_exact_amounts(owner: View, wind
 
 @pytest.mark.parametrize("suri", [SUBMITTER, "//Mallory", "//Whistle"])
 def test_the_changes_add_up_through_escrows_slashes_and_jackpots(
-    guarded: HolderAndJackpotChain, window: Browser, tmp_path: Path, suri: str
+    holder_chain: HolderAndJackpotChain, window: Browser, tmp_path: Path, suri: str
 ) -> None:
     window.open(f"account/{to_ss58(account(suri))}")
-    now = balances.account(guarded.chain.state, account(suri))
+    now = balances.account(holder_chain.chain.state, account(suri))
     assert balance_change(save(window, tmp_path)) == now.free + now.held - BALANCES[suri]
 
 
@@ -164,8 +164,10 @@ def test_nothing_is_saved_if_a_page_of_the_history_fails(recorded: RecordedNode,
     window.wait_for("Nothing was saved")
 
 
-def test_a_payment_has_a_direction_a_counterparty_and_its_task(guarded: HolderAndJackpotChain, window: Browser) -> None:
-    task = guarded.result("tasks_get", "0x" + guarded.first.hex())
+def test_a_payment_has_a_direction_a_counterparty_and_its_task(
+    holder_chain: HolderAndJackpotChain, window: Browser
+) -> None:
+    task = holder_chain.result("tasks_get", "0x" + holder_chain.first.hex())
     (pay,) = (payment for payment in task["payments"] if payment["role"] == "solver")
     window.open(f"account/{pay['account']}")
     enter(window, "text", "tasks.settled")

@@ -169,20 +169,20 @@ def test_an_empty_chain_shows_how_to_get_started(recorded: RecordedNode, window:
         window.wait_for(expected)
 
 
-def spoil(value: Any) -> Any:
+def make_hostile(value: Any) -> Any:
     """Every text that a stranger chooses, replaced by one that wants to be markup."""
     if isinstance(value, dict):
         return {
             name: HOSTILE
             if name in ("name", "label", "leafLabel", "message", "op", "from", "chain", "reason")
-            else spoil(one)
+            else make_hostile(one)
             for name, one in value.items()
         }
-    return [spoil(one) for one in value] if isinstance(value, list) else value
+    return [make_hostile(one) for one in value] if isinstance(value, list) else value
 
 
 def test_hostile_text_stays_text(recorded: RecordedNode, window: Browser) -> None:
-    recorded.answers = {method: spoil(answer) for method, answer in recorded.answers.items()}
+    recorded.answers = {method: make_hostile(answer) for method, answer in recorded.answers.items()}
     block = recorded.answers["explorer_extrinsic"]
     block.update(ok=False, error={"pallet": HOSTILE, "code": HOSTILE, "message": HOSTILE * 50})
     block["arguments"] = {

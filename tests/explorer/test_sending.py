@@ -41,14 +41,14 @@ def fill(window: Browser, form: str, **values: str) -> None:
     window.one(f"#{form} button:not([type])").click()
 
 
-def said(window: Browser, place: str, text: str) -> None:
-    window.wait(lambda: text in window.one(place).text, text)
+def wait_for_text(window: Browser, selector: str, text: str) -> None:
+    window.wait(lambda: text in window.one(selector).text, text)
 
 
 def confirm(window: Browser, form: str) -> None:
     """Send what was checked, and wait for its block."""
     window.one(f"#{form} button.main").click()
-    said(window, f"#{form} .said", "Included in block")
+    wait_for_text(window, f"#{form} .said", "Included in block")
 
 
 def free(client: Client, account: bytes) -> int:
@@ -62,7 +62,7 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     assert client.submit_and_wait(alice, "workers", workers.Register("solver", 5000 * 10**9, 1, 1)).ok
     window.open(f"send/transfer/{to_ss58(BOB)}")
     fill(window, "key", secret="Alise of mine")
-    said(window, "#key ~ .said", "a mnemonic of 12 to 24 words")
+    wait_for_text(window, "#key ~ .said", "a mnemonic of 12 to 24 words")
     fill(window, "key", secret="//Alice")
     window.wait_for("Signing as", "//Alice")
     before = free(client, BOB)
@@ -72,12 +72,12 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
         "1.25": "fee of",
     }.items():
         fill(window, "send-transfer", amount=amount)
-        said(window, "#send-transfer .said", words)
+        wait_for_text(window, "#send-transfer .said", words)
     assert free(client, BOB) == before, "nothing is sent before the reader says so"
     confirm(window, "send-transfer")
     assert free(client, BOB) == before + 1_250_000_000
     fill(window, "send-bond", role="validator", amount="5000")
-    said(window, "#send-bond .said", "one block author")
+    wait_for_text(window, "#send-bond .said", "one block author")
     fill(window, "send-bond", role="solver", amount="500")
     confirm(window, "send-bond")
     assert client.read(workers.WORKERS, (ALICE, "solver")).bond == 5500 * 10**9
@@ -103,20 +103,20 @@ def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp
         window.open(f"worker/{to_ss58(ALICE)}")
         window.one("#main a[href='#/send/leave']").click()
         fill(window, "key", secret="//Alice")
-        said(window, "#send-leave", "Next step as a verifier: stop accepting tasks.")
+        wait_for_text(window, "#send-leave", "Next step as a verifier: stop accepting tasks.")
 
         def go(offered: str, next_one: str) -> None:
             fill(window, "send-leave", role="verifier")
-            said(window, "#send-leave .said", offered)
+            wait_for_text(window, "#send-leave .said", offered)
             confirm(window, "send-leave")
-            said(window, "#send-leave", next_one)
+            wait_for_text(window, "#send-leave", next_one)
 
         go("Stop accepting tasks as a verifier, for a fee of", "Next step as a verifier: unbond 500")
         assert client.read(workers.WORKERS, role).capacity == 0
         go("SOLV as a verifier, for a fee of", "of the verifier's bond can be withdrawn after 20")
         (chunk,) = client.read(workers.UNBONDING, role)
         fill(window, "send-leave", role="verifier")
-        said(window, "#send-leave .said", "No step is possible yet")
+        wait_for_text(window, "#send-leave .said", "No step is possible yet")
 
         while client.read(system.CLOCK) < chunk.release:
             client.submit_and_wait(alice, "system", system.Remark(b"a block"))

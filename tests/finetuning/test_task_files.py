@@ -75,7 +75,7 @@ def test_what_only_a_script_would_run_is_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "options", "said"),
+    ("text", "options", "message"),
     [
         ("build = lambda: make([EarlyStoppingCallback()])", {}, "EarlyStoppingCallback cannot run in a task file"),
         ("build, CLIP_NORM = make, 5.0", {}, "CLIP_NORM cannot be combined"),
@@ -84,6 +84,6 @@ def test_what_only_a_script_would_run_is_named() -> None:
         ("build = make", {"batch_size": 2}, "the trainer decides the batch size"),
     ],
 )
-def test_a_setting_that_contradicts_the_trainer_is_refused(text: str, options: dict[str, Any], said: str) -> None:
-    with pytest.raises(TaskFileError, match=said):
+def test_a_setting_that_contradicts_the_trainer_is_refused(text: str, options: dict[str, Any], message: str) -> None:
+    with pytest.raises(TaskFileError, match=message):
         capture(TRAINER + text, **options)

@@ -135,11 +135,11 @@ def test_embeddings_have_the_losses_of_sentence_transformers(loss: str, options:
 
 
 @pytest.mark.parametrize(
-    ("loss", "said"),
+    ("loss", "message"),
     [("CachedMultipleNegativesRankingLoss", "use MultipleNegativesRankingLoss"), ("SoftmaxLoss", "max_grad_norm=0")],
 )
-def test_a_cached_loss_and_clipping_that_skips_the_losss_weights_are_refused(loss: str, said: str) -> None:
-    with pytest.raises(UnsupportedTrainer, match=said):
+def test_a_cached_loss_and_clipping_that_skips_the_losss_weights_are_refused(loss: str, message: str) -> None:
+    with pytest.raises(UnsupportedTrainer, match=message):
         find_loop(build_embedder(loss)).record()
 
 
@@ -169,20 +169,20 @@ def test_early_stopping_asks_for_no_further_part() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         (lambda model, **_: model.classifier.requires_grad_(False), r"freezes or unfreezes classifier\.weight"),
         (lambda optimizer, **_: optimizer.param_groups[0].update(lr=1.0), "changes the learning rate"),
     ],
 )
-def test_a_callback_that_changes_the_training_stops_it_before_the_next_part(change: Any, said: str) -> None:
+def test_a_callback_that_changes_the_training_stops_it_before_the_next_part(change: Any, message: str) -> None:
     class Changing(TrainerCallback):
         def on_epoch_end(self, *_: Any, **named: Any) -> None:
             change(**named)
 
     loop, asked = find_loop(build_trainer(callbacks=[Changing])), []
     loop.record()
-    with pytest.raises(UnsupportedTrainer, match=said):
+    with pytest.raises(UnsupportedTrainer, match=message):
         loop.replay(lambda until: asked.append(until) or [1.0] * 3)
     assert asked == [3]
 

@@ -550,10 +550,10 @@ def test_a_continuation_with_other_files_is_not_verified_whoever_writes_its_fold
         """Return the task, and whether a stranger's folder of it is verified."""
         request = dataclasses.replace(notebook.terms["request"], start=start)
         trained = notebook.me.submit(bundle, request).result()
-        told: list[str] = []
-        write_model_folder(notebook.client, trained.name, trained.state, None, folder, warn=told.append)
+        messages: list[str] = []
+        write_model_folder(notebook.client, trained.name, trained.state, None, folder, warn=messages.append)
         is_verified = verify(notebook.site, folder)["ok"]
-        assert told == ([] if is_verified or start.fine_tunes else [OUTDATED_FORMAT])
+        assert messages == ([] if is_verified or start.fine_tunes else [OUTDATED_FORMAT])
         return trained.name, is_verified
 
     base_id = read_evidence(get_folder(gallery, "transformers")).task

@@ -121,9 +121,9 @@ def test_a_missing_gpu_is_saved_in_the_report(tmp_path: Path, monkeypatch: pytes
 def test_missing_tools_are_named_before_anything_is_compiled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(card_assembly, "find_in_wheels", lambda pattern: [])
     monkeypatch.setenv("PATH", "")
-    said: list[str] = []
-    assert "pip install '.[cuda-tools]'" in card_counts.count(progress=said.append)["error"]
-    assert said == []
+    messages: list[str] = []
+    assert "pip install '.[cuda-tools]'" in card_counts.count(progress=messages.append)["error"]
+    assert messages == []
 
 
 def test_the_counts_need_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -54,11 +54,11 @@ def capacity(market: Market) -> int:
     return int(market.chain.read(workers.WORKERS, (SOLVER, workers.SOLVER)).capacity)
 
 
-def said(worker: Solver, event: str) -> list[dict[str, Any]]:
+def logged(worker: Solver, event: str) -> list[dict[str, Any]]:
     return [fields for name, fields in worker.session.journal.recent if name == event]
 
 
-def assert_whole(market: Market) -> None:
+def assert_no_loss(market: Market) -> None:
     record = market.chain.read(workers.WORKERS, (SOLVER, workers.SOLVER))
     assert (record.bond, record.slashed) == (BOND, 0)
 
@@ -76,9 +76,9 @@ def test_with_enough_memory_a_false_accusation_is_refuted_on_the_gpu(market: Mar
     solver = join(market)
     name = win_a_dispute(market)
     assert market.run_until(name, "settled").solver == SOLVER
-    assert_whole(market)
+    assert_no_loss(market)
     assert gpu.graph_launches > STEPS
-    assert not said(solver, "gpu_failed")
+    assert not logged(solver, "gpu_failed")
 
 
 def test_with_memory_only_to_train_a_false_accusation_is_refuted_on_the_cpu(market: Market, gpu: StandIn) -> None:
@@ -86,13 +86,13 @@ def test_with_memory_only_to_train_a_false_accusation_is_refuted_on_the_cpu(mark
     solver = join(market)
     name = win_a_dispute(market)
     assert gpu.graph_launches > STEPS
-    assert "cannot allocate" in said(solver, "gpu_failed")[0]["error"]
+    assert "cannot allocate" in logged(solver, "gpu_failed")[0]["error"]
     assert capacity(market) == 0
-    assert "uses the CPU" in said(solver, "ask_paused")[0]["reason"]
+    assert "uses the CPU" in logged(solver, "ask_paused")[0]["reason"]
     assert market.run_until(name, "settled").solver == SOLVER
-    market.run(lambda: bool(said(solver, "ask_resumed")), 5)
+    market.run(lambda: bool(logged(solver, "ask_resumed")), 5)
     assert capacity(market) == 4
-    assert_whole(market)
+    assert_no_loss(market)
 
 
 def test_a_task_that_the_gpu_cannot_train_is_declined(market: Market, gpu: StandIn) -> None:
@@ -100,12 +100,12 @@ def test_a_task_that_the_gpu_cannot_train_is_declined(market: Market, gpu: Stand
     solver = join(market)
     market.verifier("//Verifier1")
     name = market.submit(tiny_task())
-    market.run(lambda: bool(said(solver, "declined")))
-    assert "NoGpuMemory" in said(solver, "declined")[0]["reason"]
+    market.run(lambda: bool(logged(solver, "declined")))
+    assert "NoGpuMemory" in logged(solver, "declined")[0]["reason"]
     market.solver("//Solver2")
     assert not market.run_until(name, "settled").slashes
-    assert not said(solver, "accepted")
-    assert_whole(market)
+    assert not logged(solver, "accepted")
+    assert_no_loss(market)
 
 
 def test_a_context_that_is_lost_before_a_task_comes_pauses_the_ask(market: Market, gpu: StandIn) -> None:
@@ -113,11 +113,11 @@ def test_a_context_that_is_lost_before_a_task_comes_pauses_the_ask(market: Marke
     market.verifier("//Verifier1")
     gpu.lose_context(error=214)
     name = market.submit(tiny_task())
-    market.run(lambda: bool(said(solver, "declined")))
+    market.run(lambda: bool(logged(solver, "declined")))
     market.solver("//Solver2")
     assert not market.run_until(name, "settled").slashes
-    assert (capacity(market), len(said(solver, "gpu_lost"))) == (0, 1)
-    assert_whole(market)
+    assert (capacity(market), len(logged(solver, "gpu_lost"))) == (0, 1)
+    assert_no_loss(market)
 
 
 def test_a_context_that_is_lost_in_training_leaves_the_rest_to_the_cpu(
@@ -134,35 +134,35 @@ def test_a_context_that_is_lost_in_training_leaves_the_rest_to_the_cpu(
     solver = join(market)
     name = win_a_dispute(market)
     assert market.run_until(name, "settled").solver == SOLVER
-    assert [one["step"] for one in said(solver, "resumed")] == [4]
+    assert [one["step"] for one in logged(solver, "resumed")] == [4]
     solver.turn()
     assert capacity(market) == 0
-    assert "Restart the worker" in said(solver, "ask_paused")[0]["reason"]
-    assert_whole(market)
+    assert "Restart the worker" in logged(solver, "ask_paused")[0]["reason"]
+    assert_no_loss(market)
 
 
 def test_a_verifier_whose_context_is_lost_after_it_accepted_replays_on_the_cpu(market: Market, gpu: StandIn) -> None:
     verifier = join(market, name="//Verifier1", kind=Verifier)
     market.solver("//Solver1")
     name = market.submit(tiny_task())
-    market.run(lambda: bool(said(verifier, "audit_accepted")))
+    market.run(lambda: bool(logged(verifier, "audit_accepted")))
     assert gpu.used() == training_bytes()
     gpu.lose_context()
     assert not market.run_until(name, "settled").slashes
-    assert said(verifier, "gpu_failed")
+    assert logged(verifier, "gpu_failed")
 
 
 def test_tasks_are_spread_over_the_gpus_and_their_memory_is_held_from_acceptance(market: Market, gpu: StandIn) -> None:
     solver = join(market, "cuda:0,cuda:1")
     market.verifier("//Verifier1")
     names = [market.submit(tiny_task(salt)) for salt in range(2)]
-    market.run(lambda: len(said(solver, "accepted")) == 2)
+    market.run(lambda: len(logged(solver, "accepted")) == 2)
     assert [gpu.used(0), gpu.used(1)] == [training_bytes()] * 2
     gpu.lose_context(0)
     market.run(lambda: all(market.task(name).status == "settled" for name in names))
-    market.run(lambda: capacity(market) == 4 and len(said(solver, "task_over")) == 2, 5)
+    market.run(lambda: capacity(market) == 4 and len(logged(solver, "task_over")) == 2, 5)
     assert gpu.used(1) == 0
-    assert_whole(market)
+    assert_no_loss(market)
 
 
 def test_a_worker_uses_only_the_visible_gpu(market: Market, gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,7 +170,7 @@ def test_a_worker_uses_only_the_visible_gpu(market: Market, gpu: StandIn, monkey
     solver = join(market)
     market.verifier("//Verifier1")
     market.submit(tiny_task())
-    market.run(lambda: bool(said(solver, "accepted")))
+    market.run(lambda: bool(logged(solver, "accepted")))
     assert [gpu.used(0), gpu.used(1)] == [0, training_bytes()]
 
 
@@ -191,7 +191,7 @@ def test_a_gpu_that_fails_the_self_test_stops_only_a_new_worker(
     (folder / bytes(32).hex()).mkdir(parents=True)
     command._test_devices(options, folder)
     solver = join(market, "cuda:1")
-    assert (capacity(market), said(solver, "gpu_lost")) == (0, [{"device": "cuda:1", "error": "not bit-exact"}])
+    assert (capacity(market), logged(solver, "gpu_lost")) == (0, [{"device": "cuda:1", "error": "not bit-exact"}])
 
 
 def test_the_option_names_gpus_and_each_gets_one_job() -> None:

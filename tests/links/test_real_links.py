@@ -61,15 +61,15 @@ def build():
 class World:
     """The machines and their processes. Mutable."""
 
-    def __init__(self, net: Internet, family: ChildProcesses) -> None:
-        self.net, self.family, self._began = net, family, time.monotonic()
+    def __init__(self, net: Internet, processes: ChildProcesses) -> None:
+        self.net, self.processes, self._began = net, processes, time.monotonic()
         self.machines: dict[str, Machine] = {}
         self.genesis = str(net.disk / "genesis.json")
         self.bootnodes: list[str] = []
 
     def start(self, machine: str, name: str, *arguments: str) -> None:
         with self.machines[machine].entered() as inside:
-            self.family.start(name, *arguments, inside=inside)
+            self.processes.start(name, *arguments, inside=inside)
 
     def run(self, machine: str, *arguments: str) -> Any:
         """Run a command to its end, and return its JSON."""
@@ -81,8 +81,8 @@ class World:
         return json.loads(done.stdout)
 
     def wait(self, what: str, is_so: Callable[[], object]) -> None:
-        until(lambda: self.family.dead() or is_so(), STAGE_SECONDS)
-        assert not self.family.dead(), "\n".join(f"{child.name}:\n{child.tail()}" for child in self.family.dead())
+        until(lambda: self.processes.dead() or is_so(), STAGE_SECONDS)
+        assert not self.processes.dead(), "\n".join(f"{child.name}:\n{child.tail()}" for child in self.processes.dead())
         self.note(what)
 
     def note(self, what: str) -> None:
@@ -115,11 +115,11 @@ class World:
 def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
     if request.param == "sealed":
         request.getfixturevalue("sealed_only")
-    with Internet(tmp_path / "disk", ROUND_TRIP) as net, ChildProcesses(tmp_path / "logs") as family:
-        made = World(net, family)
+    with Internet(tmp_path / "disk", ROUND_TRIP) as net, ChildProcesses(tmp_path / "logs") as processes:
+        made = World(net, processes)
         made.found_network(tmp_path / "staging")
         yield made
-        for child in family.children.values():
+        for child in processes.children.values():
             print(f"--- {child.name}\n{child.tail(6)}")
     shutil.rmtree(tmp_path / "disk")  # gigabytes
 
@@ -135,7 +135,7 @@ def test_a_large_task_settles_over_real_links_when_a_node_dies_and_nobody_is_fin
         ((name, _),) = until(lambda: list(chain.items(tasks.TASKS)))
 
         world.wait("the solver has accepted", lambda: chain.read(tasks.TASKS, name).status == "training")
-        victim = world.family.children.pop("public-1-node")
+        victim = world.processes.children.pop("public-1-node")
         victim.signal(signal.SIGKILL)
         victim.process.wait()
         assert chain.read(tasks.TASKS, name).status != "settled"

@@ -29,8 +29,10 @@ EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "mnist.py"
 def pretend(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], None]]:
     """Sets the version that the installed PyTorch reports."""
     warn_if_torch_is_untested.cache_clear()
-    usual = metadata.version
-    yield lambda said: monkeypatch.setattr(metadata, "version", lambda name: said if name == "torch" else usual(name))
+    original = metadata.version
+    yield lambda version: monkeypatch.setattr(
+        metadata, "version", lambda name: version if name == "torch" else original(name)
+    )
     warn_if_torch_is_untested.cache_clear()
 
 

@@ -42,7 +42,7 @@ class ReportedChain:
         self.heads: dict[int, bytes | None] = {}
         self._by_slot = by_slot
 
-    def look(self, client: Client) -> int:
+    def record_heads(self, client: Client) -> int:
         """Take down the present finalized head and the best one; the former's height."""
         number = client.finalized_number()
         self.agree(self.final, number, client.block_hash(number))
@@ -61,10 +61,12 @@ class ReportedChain:
             assert client.block_hash(number) == hash_
 
 
-def torment(client: Client, witness: ReportedChain, random: Random, kill: Callable[[], None], blocks: int) -> None:
+def kill_under_load(
+    client: Client, reported: ReportedChain, random: Random, kill: Callable[[], None], blocks: int
+) -> None:
     """Send transfers until some more blocks are final, then kill the node in the middle of a burst of further ones."""
-    target = witness.look(client) + random.randint(1, blocks)
-    while witness.look(client) < target:
+    target = reported.record_heads(client) + random.randint(1, blocks)
+    while reported.record_heads(client) < target:
         with contextlib.suppress(SubmissionRefused):  # a pool keeps no more than so many of one account
             client.submit(ALICE, "balances", balances.Transfer(BOB, 1_000_000))
     last = random.randint(0, 12)
@@ -96,40 +98,43 @@ def replay(path: Path, copy: Path, genesis: Path | None = None) -> None:
 
 
 def kill_development_nodes(folder: Path, seed: int, kills: int) -> None:
-    random, witness = Random(seed), ReportedChain(by_slot=False)
+    random, reported = Random(seed), ReportedChain(by_slot=False)
     for _ in range(kills):
         with (
             dev_process("--base-path", str(folder / "node"), "--quiet") as (process, url),
             Client(url, patience=0.0) as client,
         ):
-            if witness.final:
-                witness.check(client)
-            torment(client, witness, random, process.kill, blocks=6)
+            if reported.final:
+                reported.check(client)
+            kill_under_load(client, reported, random, process.kill, blocks=6)
             process.wait()
     with dev_process("--base-path", str(folder / "node"), "--quiet") as (process, url), Client(url) as client:
-        witness.check(client)
+        reported.check(client)
         process.terminate()
         process.wait()
     replay(folder / "node", folder / "copy")
 
 
 def kill_validators(folder: Path, seed: int, kills: int) -> None:
-    random, witness = Random(seed), ReportedChain(by_slot=True)
-    with ChildProcesses(folder / "logs") as family, contextlib.closing(Network(folder / "net", 1, family)) as network:
+    random, reported = Random(seed), ReportedChain(by_slot=True)
+    with (
+        ChildProcesses(folder / "logs") as processes,
+        contextlib.closing(Network(folder / "net", 1, processes)) as network,
+    ):
         member, client = network.members[0], network.clients[0]
         for _ in range(kills):
             network.start(member)
-            network.until(lambda: client.finalized_number() >= max(witness.final, default=0), "it has what was final")
-            if witness.final:
-                witness.check(client)
-            child = family.children.pop(member.name)
+            network.until(lambda: client.finalized_number() >= max(reported.final, default=0), "it has what was final")
+            if reported.final:
+                reported.check(client)
+            child = processes.children.pop(member.name)
             with Client(client.url, patience=0.0) as hasty:
-                torment(hasty, witness, random, lambda child=child: child.signal(signal.SIGKILL), blocks=2)  # type: ignore[misc]
+                kill_under_load(hasty, reported, random, lambda child=child: child.signal(signal.SIGKILL), blocks=2)  # type: ignore[misc]
             child.process.wait()
         network.start(member)
-        network.until(lambda: client.finalized_number() > max(witness.final), "it goes on")
-        witness.check(client)
-        family.stop_all()
+        network.until(lambda: client.finalized_number() > max(reported.final), "it goes on")
+        reported.check(client)
+        processes.stop_all()
     replay(folder / "net" / member.name, folder / "copy", folder / "net" / "genesis.json")
 
 
@@ -160,9 +165,9 @@ def test_a_validator_that_is_killed_often_loses_nothing_final_and_never_equivoca
 
 def test_the_crash_checker_detects_a_lost_block(tmp_path: Path) -> None:
     """What these tests rest on: a node that went back is caught."""
-    witness = ReportedChain(by_slot=False)
-    witness.final = {5: b"\x05" * 32}
+    reported = ReportedChain(by_slot=False)
+    reported.final = {5: b"\x05" * 32}
     with running_node(tmp_path, seal_seconds=3600.0) as (_, client), pytest.raises(AssertionError, match="0 >= 5"):
-        witness.check(client)
+        reported.check(client)
     with pytest.raises(AssertionError, match="another block at 5"):
-        witness.agree(witness.final, 5, bytes(32))
+        reported.agree(reported.final, 5, bytes(32))

@@ -33,7 +33,7 @@ def probed() -> Iterator[None]:
         yield
 
 
-def complaints(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
+def logged_errors(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     return [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
@@ -47,7 +47,7 @@ def test_a_node_logs_the_traceback_of_a_bug_once_with_the_call_and_its_extrinsic
         block = node.ledger.block(outcome.block_hash)
         assert node.ledger._layers == {}, "nothing holds on to what the execution knew"
     assert block is not None
-    (record,) = complaints(caplog)
+    (record,) = logged_errors(caplog)
     message = record.getMessage()
     assert "probe.write" in message
     assert f"extrinsic 0x{extrinsic_hash(block.body[-1]).hex()} of block {outcome.block_number}" in message
@@ -80,5 +80,5 @@ def test_among_several_validators_each_node_reports_a_bug_once_for_every_block_t
     pump._dispatch(reports[:1])
     pump._listener.close()
     pump._database.close()
-    (record,) = complaints(caplog)
+    (record,) = logged_errors(caplog)
     assert f"0x{extrinsic_hash(raw).hex()} of block {reports[0].block.header.number}" in record.getMessage()

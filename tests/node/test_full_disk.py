@@ -88,19 +88,22 @@ def test_a_full_disk_stops_the_node_and_loses_nothing_final(tmp_path: Path, disk
 def test_a_full_disk_stops_a_validator_and_loses_nothing_final(tmp_path: Path, disk: SmallDisk | None) -> None:
     if disk is None:
         pytest.skip("only a user who may mount file systems can fill one up")
-    with ChildProcesses(tmp_path / "logs") as family, contextlib.closing(Network(disk.path, 1, family)) as network:
+    with (
+        ChildProcesses(tmp_path / "logs") as processes,
+        contextlib.closing(Network(disk.path, 1, processes)) as network,
+    ):
         member, client = network.members[0], network.clients[0]
         network.start(member)
         network.until(lambda: client.finalized_number() >= 2, "two blocks are final")
         number = client.finalized_number()
         seen = client.block_hash(number)
         disk.fill()
-        child = family.children.pop(member.name)
+        child = processes.children.pop(member.name)
         child.process.wait(60)
-        said = child.log.read_text()
-        assert child.process.returncode == 1, said
-        assert "no space left on the disk of" in said
-        assert "Traceback" not in said, said
+        output = child.log.read_text()
+        assert child.process.returncode == 1, output
+        assert "no space left on the disk of" in output
+        assert "Traceback" not in output, output
         disk.free()
         network.start(member)
         network.until(lambda: client.finalized_number() >= number + 1, "it goes on")

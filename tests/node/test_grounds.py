@@ -89,17 +89,17 @@ class ScriptedDelivery:
         raise AssertionError("not everybody has precommitted")
 
 
-def play(story: ScriptedDelivery) -> tuple[int, int]:
+def play(scenario: ScriptedDelivery) -> tuple[int, int]:
     """Up to the crash, and a minute after it; what was final in between, and in the end."""
-    place = story.run_until_split()
-    low, high = (story.said(machine, "precommit", place) for machine in (story.second, story.first))
+    place = scenario.run_until_split()
+    low, high = (scenario.said(machine, "precommit", place) for machine in (scenario.second, scenario.first))
     assert low < high, "the first one has not heard of the fourth's prevote"
-    story.first.crash()
-    story.fourth.crash()
-    story._is_fourth_far = False
-    simulation = story.simulation
+    scenario.first.crash()
+    scenario.fourth.crash()
+    scenario._is_fourth_far = False
+    simulation = scenario.simulation
     simulation.run_until(simulation.now + 6)
-    story.first.start()
+    scenario.first.start()
     before = max(machine.finalized_number for machine in simulation.honest)
     simulation.run_until(simulation.now + 60)
     return before, min(machine.finalized_number for machine in simulation.honest)

@@ -90,6 +90,6 @@ def test_holders_fetch_a_tasks_data_from_another_node_sign_and_post_the_challeng
 def test_a_node_shuts_down_cleanly_on_request(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=1) as network:
         network.until(lambda: network.all_final(1), "one validator finalizes alone")
-        for child in network.family.children.values():
+        for child in network.processes.children.values():
             child.signal(signal.SIGTERM)
-        assert {child.process.wait() for child in network.family.children.values()} == {0}
+        assert {child.process.wait() for child in network.processes.children.values()} == {0}

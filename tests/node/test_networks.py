@@ -95,12 +95,12 @@ def test_a_chain_is_a_file_or_local(tmp_path: Path) -> None:
 
 def test_nodes_on_one_machine_have_metrics_and_connections_of_their_own(tmp_path: Path) -> None:
     few = [Member(f"n{number}", number, number, "peer", metrics_port=9615 + number) for number in range(3)]
-    told = [arguments_of(tmp_path, member, few) for member in few]
-    assert [one[one.index("--prometheus-port") + 1] for one in told] == ["9615", "9616", "9617"]
-    assert not any("--connections-per-address" in one for one in told)
+    command_lines = [arguments_of(tmp_path, member, few) for member in few]
+    assert [one[one.index("--prometheus-port") + 1] for one in command_lines] == ["9615", "9616", "9617"]
+    assert not any("--connections-per-address" in one for one in command_lines)
     many = few * 6
-    told = [arguments_of(tmp_path, replace(member, metrics_port=None), many) for member in many]
-    assert all("--no-prometheus" in one and "--connections-per-address 36" in " ".join(one) for one in told)
+    command_lines = [arguments_of(tmp_path, replace(member, metrics_port=None), many) for member in many]
+    assert all("--no-prometheus" in one and "--connections-per-address 36" in " ".join(one) for one in command_lines)
 
 
 @pytest.mark.extended

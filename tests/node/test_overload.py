@@ -37,18 +37,18 @@ def test_finality_continues_where_a_block_takes_longer_than_its_slot(work_second
 @pytest.mark.thorough
 def test_an_overloaded_node_defers_extrinsics_and_accepts_them_later() -> None:
     simulation = overloaded(4.0)
-    swamped = simulation.machines[0]
+    slow_node = simulation.machines[0]
     moments = 0
     for second in range(2, 100):
         simulation.run_until(START + second)
-        assert swamped.chain is not None
-        moments += swamped.chain.importer.is_swamped(simulation.now)
+        assert slow_node.chain is not None
+        moments += slow_node.chain.importer.is_swamped(simulation.now)
     assert moments > 20
     simulation.run_until(START + 300)
     included = [
         len(block.body) - 2
-        for number in range(1, swamped.ledger.finalized_number + 1)
-        if (block := swamped.ledger.block(swamped.ledger.hash_at(number) or b"")) is not None
+        for number in range(1, slow_node.ledger.finalized_number + 1)
+        if (block := slow_node.ledger.block(slow_node.ledger.hash_at(number) or b"")) is not None
     ]
     assert sum(included) >= simulation.extrinsics // 2
     assert included.count(0) < len(included) // 2, "authors that start late must not make empty blocks"

@@ -27,14 +27,14 @@ def list_peers(client: Client) -> set[str]:
 @pytest.mark.story
 @pytest.mark.thorough
 def test_a_validator_behind_sentries_authors_finalizes_and_takes_no_other_peer(tmp_path: Path) -> None:
-    with ChildProcesses(tmp_path / "logs") as family:
+    with ChildProcesses(tmp_path / "logs") as processes:
         # Two validators with equal stakes: nothing is final without the votes of both.
-        network = Network(tmp_path, 2, family, SHORT | {"blobs": {"placement_blocks": 30}})
+        network = Network(tmp_path, 2, processes, SHORT | {"blobs": {"placement_blocks": 30}})
         hidden, public, first = network.members
         second_id = SocketHost(load_node_key(tmp_path / "second" / "network"), "", ()).id
         second = replace(first, name="second", port=reserve_port(), rpc_port=reserve_port(), peer=second_id)
         for sentry in (first, second):
-            family.start(sentry.name, *arguments_of(tmp_path, sentry, [public]), "--reserved-nodes", hidden.address)
+            processes.start(sentry.name, *arguments_of(tmp_path, sentry, [public]), "--reserved-nodes", hidden.address)
         # Each validator has the other as its boot node, so the public one keeps dialling the hidden one.
         network.start(hidden, "--reserved-nodes", first.address, second.address, "--reserved-only")
         network.start(public)

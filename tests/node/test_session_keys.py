@@ -49,7 +49,7 @@ def test_a_halted_chain_finalizes_again_once_its_validator_follows_the_advice(tm
         shutil.move(keystore, tmp_path / "backup")
 
         network.start(validator)
-        child = network.family.children[validator.name]
+        child = network.processes.children[validator.name]
         network.until(lambda: "restore the keystore" in child.tail(), "the advice")
         assert "none yet" not in child.tail()
         height = network.clients[0].head().number

@@ -21,7 +21,7 @@ MAX_GROWTH = 0.15
 
 def resident(network: Network) -> dict[str, float]:
     """MB of memory of each node."""
-    pages = {name: Path(f"/proc/{child.process.pid}/statm") for name, child in network.family.children.items()}
+    pages = {name: Path(f"/proc/{child.process.pid}/statm") for name, child in network.processes.children.items()}
     return {name: int(path.read_text().split()[1]) * 4096 / 1e6 for name, path in pages.items()}
 
 

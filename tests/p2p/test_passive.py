@@ -171,7 +171,7 @@ def test_peers_are_chosen_from_different_subnets() -> None:
 
 
 def test_addresses_that_are_local_to_another_network_are_neither_accepted_nor_shared() -> None:
-    said = [
+    advertised = [
         "/ip4/127.0.0.1/tcp/22/p2p/here",
         "/ip4/10.0.0.1/tcp/22/p2p/home",
         "/ip4/8.8.8.8/tcp/22/p2p/world",
@@ -180,7 +180,7 @@ def test_addresses_that_are_local_to_another_network_are_neither_accepted_nor_sh
     ]
     for teller, believed in (("9.9.9.9", 1), ("10.0.0.2", 2), ("127.0.0.1", 3)):
         addresses = book()
-        addresses.learn_from(teller, said)
+        addresses.learn_from(teller, advertised)
         assert len(addresses) == believed
         for peer in ("here", "home", "world"):
             addresses.on_answered(peer, None, 1)

@@ -8,14 +8,14 @@ from tests.rpc.story import DisputedTaskChain, HolderAndJackpotChain
 
 
 @pytest.fixture(scope="package")
-def story(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DisputedTaskChain]:
-    story = DisputedTaskChain(tmp_path_factory.mktemp("story"))
-    yield story
-    story.view.indexes.close()
+def disputed_chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DisputedTaskChain]:
+    disputed_chain = DisputedTaskChain(tmp_path_factory.mktemp("disputed"))
+    yield disputed_chain
+    disputed_chain.view.indexes.close()
 
 
 @pytest.fixture(scope="package")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HolderAndJackpotChain]:
-    story = HolderAndJackpotChain(tmp_path_factory.mktemp("guarded"))
-    yield story
-    story.view.indexes.close()
+def holder_chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[HolderAndJackpotChain]:
+    chain = HolderAndJackpotChain(tmp_path_factory.mktemp("holders"))
+    yield chain
+    chain.view.indexes.close()

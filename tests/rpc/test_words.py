@@ -1,7 +1,7 @@
 """Whoever repeats the runtime's words knows all of them: statuses, phases, kinds of claims and roles.
 
 The enums are found by looking through the runtime, so that none is forgotten: a new one fails here until it is in the
-answers, in the explorer's `lib/labels.js` and, where records hold its members, in `places`.
+answers, in the explorer's `lib/labels.js` and, where records hold its members, in `enum_uses`.
 """
 
 from __future__ import annotations
@@ -131,12 +131,12 @@ def in_record(storage: Map[Any, Any], key: Any, change: Callable[[Any, str], Any
     return lambda state, word: storage.put(state, key, change(storage.get(state, key), word))
 
 
-def places(
-    story: DisputedTaskChain, guarded: HolderAndJackpotChain
+def enum_uses(
+    disputed_chain: DisputedTaskChain, holder_chain: HolderAndJackpotChain
 ) -> dict[type[StrEnum], tuple[View, Set, list[tuple[Any, ...]]]]:
     """Enum of a pallet -> a chain, what puts a word into a record of it, and calls that must show the word."""
-    name, task, verifier = story.name, ("tasks_get", story.task), account("//Verifier1")
-    placement = "0x" + guarded.first.hex()
+    name, task, verifier = disputed_chain.name, ("tasks_get", disputed_chain.task), account("//Verifier1")
+    placement = "0x" + holder_chain.first.hex()
     listed = ("disputes_list",)
 
     def in_task(change: Callable[[Any, str], Any]) -> Set:
@@ -157,7 +157,7 @@ def places(
 
     def in_placement(state: State, word: str) -> None:
         seats, empty = (), account("//Submitter")
-        blobs.PLACEMENTS.put(state, guarded.first, blobs.Placement(empty, word, 1, 0, 0, seats, 0, 0, 0))
+        blobs.PLACEMENTS.put(state, holder_chain.first, blobs.Placement(empty, word, 1, 0, 0, seats, 0, 0, 0))
 
     def in_pool(state: State, word: str) -> None:
         pool = tasks.Pool(1, 1, 2, 2, (tasks.Exclusion(word, 1, 1),))
@@ -182,26 +182,38 @@ def places(
 
     return {
         democracy.ReferendumStatus: (
-            story.view,
+            disputed_chain.view,
             in_referendum,
             [("governance_referenda",), ("governance_referendum", 0)],
         ),
-        tasks.TaskStatus: (story.view, in_task(lambda one, word: replace(one, status=word)), [task]),
-        tasks.Mode: (story.view, in_task(lambda one, word: replace(one, spec=replace(one.spec, mode=word))), [task]),
-        tasks.PaymentRole: (story.view, in_task(in_payment), [task]),
-        tasks.Reason: (story.view, in_pool, [task]),
-        profiles.ProfileStatus: (story.view, in_profile, [task]),
-        proofs.AuditStatus: (story.view, in_record(proofs.AUDITS, name, in_audit), [task, ("proofs_get", story.task)]),
-        proofs.BoardPhase: (
-            story.view,
-            in_record(proofs.AUDITS, name, lambda board, word: replace(board, phase=word)),
-            [task, ("proofs_get", story.task)],
+        tasks.TaskStatus: (disputed_chain.view, in_task(lambda one, word: replace(one, status=word)), [task]),
+        tasks.Mode: (
+            disputed_chain.view,
+            in_task(lambda one, word: replace(one, spec=replace(one.spec, mode=word))),
+            [task],
         ),
-        disputes.ClaimKind: (story.view, in_dispute("kind"), [task, listed]),
-        disputes.DisputeStatus: (story.view, in_dispute("status"), [task, listed, ("disputes_get", 0)]),
-        blobs.PlacementStatus: (guarded.view, in_placement, [("blobs_placements",), ("blobs_placement", placement)]),
+        tasks.PaymentRole: (disputed_chain.view, in_task(in_payment), [task]),
+        tasks.Reason: (disputed_chain.view, in_pool, [task]),
+        profiles.ProfileStatus: (disputed_chain.view, in_profile, [task]),
+        proofs.AuditStatus: (
+            disputed_chain.view,
+            in_record(proofs.AUDITS, name, in_audit),
+            [task, ("proofs_get", disputed_chain.task)],
+        ),
+        proofs.BoardPhase: (
+            disputed_chain.view,
+            in_record(proofs.AUDITS, name, lambda board, word: replace(board, phase=word)),
+            [task, ("proofs_get", disputed_chain.task)],
+        ),
+        disputes.ClaimKind: (disputed_chain.view, in_dispute("kind"), [task, listed]),
+        disputes.DisputeStatus: (disputed_chain.view, in_dispute("status"), [task, listed, ("disputes_get", 0)]),
+        blobs.PlacementStatus: (
+            holder_chain.view,
+            in_placement,
+            [("blobs_placements",), ("blobs_placement", placement)],
+        ),
         workers.Role: (
-            story.view,
+            disputed_chain.view,
             in_record(workers.WORKERS, (verifier, workers.VERIFIER), lambda one, word: replace(one, role=word)),
             [("workers_list",), ("workers_get", "0x" + verifier.hex())],
         ),
@@ -212,10 +224,13 @@ def places(
     "enum", [enum for enum in ENUMS if ".pallets." in enum.__module__], ids=lambda enum: enum.__name__
 )
 def test_a_record_with_any_enum_value_is_shown_even_one_of_a_later_release(
-    enum: type[StrEnum], story: DisputedTaskChain, guarded: HolderAndJackpotChain, monkeypatch: pytest.MonkeyPatch
+    enum: type[StrEnum],
+    disputed_chain: DisputedTaskChain,
+    holder_chain: HolderAndJackpotChain,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = places(story, guarded).get(enum)
-    assert found is not None, f"say in `places` which record holds a {enum.__name__}, and which methods show it"
+    found = enum_uses(disputed_chain, holder_chain).get(enum)
+    assert found is not None, f"say in `enum_uses` which record holds a {enum.__name__}, and which methods show it"
     view, put, calls = found
     present, is_closed = view.ledger.state, any(mark.closed for _, _, mark in MARKS if mark.kind is enum)
     for word in (*enum, *(() if is_closed else ("unheard_of",))):
@@ -234,14 +249,14 @@ def test_the_claim_and_the_money_of_every_kind_of_dispute_can_be_read() -> None:
 
 
 def test_the_index_counts_tasks_and_disputes_in_every_status_and_knows_who_is_paid_for_work(
-    story: DisputedTaskChain,
+    disputed_chain: DisputedTaskChain,
 ) -> None:
-    counted = story.result("explorer_statistics")
+    counted = disputed_chain.result("explorer_statistics")
     assert set(counted["tasks"]) == {"total", *TaskStatus}
     assert set(counted["disputes"]) == {"total", *DisputeStatus}
     assert {*LIVE, *tasks.OVER} == set(TaskStatus)
-    told = {*STATUS_AFTER.values(), *proofs.LIVE_STATUSES}
-    assert told == set(TaskStatus), "an event leads to each status: its own, or StatusChanged"
+    reached = {*STATUS_AFTER.values(), *proofs.LIVE_STATUSES}
+    assert reached == set(TaskStatus), "an event leads to each status: its own, or StatusChanged"
     unearned = {PaymentRole.TREASURY, PaymentRole.JACKPOT, PaymentRole.LISTING, PaymentRole.REFUND}
     assert {*WORKER_ROLES, *unearned} == set(PaymentRole)
 
@@ -270,9 +285,9 @@ def test_the_explorer_has_a_label_for_every_member(enum: type[StrEnum]) -> None:
 
 def test_the_explorer_has_a_sentence_for_every_event_of_a_task() -> None:
     sentences = set(re.findall(r'^  "?([\w.]+)"?:', (FOLDER / "lib/event_text.js").read_text("utf-8"), re.MULTILINE))
-    story = (FOLDER / "components/timeline.js").read_text("utf-8")
+    disputed_chain = (FOLDER / "components/timeline.js").read_text("utf-8")
     for pallet in registry.PALLETS:
         for name, kind in pallet.events.items():
             fields, word = named_fields(kind), word_of(pallet.name, name)
             if fields.task or fields.placement:
-                assert word in sentences or f'"{word}"' in story, f"{pallet.name}.{name}"
+                assert word in sentences or f'"{word}"' in disputed_chain, f"{pallet.name}.{name}"

@@ -38,17 +38,17 @@ class ScenarioCache:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._stages: dict[Setting, SharedSetup] = {}
-        self._told: dict[Case, Outcome] = {}
+        self._outcomes: dict[Case, Outcome] = {}
 
     def stage(self, case: Case) -> SharedSetup:
         if case.setting not in self._stages:
             self._stages[case.setting] = prepare(self.folder / str(len(self._stages)), case.setting)
         return self._stages[case.setting]
 
-    def tell(self, case: Case) -> Outcome:
-        if case not in self._told:
-            self._told[case] = play(self.stage(case), case)
-        return self._told[case]
+    def outcome_of(self, case: Case) -> Outcome:
+        if case not in self._outcomes:
+            self._outcomes[case] = play(self.stage(case), case)
+        return self._outcomes[case]
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +56,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> ScenarioCache:
     return ScenarioCache(tmp_path_factory.mktemp("adversaries"))
 
 
-def require_justice(stage: SharedSetup, outcome: Outcome) -> None:
+def require_fair_outcome(stage: SharedSetup, outcome: Outcome) -> None:
     """The task is settled, the adversary is poorer than by honest play, and every honest party is whole."""
     assert outcome.status == "settled"
     assert outcome.loss > 0
@@ -73,19 +73,19 @@ def require_justice(stage: SharedSetup, outcome: Outcome) -> None:
 @pytest.mark.thorough(except_cases=["corrupt solver", "false-witness verifier"])
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
 def test_an_adversary_is_caught_and_nobody_else_loses(scenarios: ScenarioCache, case: Case) -> None:
-    require_justice(scenarios.stage(case), scenarios.tell(case))
+    require_fair_outcome(scenarios.stage(case), scenarios.outcome_of(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", OTHERS, ids=lambda case: case.title)
 def test_every_other_adversary_is_caught_as_well(scenarios: ScenarioCache, case: Case) -> None:
-    require_justice(scenarios.stage(case), scenarios.tell(case))
+    require_fair_outcome(scenarios.stage(case), scenarios.outcome_of(case))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", [case for case in TOLERANT if case.escapes], ids=lambda case: case.title)
 def test_a_deviation_within_the_tolerance_is_paid_as_documented(scenarios: ScenarioCache, case: Case) -> None:
-    outcome = scenarios.tell(case)
+    outcome = scenarios.outcome_of(case)
     assert (outcome.status, outcome.slashes, outcome.rewards) == ("settled", {}, {})
     assert outcome.gains[ADVERSARIES[SOLVER]] > scenarios.stage(case).honest["Solver"] - FEES
 
@@ -94,7 +94,7 @@ def test_a_deviation_within_the_tolerance_is_paid_as_documented(scenarios: Scena
 def test_a_leap_that_no_verifier_drew_is_found_by_its_magnitude_and_costs_the_solver_its_lock(
     scenarios: ScenarioCache,
 ) -> None:
-    outcome = scenarios.tell(Case(SOLVER, "understate", setting=LONG))
+    outcome = scenarios.outcome_of(Case(SOLVER, "understate", setting=LONG))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
     assert set(outcome.slashes) == {ADVERSARIES[SOLVER]}, "the verifier was right about what it drew"
     assert outcome.rewards["Whistleblower"] == outcome.slashes[ADVERSARIES[SOLVER]] // 2
@@ -103,7 +103,7 @@ def test_a_leap_that_no_verifier_drew_is_found_by_its_magnitude_and_costs_the_so
 @pytest.mark.slow
 def test_training_in_tf32_is_paid_and_a_segment_that_was_left_out_is_found(scenarios: ScenarioCache) -> None:
     case = Case(SOLVER, "skip", setting=MIDDLE)
-    outcome = scenarios.tell(case)
+    outcome = scenarios.outcome_of(case)
     assert scenarios.stage(case).honest["Solver"] > 20 * FEES
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
     assert outcome.reason == "accusation stood"
@@ -121,7 +121,7 @@ def test_every_strategy_has_a_scenario() -> None:
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_a_cheats_accomplice_comes_too_late_if_a_verifier_finds_the_error(scenarios: ScenarioCache) -> None:
-    outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
+    outcome = scenarios.outcome_of(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[ADVERSARIES[SOLVER]]
     assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
     assert ADVERSARIES[WHISTLEBLOWER] not in outcome.rewards
@@ -130,7 +130,7 @@ def test_a_cheats_accomplice_comes_too_late_if_a_verifier_finds_the_error(scenar
 
 @pytest.mark.slow
 def test_a_cheats_accomplice_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
-    outcome = scenarios.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
+    outcome = scenarios.outcome_of(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
     solver_stake = outcome.slashes[ADVERSARIES[SOLVER]]
     verifier_stake = outcome.slashes[ADVERSARIES[VERIFIER]]
     # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
@@ -146,6 +146,6 @@ def test_a_cheats_accomplice_shares_with_the_whistleblower_that_found_the_same(s
 
 @pytest.mark.extended
 def test_a_witness_of_wrong_states_is_refuted_in_one_operation(scenarios: ScenarioCache) -> None:
-    outcome = scenarios.tell(Case(VERIFIER, "false-witness"))
+    outcome = scenarios.outcome_of(Case(VERIFIER, "false-witness"))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")
     assert set(outcome.slashes) == {ADVERSARIES[VERIFIER]}, "the solver was honest"

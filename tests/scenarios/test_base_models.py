@@ -184,10 +184,10 @@ def test_a_submitter_uploads_the_base_for_a_solver_that_may_not_reach_the_hub(
     market = Market(tmp_path)
     market.solver("//Solver1")
     market.verifier("//Verifier1")
-    name, delivery, said = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER)), []
+    name, delivery, messages = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER)), []
     hub.site.seen.clear()
-    play(market, name, "training", also=lambda: [said.extend(delivery.secure(name))])
-    assert [notice.reason.partition(" from ")[2] for notice in said] == ["its hub, so it was uploaded."]
+    play(market, name, "training", also=lambda: [messages.extend(delivery.secure(name))])
+    assert [notice.reason.partition(" from ")[2] for notice in messages] == ["its hub, so it was uploaded."]
     assert market.run_until(name, "settled").attempt == 1
     assert hub.site.seen == [], "workers follow no URL into their own machine"
 

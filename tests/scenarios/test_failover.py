@@ -15,11 +15,12 @@ from tests.support.network import running_network
 @pytest.mark.timeout(1200)
 def test_workers_fail_over_with_the_proof_that_only_their_node_had_and_nobody_is_fined(tmp_path: Path) -> None:
     with running_network(tmp_path, 1, SHORT_BEACON) as network:
-        validator, family = network.clients[0], network.family
+        validator, processes = network.clients[0], network.processes
         network.until(lambda: network.all_final(1), "the first block is final on every node")
         nodes = ("--url", f"{network.full.url},{validator.url}", "--work-dir", str(tmp_path / "workers"))
         roles = [
-            family.start(role, "worker", role, "--from", f"//{role.title()}", *nodes) for role in ("solver", "verifier")
+            processes.start(role, "worker", role, "--from", f"//{role.title()}", *nodes)
+            for role in ("solver", "verifier")
         ]
         name = submit(validator, 1)
         network.until(lambda: "proof registered" in roles[0].tail(), "the proof is registered", SETTLING_SECONDS)

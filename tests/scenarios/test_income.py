@@ -14,7 +14,7 @@ from tests.runtime.market.market import Market as TaskMarket
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
 
-DEAR = 7
+EXPENSIVE = 7
 """A price for a unit of gas at which checking pays where one proof in twelve is false, and not where one in twenty is:
 half of the reward is a hundred times the gas of the replay."""
 
@@ -61,12 +61,12 @@ def test_a_whistleblower_stops_if_nobody_cheats_and_resumes_after_a_fraud(tmp_pa
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Solver1")
-    whistle = market.whistleblower("//Whistle", extra_segments=0, price=DEAR)
+    whistle = market.whistleblower("//Whistle", extra_segments=0, price=EXPENSIVE)
     first = market.submit(tiny_task(1))
     market.run_until(first, "settled")
-    told = [(event, fields) for event, fields in whistle.session.journal.recent if event in ("joined", "left")]
-    assert [event for event, _ in told] == ["left"]
-    assert told[0][1]["expected"] < told[0][1]["cost"]  # type: ignore[operator]
+    logged = [(event, fields) for event, fields in whistle.session.journal.recent if event in ("joined", "left")]
+    assert [event for event, _ in logged] == ["left"]
+    assert logged[0][1]["expected"] < logged[0][1]["cost"]  # type: ignore[operator]
     assert "recheck" not in whistle.session.journal.names()
 
     market.leave("//Solver1")

@@ -32,13 +32,13 @@ class RestartingMarket(Market):
 
     def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
         def killed_after_its_turn() -> bool:
-            self.workers = {suri: reborn(worker) for suri, worker in self.workers.items()}
+            self.workers = {suri: restarted(worker) for suri, worker in self.workers.items()}
             return until()
 
         super().run(killed_after_its_turn, blocks)
 
 
-def reborn(worker: Worker) -> Worker:
+def restarted(worker: Worker) -> Worker:
     """What a restarted process knows: its options and its folder."""
     if isinstance(worker, Solver):
         return Solver(worker.session, worker.offer, worker.strategy)
@@ -103,18 +103,18 @@ def test_a_chain_that_changes_forks_in_the_middle_of_a_dispute_ends_in_the_same_
 @pytest.mark.slow
 def test_both_sides_killed_and_the_node_restarted_in_the_middle_of_a_dispute(tmp_path: Path) -> None:
     port = reserve_port()
-    with ChildProcesses(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
-        start_node(family, tmp_path, port)
+    with ChildProcesses(tmp_path / "logs") as processes, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
+        start_node(processes, tmp_path, port)
         wait(lambda: answers(client))
-        tell_of_a_dispute(family, client, tmp_path, port)
+        run_dispute_scenario(processes, client, tmp_path, port)
     require_sound_chain(tmp_path / "chain")
 
 
-def tell_of_a_dispute(family: ChildProcesses, client: Client, folder: Path, port: int) -> None:
+def run_dispute_scenario(processes: ChildProcesses, client: Client, folder: Path, port: int) -> None:
     common = ("--url", client.url, "--work-dir", str(folder / "workers"))
 
     def start(name: str, role: str, *options: str) -> None:
-        family.start(name, "worker", role, *options, *common)
+        processes.start(name, "worker", role, *options, *common)
 
     def dispute() -> Dispute | None:
         found: Dispute | None = client.read(disputes.DISPUTES, 0) if answers(client) else None
@@ -124,19 +124,19 @@ def tell_of_a_dispute(family: ChildProcesses, client: Client, folder: Path, port
     for side in sides:
         start(*side)
     name = submit_tiny(client)
-    wait(lambda: (found := dispute()) is not None and found.moves >= 3, 60.0, family.children["eve"].tail)
+    wait(lambda: (found := dispute()) is not None and found.moves >= 3, 60.0, processes.children["eve"].tail)
     for side in sides:
-        family.children[side[0]].signal(signal.SIGKILL)
-        family.children[side[0]].process.wait()
-    family.stop("node")
-    start_node(family, folder, port)
+        processes.children[side[0]].signal(signal.SIGKILL)
+        processes.children[side[0]].process.wait()
+    processes.stop("node")
+    start_node(processes, folder, port)
     wait(lambda: answers(client))
     before = dispute()
     assert before is not None
     assert before.status == "open"
     for side in sides:
         start(*side)
-    wait(lambda: (found := dispute()) is not None and found.status != "open", 90.0, family.children["verifier"].tail)
+    wait(lambda: (found := dispute()) is not None and found.status != "open", 90.0, processes.children["verifier"].tail)
     found = dispute()
     assert found is not None
     assert (found.status, found.defender) == (CHALLENGER_WON, public_key(derive_seed("//Eve")))

@@ -20,7 +20,7 @@ from tests.support.chain import account, seed
 SOLVER = "//Solver1"
 
 
-def say_goodbye(market: Market) -> list[str]:
+def run_leave(market: Market) -> list[str]:
     """What `solvent worker leave` does and tells."""
     return list(leave(cast(Client, market.chain), seed(SOLVER), account(SOLVER)))
 
@@ -31,7 +31,7 @@ def test_a_leaving_worker_finishes_its_task_and_exits(tmp_path: Path) -> None:
     market.solver(SOLVER)
     name = market.submit(tiny_task(audits=1))
     market.run_until(name, "training")
-    asked, kept = say_goodbye(market)
+    asked, kept = run_leave(market)
     assert asked == "the solver takes no more tasks"
     assert "still has 1 task: keep it running, or start it with --capacity 0" in kept
 
@@ -45,7 +45,7 @@ def test_a_leaving_worker_finishes_its_task_and_exits(tmp_path: Path) -> None:
     run(solver)
     assert [name for name in solver.session.journal.names() if name != "files_deleted"][-1] == "left_the_market"
 
-    took, remains = say_goodbye(market)
+    took, remains = run_leave(market)
     assert took == "unbonded the solver's bond"
     assert remains.startswith("10,000 SOLV can be withdrawn from 20")
     with pytest.raises(HasLeft):

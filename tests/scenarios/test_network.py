@@ -35,7 +35,7 @@ def submit(client: Client, salt: int) -> bytes:
 def start_worker(network: Network, name: str, role: str, suri: str, node: int, *options: str) -> None:
     """A worker at one of the nodes."""
     common = ("--url", network.clients[node].url, "--work-dir", str(network.folder / "workers"))
-    network.family.start(name, "worker", role, "--from", suri, *common, *options)
+    network.processes.start(name, "worker", role, "--from", suri, *common, *options)
 
 
 def final_task(client: Client, name: bytes) -> Task | None:
@@ -76,7 +76,7 @@ def settle_over_a_crash(network: Network) -> None:
 
 def catch_a_cheat(network: Network) -> None:
     """The only solver on the market gets one multiplication wrong and loses its stake over it, on every node."""
-    network.family.stop("solver")
+    network.processes.stop("solver")
     eve = public_key(derive_seed("//Eve"))
     start_worker(network, "cheat", "solver", "//Eve", 0, "--strategy", "corrupt")
     name = submit(network.full, 2)

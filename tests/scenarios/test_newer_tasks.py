@@ -28,10 +28,10 @@ def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     return Market(tmp_path)
 
 
-def pretend(market: Market, monkeypatch: pytest.MonkeyPatch, said: Value[Any] | Map[Any, Any], value: object) -> None:
+def pretend(market: Market, monkeypatch: pytest.MonkeyPatch, item: Value[Any] | Map[Any, Any], value: object) -> None:
     """Let the node answer so when workers ask for that item of the state."""
     read = market.chain.read
-    monkeypatch.setattr(market.chain, "read", lambda one, key=EVER: value if one is said else read(one, key))
+    monkeypatch.setattr(market.chain, "read", lambda one, key=EVER: value if one is item else read(one, key))
 
 
 def test_a_task_for_a_newer_runtime_skips_a_released_worker(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:

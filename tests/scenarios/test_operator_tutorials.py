@@ -36,8 +36,8 @@ def tutorial(page: str) -> list[list[str]]:
 class Terminals:
     """A reader's terminals: servers keep running, other commands run to their end."""
 
-    def __init__(self, family: ChildProcesses) -> None:
-        self.family = family
+    def __init__(self, processes: ChildProcesses) -> None:
+        self.processes = processes
         self.port = reserve_port(3 * NODES)
         self.url = f"http://127.0.0.1:{self.port}"
 
@@ -47,10 +47,10 @@ class Terminals:
             case ["testnet", *_]:
                 options = ("--rpc-port", "--port", "--prometheus-port")
                 ports = [f"{option}={self.port + index * NODES}" for index, option in enumerate(options)]
-                self.family.start("testnet", *arguments, *ports)
+                self.processes.start("testnet", *arguments, *ports)
                 self.wait_for("testnet", self.url)
             case ["worker", "solver" | "verifier" as role, *_]:
-                self.family.start(role, *arguments)
+                self.processes.start(role, *arguments)
                 self.wait_for(role, "registered")
             case _:
                 done = subprocess.run(
@@ -62,9 +62,9 @@ class Terminals:
 
     def wait_for(self, name: str, text: str) -> None:
         """Wait until a server has logged ``text``."""
-        child, deadline = self.family.children[name], time.monotonic() + TIMEOUT_SECONDS
+        child, deadline = self.processes.children[name], time.monotonic() + TIMEOUT_SECONDS
         while text not in child.tail(10_000):
-            assert not self.family.dead(), [dead.tail() for dead in self.family.dead()]
+            assert not self.processes.dead(), [dead.tail() for dead in self.processes.dead()]
             assert time.monotonic() < deadline, f"{name} did not log {text!r}:\n{child.tail()}"
             threading.Event().wait(0.2)
 
@@ -75,8 +75,8 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
-    with ChildProcesses(tmp_path / "logs") as family:
-        opened = Terminals(family)
+    with ChildProcesses(tmp_path / "logs") as processes:
+        opened = Terminals(processes)
         monkeypatch.setenv("SOLVENT_URL", opened.url)
         yield opened
 

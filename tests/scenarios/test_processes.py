@@ -30,7 +30,7 @@ STEPS, INTERVAL = 30_000, 2_000
 
 
 @pytest.fixture
-def family(tmp_path: Path) -> Iterator[ChildProcesses]:
+def processes(tmp_path: Path) -> Iterator[ChildProcesses]:
     with ChildProcesses(tmp_path / "logs") as children:
         yield children
     require_sound_chain(tmp_path / "chain")
@@ -68,38 +68,40 @@ def submit_long_task(client: Client, salt: int = 0) -> bytes:
     return task_id(spec)
 
 
-def start_node(family: ChildProcesses, folder: Path, port: int, *options: str) -> Child:
+def start_node(processes: ChildProcesses, folder: Path, port: int, *options: str) -> Child:
     places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
-    return family.start("node", "dev", *places, "--no-prometheus", "--quiet", *options)
+    return processes.start("node", "dev", *places, "--no-prometheus", "--quiet", *options)
 
 
-def connect_to_new_node(family: ChildProcesses, folder: Path, *options: str, patience: float = 0.5) -> Client:
+def connect_to_new_node(processes: ChildProcesses, folder: Path, *options: str, patience: float = 0.5) -> Client:
     """Start a development node on a port of its choice, and return a client once it serves RPC."""
-    return Client(start_node(family, folder, 0, *options).wait_for_url(), patience=patience)
+    return Client(start_node(processes, folder, 0, *options).wait_for_url(), patience=patience)
 
 
 @pytest.mark.story
-def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(family: ChildProcesses, tmp_path: Path) -> None:
+def test_a_solver_killed_in_training_and_a_restarted_node_cost_no_task(
+    processes: ChildProcesses, tmp_path: Path
+) -> None:
     port = reserve_port()
-    start_node(family, tmp_path, port)
+    start_node(processes, tmp_path, port)
     client = Client(f"http://127.0.0.1:{port}", patience=0.5)
     with client:
-        tell_of_a_crash(client, family, tmp_path, port)
+        run_crash_scenario(client, processes, tmp_path, port)
 
 
-def tell_of_a_crash(client: Client, family: ChildProcesses, tmp_path: Path, port: int) -> None:
+def run_crash_scenario(client: Client, processes: ChildProcesses, tmp_path: Path, port: int) -> None:
     wait(lambda: answers(client))
     common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json")
-    family.start("verifier", "worker", "verifier", "--from", "//Verifier", *common)
-    solver = family.start("solver", "worker", "solver", "--from", "//Solver", *common)
+    processes.start("verifier", "worker", "verifier", "--from", "//Verifier", *common)
+    solver = processes.start("solver", "worker", "solver", "--from", "//Solver", *common)
     name = submit_long_task(client)
     wait(lambda: "checkpoint" in solver.tail(100), log=solver.tail)
 
     solver.signal(signal.SIGKILL)
     solver.process.wait()
-    family.stop("node")
-    start_node(family, tmp_path, port)
-    again = family.start("solver", "worker", "solver", "--from", "//Solver", *common)
+    processes.stop("node")
+    start_node(processes, tmp_path, port)
+    again = processes.start("solver", "worker", "solver", "--from", "//Solver", *common)
 
     def settled() -> bool:
         if not answers(client):
@@ -107,7 +109,7 @@ def tell_of_a_crash(client: Client, family: ChildProcesses, tmp_path: Path, port
         task: Task | None = client.read(tasks.TASKS, name)
         return task is not None and task.status == "settled"
 
-    wait(settled, 240.0, lambda: again.tail() + family.children["verifier"].tail())
+    wait(settled, 240.0, lambda: again.tail() + processes.children["verifier"].tail())
     events = [json.loads(line) for line in again.tail(1000).splitlines() if line.startswith("{")]
     assert next(event["step"] for event in events if event["event"] == "resumed") >= INTERVAL
     task: Task = client.read(tasks.TASKS, name)
@@ -115,13 +117,13 @@ def tell_of_a_crash(client: Client, family: ChildProcesses, tmp_path: Path, port
 
 
 @pytest.mark.slow
-def test_workers_killed_at_random_moments_cost_no_task(family: ChildProcesses, tmp_path: Path) -> None:
+def test_workers_killed_at_random_moments_cost_no_task(processes: ChildProcesses, tmp_path: Path) -> None:
     """Twelve times one of two workers is killed, wherever it is: fetching, training two tasks, uploading, replaying."""
-    with connect_to_new_node(family, tmp_path, patience=5.0) as client:
+    with connect_to_new_node(processes, tmp_path, patience=5.0) as client:
         common = ("--url", client.url, "--work-dir", str(tmp_path / "workers"), "--log-format", "json", "--jobs", "2")
 
         def start(role: str) -> Child:
-            return family.start(role, "worker", role, "--from", f"//{role.title()}", *common)
+            return processes.start(role, "worker", role, "--from", f"//{role.title()}", *common)
 
         running = {role: start(role) for role in ("solver", "verifier")}
         names = [submit_long_task(client, salt) for salt in (1, 2)]

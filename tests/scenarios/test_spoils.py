@@ -22,7 +22,7 @@ MALLORY, ACCOMPLICE, WHISTLE = account("//Mallory"), account("//Verifier1"), acc
 FRIENDS = ("//Verifier2", "//Solver2")
 
 
-class FriendElsewhere(Whistleblower):
+class AccompliceOnAnotherSegment(Whistleblower):
     """Challenges the last wrong segment, where everybody else takes the first."""
 
     def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
@@ -37,7 +37,7 @@ def test_accomplices_on_the_same_segment_and_on_another_leave_the_whistleblower_
     market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 20}} | SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "wrong-rate")
-    for suri, kind in zip(FRIENDS, (Whistleblower, FriendElsewhere), strict=True):
+    for suri, kind in zip(FRIENDS, (Whistleblower, AccompliceOnAnotherSegment), strict=True):
         market._join(suri, kind(market.session(suri, "whistleblower"), strategy=whistleblower_strategy("sham")))
     whistle = market.whistleblower("//Whistle", extra_segments=0)
     name = market.submit(tiny_task())
@@ -57,8 +57,8 @@ def test_accomplices_on_the_same_segment_and_on_another_leave_the_whistleblower_
     loss = market.chain.read(proofs.LOSSES, proofs.LossKey(name, 1, MALLORY))
     assert proofs.share_of(loss, WHISTLE) == stake // 8
     market.run(lambda: "task_over" in whistle.session.journal.names())
-    told = dict(whistle.session.journal.recent)
-    assert told["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 8
+    logged = dict(whistle.session.journal.recent)
+    assert logged["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 8
 
 
 @pytest.mark.extended

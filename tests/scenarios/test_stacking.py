@@ -130,7 +130,7 @@ def test_tasks_of_either_mode_continue_each_other(market: Market) -> None:
     assert (audit.segments, audit.reported) == ((1,), (1,))
 
 
-def expect_a_false_beginning(market: Market, name: bytes) -> None:
+def expect_a_false_initialisation(market: Market, name: bytes) -> None:
     """Mallory has registered a proof whose initialisation is false: that is computed, and another one trains."""
     market.run_until(name, "training", "proved")
     market.verifier("//Verifier2")
@@ -153,10 +153,10 @@ def test_a_false_initialisation_of_a_fine_tuned_model_is_disputed_like_any_other
     named = {"init_program": init.root, "base": base, "start": market.task(base).final_root}
     market.solver("//Mallory", "wrong-start")
     name = market.submit(dataclasses.replace(tiny, spec=replace(tiny.spec, **named), init_program=init))
-    expect_a_false_beginning(market, name)
+    expect_a_false_initialisation(market, name)
 
 
-def bringing(layer: Tensors) -> TinyTask:
+def with_uploaded_layer(layer: Tensors) -> TinyTask:
     """The tiny task with a layer of its submitter's own; the other is drawn."""
     tiny = tiny_task()
     init = check_program(inherit(tiny.init_program, layout_of(layer), set(layer)))
@@ -168,8 +168,8 @@ def bringing(layer: Tensors) -> TinyTask:
 def test_a_false_initialisation_alongside_uploaded_weights_is_disputed_too(market: Market) -> None:
     layer = {"w1": np.linspace(-1, 1, PIXELS * HIDDEN, dtype=np.float32).reshape(PIXELS, HIDDEN)}
     market.solver("//Mallory", "wrong-start")
-    name = market.submit(bringing(layer), layer)
-    expect_a_false_beginning(market, name)
+    name = market.submit(with_uploaded_layer(layer), layer)
+    expect_a_false_initialisation(market, name)
 
 
 def test_a_solver_that_changes_uploaded_weights_loses_at_a_chunk(market: Market) -> None:
@@ -181,7 +181,7 @@ def test_a_solver_that_changes_uploaded_weights_loses_at_a_chunk(market: Market)
         yield {**state, "w1": 2 * state["w1"]}
 
     market.solver("//Mallory").strategy = Forger(double)
-    name = market.submit(bringing(layer), layer)
+    name = market.submit(with_uploaded_layer(layer), layer)
     market.run_until(name, "training", "proved")
     market.verifier("//Verifier2")
     market.solver("//Solver1")

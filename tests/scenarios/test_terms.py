@@ -78,14 +78,14 @@ def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Mar
 def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool) -> None:
     join(market, Offer(10, BOND, private=private))
     market.workers["//Verifier1"].turn()
-    told = explain_allowlist_shortage(
+    explanation = explain_allowlist_shortage(
         cast(Client, market.chain), Allowlist("", (account(WHO), account("//Verifier1"))), 1
     )
     if private:
-        assert told == ""
+        assert explanation == ""
     else:
-        assert f"workers that do not accept private tasks: {to_ss58(account(WHO))}. " in told
-        assert "restart them with --private-tasks" in told
+        assert f"workers that do not accept private tasks: {to_ss58(account(WHO))}. " in explanation
+        assert "restart them with --private-tasks" in explanation
 
 
 def test_where_the_chain_does_not_know_its_terms_a_worker_declines(

@@ -79,8 +79,8 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
     solver = market.solver("//Solver1")
     name = market.submit(tolerant_task("tf32", TENTH))
     assert not market.run_until(name, "settled").slashes
-    said = [fields for event, fields in solver.session.journal.recent if event == "training_exactly"]
-    assert [one["reason"] for one in said] == ["Tesla T4 does not support tf32"]
+    logged = [fields for event, fields in solver.session.journal.recent if event == "training_exactly"]
+    assert [one["reason"] for one in logged] == ["Tesla T4 does not support tf32"]
     report = market.chain.read(reports.REPORTS, reports.ReportKey(name, 1, VERIFIER1, 1))
     assert report.replayed == market.chain.read(proofs.PROOFS, name).checkpoints[1]
 

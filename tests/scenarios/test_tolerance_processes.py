@@ -40,12 +40,12 @@ PARAMETERS = {"market": {"accusation_blocks": 20, "forced_rarity": 2**31}}
 class NodeWithWorkers:
     """A node, its client, and workers that come and go. Mutable."""
 
-    def __init__(self, folder: Path, family: ChildProcesses, client: Client) -> None:
-        self.folder, self.family, self.client = folder, family, client
+    def __init__(self, folder: Path, processes: ChildProcesses, client: Client) -> None:
+        self.folder, self.processes, self.client = folder, processes, client
 
     def start(self, name: str, role: str, *options: str) -> Child:
         common = ("--url", self.client.url, "--work-dir", str(self.folder / "workers"), "--log-format", "json")
-        return self.family.start(name, "worker", role, "--from", f"//{name.title()}", *common, *options)
+        return self.processes.start(name, "worker", role, "--from", f"//{name.title()}", *common, *options)
 
     def submit(self, tiny: TinyTask) -> bytes:
         seed = derive_seed("//Submitter")
@@ -78,70 +78,72 @@ class NodeWithWorkers:
             losers = [one.account for one in task.slashes]
             return public_key(derive_seed(slashed)) in losers if slashed else task.status == "settled"
 
-        wait(happened, 120.0, lambda: "\n".join(child.tail(30) for child in self.family.children.values()))
+        wait(happened, 120.0, lambda: "\n".join(child.tail(30) for child in self.processes.children.values()))
         return self.task(name)
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> Iterator[NodeWithWorkers]:
+def network(tmp_path: Path) -> Iterator[NodeWithWorkers]:
     genesis = tmp_path / "genesis.json"
     genesis.write_text(json.dumps({**development_genesis(), "parameters": PARAMETERS}), encoding="utf-8")
     with (
-        ChildProcesses(tmp_path / "logs") as family,
-        connect_to_new_node(family, tmp_path, "--chain", str(genesis)) as client,
+        ChildProcesses(tmp_path / "logs") as processes,
+        connect_to_new_node(processes, tmp_path, "--chain", str(genesis)) as client,
     ):
-        yield NodeWithWorkers(tmp_path, family, client)
+        yield NodeWithWorkers(tmp_path, processes, client)
     require_sound_chain(tmp_path / "chain")
 
 
 @pytest.mark.slow
-def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_real_node(place: NodeWithWorkers) -> None:
-    place.start("verifier", "verifier")
-    place.start("solver", "solver")
-    name = place.submit(tolerant_task("bf16", 100_000_000, 1))
-    assert not place.wait(name).slashes
-    listed = place.client.call("proofs_reports", "0x" + name.hex())
+def test_ordinary_kernels_are_paid_a_cheat_is_slashed_and_a_liar_refuted_on_a_real_node(
+    network: NodeWithWorkers,
+) -> None:
+    network.start("verifier", "verifier")
+    network.start("solver", "solver")
+    name = network.submit(tolerant_task("bf16", 100_000_000, 1))
+    assert not network.wait(name).slashes
+    listed = network.client.call("proofs_reports", "0x" + name.hex())
     assert [(one["segment"], one["passed"]) for one in listed] == [(1, True), (2, True), (3, True)]
 
-    place.family.stop("solver")
-    place.start("eve", "solver", "--strategy", "skip")
-    name = place.submit(tolerant_task("bf16", 100_000_000, 2))
-    place.wait(name, slashed="//Eve")
-    place.family.stop("eve")
-    place.start("solver", "solver")
-    assert len(place.wait(name).slashes) == 1
+    network.processes.stop("solver")
+    network.start("eve", "solver", "--strategy", "skip")
+    name = network.submit(tolerant_task("bf16", 100_000_000, 2))
+    network.wait(name, slashed="//Eve")
+    network.processes.stop("eve")
+    network.start("solver", "solver")
+    assert len(network.wait(name).slashes) == 1
 
-    place.family.stop("verifier")
-    place.start("dave", "verifier", "--strategy", "accuse")
-    name = place.submit(tolerant_task("fp32", 100_000, 3))
-    place.wait(name, slashed="//Dave")
-    place.start("verifier", "verifier")
-    assert [one.role for one in place.wait(name).slashes] == ["verifier"]
-    found = [one for _, one in place.client.items(disputes.DISPUTES) if one.task == name]
+    network.processes.stop("verifier")
+    network.start("dave", "verifier", "--strategy", "accuse")
+    name = network.submit(tolerant_task("fp32", 100_000, 3))
+    network.wait(name, slashed="//Dave")
+    network.start("verifier", "verifier")
+    assert [one.role for one in network.wait(name).slashes] == ["verifier"]
+    found = [one for _, one in network.client.items(disputes.DISPUTES) if one.task == name]
     assert [(one.kind, one.status) for one in found] == [("report", "challenger_won")]
-    (number,) = [number for number, one in place.client.items(disputes.DISPUTES) if one.task == name]
-    assert place.client.read(disputes.VERDICTS, number).evidence.opcode == "FMA_F32"
+    (number,) = [number for number, one in network.client.items(disputes.DISPUTES) if one.task == name]
+    assert network.client.read(disputes.VERDICTS, number).evidence.opcode == "FMA_F32"
 
 
 @pytest.mark.slow
 def test_a_file_submitted_in_tf32_is_trained_and_paid_and_a_solver_that_skips_a_segment_is_slashed(
-    place: NodeWithWorkers,
+    network: NodeWithWorkers,
 ) -> None:
-    place.start("verifier", "verifier")
-    place.start("solver", "solver")
-    name = place.submit_file("tf32")
-    assert not place.wait(name).slashes
-    proof = place.client.read(proofs.PROOFS, name)
-    (audit,) = place.client.read(proofs.AUDITS, name).audits
+    network.start("verifier", "verifier")
+    network.start("solver", "solver")
+    name = network.submit_file("tf32")
+    assert not network.wait(name).slashes
+    proof = network.client.read(proofs.PROOFS, name)
+    (audit,) = network.client.read(proofs.AUDITS, name).audits
     for segment in (1, 2, 3):
-        report = place.client.read(reports.REPORTS, reports.ReportKey(name, 1, audit.verifier, segment))
+        report = network.client.read(reports.REPORTS, reports.ReportKey(name, 1, audit.verifier, segment))
         assert report.passed
         assert report.replayed != proof.checkpoints[segment], "a processor rounds as tensor cores would"
 
-    place.family.stop("solver")
-    place.start("eve", "solver", "--strategy", "skip")
-    name = place.submit_file("tf32")
-    place.wait(name, slashed="//Eve")
-    place.family.stop("eve")
-    place.start("solver", "solver")
-    assert [one.role for one in place.wait(name).slashes] == ["solver"]
+    network.processes.stop("solver")
+    network.start("eve", "solver", "--strategy", "skip")
+    name = network.submit_file("tf32")
+    network.wait(name, slashed="//Eve")
+    network.processes.stop("eve")
+    network.start("solver", "solver")
+    assert [one.role for one in network.wait(name).slashes] == ["solver"]

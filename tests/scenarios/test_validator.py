@@ -54,7 +54,7 @@ class Operator:
         validator = ("--validator", "--password-file", str(self.folder / "session-password"))
         peers = ("--listen-addr", "/ip4/127.0.0.1/tcp/0", "--bootnodes", self.network.members[0].address)
         arguments = ["node", *chain, *validator, *ANY_RPC_PORT, *peers]
-        node = self.network.family.start(data.name, *arguments)
+        node = self.network.processes.start(data.name, *arguments)
         return Client(node.wait_for_url(), patience=60.0)
 
     def rotate_key(self, node: Client) -> str:
@@ -97,7 +97,7 @@ def test_the_validator_guide_works_as_written(tmp_path: Path) -> None:
             second = operator.rotate_key(client)
             assert operator.status()["activeKey"] == first
             operator.wait_until_at_work(second)
-            network.family.stop("DATA")
+            network.processes.stop("DATA")
             purged = operator.run("purge-chain", "--base-path", str(operator.data), "-y")
             assert "signing history" in purged
         with operator.start_node(operator.data):
@@ -105,9 +105,9 @@ def test_the_validator_guide_works_as_written(tmp_path: Path) -> None:
             with operator.start_node(tmp_path / "NEW") as new:
                 third = operator.rotate_key(new)
                 operator.wait_until_at_work(third)
-                network.family.stop("DATA")
+                network.processes.stop("DATA")
                 network.until(lambda: operator.makes_blocks_with(third), "the old machine is not needed")
-        network.family.stop("NEW")
+        network.processes.stop("NEW")
         memory = str(tmp_path / "memory.json")
         operator.run("validator", "export-signing-history", "--base-path", str(tmp_path / "NEW"), memory)
         shutil.copytree(tmp_path / "NEW" / "keystore", tmp_path / "HASTY" / "keystore")

@@ -83,7 +83,7 @@ class ReadyStage(DirectStage):
         self.market.workers[f"//{name}"].turn()
 
 
-def tell(title: str, whole: Bundle, folder: Path) -> Play:
+def play_fault(title: str, whole: Bundle, folder: Path) -> Play:
     """Play a tale to its end. The rounds are done, and the model rests on proofs that have settled."""
     stage = ReadyStage(folder / "people")
     workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, FAULTS[title])
@@ -179,7 +179,7 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bundle) -> None:
-    play = tell("a cheat in a merge", whole, tmp_path)
+    play = play_fault("a cheat in a merge", whole, tmp_path)
     verdict, task = play.verdict(), tasks.require_task(play.market.state, play.hers)
     assert verdict is not None
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "ADD_F32"), "of a sum of weighted models"
@@ -190,7 +190,7 @@ def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bund
 @pytest.mark.extended
 def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("solvent.ml.workers.registration.worker_version", lambda version: version)
-    play = tell("a cheat in a shard", whole, tmp_path)
+    play = play_fault("a cheat in a shard", whole, tmp_path)
     verdict = play.verdict()
     assert verdict is not None
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "FMA_F32")
@@ -207,7 +207,7 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path, whole: Bundle) -> None:
-    play = tell("a solver vanishes", whole, tmp_path)
+    play = play_fault("a solver vanishes", whole, tmp_path)
     first, second = play.rounds
     late = next(shard for shard, name in first.tasks.items() if name == play.hers)
     assert late not in first.arrived

@@ -47,8 +47,8 @@ def test_a_program_of_the_guide_runs_as_it_is_written(
     assert USUAL in program
     names: dict[str, Any] = {}
     exec(compile(program.replace(USUAL, client.url), str(GUIDE), "exec"), names)
-    said = capsys.readouterr().out.strip()
-    assert said or "tasks_list" in program, "it says what it found; there is no task here"
+    output = capsys.readouterr().out.strip()
+    assert output or "tasks_list" in program, "it says what it found; there is no task here"
 
 
 BOB = public_key(derive_seed("//Bob"))

@@ -119,7 +119,7 @@ def steps_of(result: Any) -> list[tuple[Header, Justification]]:
     ]
 
 
-def told(steps: list[tuple[Header, Justification]]) -> dict[str, Any]:
+def as_response(steps: list[tuple[Header, Justification]]) -> dict[str, Any]:
     shown = [
         {"header": "0x" + encode(header).hex(), "justification": "0x" + encode(proof).hex()} for header, proof in steps
     ]
@@ -128,7 +128,7 @@ def told(steps: list[tuple[Header, Justification]]) -> dict[str, Any]:
 
 def lying(change: Callable[[list[tuple[Header, Justification]]], list[tuple[Header, Justification]]]) -> Lie:
     def lie(method: str, params: tuple[Any, ...], result: Any) -> Any:
-        return told(change(steps_of(result))) if method == "grandpa_proveAuthorities" else result
+        return as_response(change(steps_of(result))) if method == "grandpa_proveAuthorities" else result
 
     return lie
 

@@ -23,9 +23,9 @@ class Network:
     """Validators and one full node, the last. Mutable: nodes are killed and started again."""
 
     def __init__(
-        self, folder: Path, validators: int, family: ChildProcesses, parameters: dict[str, Any] | None = None
+        self, folder: Path, validators: int, processes: ChildProcesses, parameters: dict[str, Any] | None = None
     ) -> None:
-        self.folder, self.family = folder, family
+        self.folder, self.processes = folder, processes
         pairs = [(reserve_port(), reserve_port()) for _ in range(validators + 1)]
         self.members = write_network(folder, pairs, parameters=parameters)
         self.clients = [Client(f"http://127.0.0.1:{member.rpc_port}", patience=PATIENCE) for member in self.members]
@@ -35,11 +35,11 @@ class Network:
         return self.clients[-1]
 
     def start(self, member: Member, *more: str) -> None:
-        self.family.start(member.name, *arguments_of(self.folder, member, self.members), *more)
+        self.processes.start(member.name, *arguments_of(self.folder, member, self.members), *more)
 
     def kill(self, member: Member) -> None:
         """End a node as a loss of power does."""
-        child = self.family.children.pop(member.name)
+        child = self.processes.children.pop(member.name)
         child.signal(signal.SIGKILL)
         child.process.wait()
 
@@ -54,10 +54,10 @@ class Network:
             with contextlib.suppress(ClientError):
                 if is_so():
                     return
-            dead = [f"{child.name}:\n{child.tail()}" for child in self.family.dead()]
+            dead = [f"{child.name}:\n{child.tail()}" for child in self.processes.dead()]
             assert not dead, "\n".join(dead)
             pause.wait(0.2)
-        logs = "\n".join(f"{child.name}:\n{child.tail(8)}" for child in self.family.children.values())
+        logs = "\n".join(f"{child.name}:\n{child.tail(8)}" for child in self.processes.children.values())
         raise AssertionError(f"not within {patience:.0f} s: {what}\n{logs}")
 
     def agree(self) -> bool:
@@ -75,8 +75,8 @@ def running_network(
 ) -> Iterator[Network]:
     """A network whose nodes all answer; every process is gone at the end. ``parameters`` overrides the preset's. The
     first nodes hold blobs for others, with the accounts of ``holders``."""
-    with ChildProcesses(folder / "logs") as family:
-        network = Network(folder, validators, family, parameters)
+    with ChildProcesses(folder / "logs") as processes:
+        network = Network(folder, validators, processes, parameters)
         try:
             for member, suri in zip_longest(network.members, holders):
                 network.start(member, *(("--holder", suri, "--holder-bond", "10") if suri else ()))

@@ -44,8 +44,8 @@ def assert_shown(shown: str, printed: str) -> None:
 class Terminals:
     """Runs a page's shell blocks. Nodes and workers keep running, as if each had its own terminal."""
 
-    def __init__(self, family: ChildProcesses, client: Client, patches: pytest.MonkeyPatch) -> None:
-        self.family, self.client, self.patches = family, client, patches
+    def __init__(self, processes: ChildProcesses, client: Client, patches: pytest.MonkeyPatch) -> None:
+        self.processes, self.client, self.patches = processes, client, patches
 
     def run(self, block: str) -> str:
         """Run each line of a block, and return what the commands that end have printed."""
@@ -85,13 +85,13 @@ class Terminals:
             arguments += ["--port", str(reserve_port(2)), "--prometheus-port", str(reserve_port(2))]
         elif "--no-prometheus" not in arguments:
             arguments += ["--prometheus-port", "0"]
-        node = self.family.start(arguments[0], *arguments)
+        node = self.processes.start(arguments[0], *arguments)
         with Client(f"http://127.0.0.1:{arguments[arguments.index('--rpc-port') + 1]}", patience=0.5) as client:
             wait(lambda: answers(client) and client.finalized_number() > 0, log=node.tail)
 
     def start_worker(self, arguments: list[str]) -> None:
         before = self.count_workers()
-        worker = self.family.start(f"worker-{before}", *arguments)
+        worker = self.processes.start(f"worker-{before}", *arguments)
         wait(lambda: self.count_workers() > before, log=worker.tail)
 
     def count_workers(self) -> int:
@@ -112,5 +112,5 @@ def open_terminals(folder: Path, patches: pytest.MonkeyPatch) -> Iterator[Termin
     patches.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     patches.setenv("XDG_DATA_HOME", str(folder / "home"))
     patches.setenv("SOLVENT_URL", url)
-    with ChildProcesses(folder / "logs") as family, Client(url, patience=0.5) as client:
-        yield Terminals(family, client, patches)
+    with ChildProcesses(folder / "logs") as processes, Client(url, patience=0.5) as client:
+        yield Terminals(processes, client, patches)

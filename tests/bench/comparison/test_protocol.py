@@ -34,8 +34,10 @@ RUN = MarketRun(
 @pytest.mark.extended
 def test_overhead_and_gains_follow_from_cpu_time(tmp_path: Path) -> None:
     figures = summarise(12, Baselines(plain=100.0, exact=40.0), RUN, DisputeRun(15, 16, 2.0), [Latency(6, 15, 17, 108)])
-    dearer = dataclasses.replace(RUN, cpu={role: 3 * seconds for role, seconds in RUN.cpu.items()}, profiling=1.5)
-    figures |= {"modes": compare_modes({"exact": RUN, "tolerant": dearer})}
+    more_expensive = dataclasses.replace(
+        RUN, cpu={role: 3 * seconds for role, seconds in RUN.cpu.items()}, profiling=1.5
+    )
+    figures |= {"modes": compare_modes({"exact": RUN, "tolerant": more_expensive})}
     assert (figures["total"], figures["overhead"], figures["overhead_exact"]) == (50.0, -0.5, 0.25)
     assert figures["without_replays"] == 0.25 - 1 / figures["segments"]
     assert figures["waiting"] == pytest.approx(4 * 0.01 * 90 / 40)

@@ -97,9 +97,9 @@ def test_a_missing_compiler_or_emulator_is_named_with_its_package(monkeypatch: p
     monkeypatch.setattr("shutil.which", lambda name: None)
     monkeypatch.setattr("platform.machine", lambda: "x86_64")
     build = next(build for build in cross.BUILDS if build.target == "riscv64")
-    said = cross.missing(build)
-    assert said.startswith("NOT RUN: no riscv64-linux-gnu-gcc and no qemu-riscv64 ")
-    assert "gcc-riscv64-linux-gnu" in said
+    message = cross.missing(build)
+    assert message.startswith("NOT RUN: no riscv64-linux-gnu-gcc and no qemu-riscv64 ")
+    assert "gcc-riscv64-linux-gnu" in message
 
 
 def test_every_function_is_right_on_a_few_blocks_of_floats() -> None:

@@ -232,9 +232,9 @@ def test_an_upgrade_is_reported_from_the_release_to_the_last_validator(monkeypat
     network = ScriptedUpgrade([])
     report = upgrade.upgrade(network, silent)
     assert network.new == {*VALIDATORS, *upgrade.READERS}
-    told = [what for _, what in report.figures["seen"]]
-    assert told[-1] == "validator-4 makes blocks that are final, and nobody was slashed"
-    assert f"runtime version 1 is active; version 2 is scheduled for block {report.figures['height']}" in told
+    messages = [what for _, what in report.figures["seen"]]
+    assert messages[-1] == "validator-4 makes blocks that are final, and nobody was slashed"
+    assert f"runtime version 1 is active; version 2 is scheduled for block {report.figures['height']}" in messages
 
 
 @pytest.mark.parametrize(
@@ -283,9 +283,9 @@ class ScriptedVoting(referendum.Voting):
 def test_votes_are_reported_from_the_proposals_to_blocks_under_the_new_runtime(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
     report = referendum.vote(ScriptedVoting(), silent)
-    told = [what for _, what in report.figures["seen"]]
-    assert told[-3] == "all 5 nodes report that //Newcomer has 50 SOLV"
-    assert told[-2] == "all nodes have enacted the upgrade"
+    messages = [what for _, what in report.figures["seen"]]
+    assert messages[-3] == "all 5 nodes report that //Newcomer has 50 SOLV"
+    assert messages[-2] == "all nodes have enacted the upgrade"
     with pytest.raises(ClusterError, match="disagree on block"):
         referendum.vote(ScriptedVoting(forks=True), silent)
 

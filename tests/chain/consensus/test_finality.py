@@ -98,19 +98,19 @@ def test_a_malformed_or_forged_justification_lowers_the_peer_score(network: Pass
 
 @pytest.mark.extended
 def test_a_repeated_vote_is_relayed_once_for_each_slot(network: PassiveNetwork) -> None:
-    said: list[Votes] = []
+    published: list[Votes] = []
     gossip = network.gossip
 
     def listen(source: str, topic: str, data: bytes) -> None:
         if topic == VOTES:
-            said.append(decode_message(Votes, data))
+            published.append(decode_message(Votes, data))
         gossip(source, topic, data)
 
     network.run(20)
     network.gossip = listen  # type: ignore[method-assign]
-    while not any(isinstance(decode_gossip(message.data), SignedVote) for message in said):
+    while not any(isinstance(decode_gossip(message.data), SignedVote) for message in published):
         network.run(0.02)
-    vote = next(message for message in said if isinstance(decode_gossip(message.data), SignedVote))
+    vote = next(message for message in published if isinstance(decode_gossip(message.data), SignedVote))
     voter = decode_gossip(vote.data)
     assert isinstance(voter, SignedVote)
     author = next(name for name in network.nodes if session_signer(name).public == voter.voter)

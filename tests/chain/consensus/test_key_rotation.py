@@ -94,7 +94,7 @@ def announce(network: PassiveNetwork, key: SeedSigner) -> None:
     network.carry_out(node, node.chain.submit(raw, network.now)[1])
 
 
-def remembered(node: PassiveNode) -> tuple[Signed, ...]:
+def signing_history(node: PassiveNode) -> tuple[Signed, ...]:
     return tuple(signed for _, signed in signed_in(node.database))
 
 
@@ -106,7 +106,7 @@ def members(node: PassiveNode) -> set[bytes]:
     return {member.key for member in session.MEMBERS.get(state_of(node))}
 
 
-def run_until_in_office(network: PassiveNetwork, key: SeedSigner) -> None:
+def run_until_active(network: PassiveNetwork, key: SeedSigner) -> None:
     for _ in range(6 * SESSION_SLOTS):
         if key.public in members(network.nodes["Bob"]):
             return
@@ -114,14 +114,14 @@ def run_until_in_office(network: PassiveNetwork, key: SeedSigner) -> None:
     raise AssertionError("the new key did not come into office")
 
 
-def assert_it_works_with(network: PassiveNetwork, ear: SignatureRecorder, key: SeedSigner) -> None:
+def assert_it_works_with(network: PassiveNetwork, recorder: SignatureRecorder, key: SeedSigner) -> None:
     """The validator makes blocks and votes with that key, finality goes on, and nobody broke a rule."""
     since = CLOCK.slot_at(network.now)
     network.run(2 * SESSION)
-    authors = {author for slot, blocks in ear.blocks.items() if slot > since for author, _ in blocks}
+    authors = {author for slot, blocks in recorder.blocks.items() if slot > since for author, _ in blocks}
     assert authors == {key.public}
-    assert ear.voters[max(ear.voters)] == {key.public}
-    ear.assert_consistent()
+    assert recorder.voters[max(recorder.voters)] == {key.public}
+    recorder.assert_consistent()
     for node in network.nodes.values():
         assert node.chain.ledger.head_number - node.chain.ledger.finalized_number <= 4
         assert len(node.chain.evidence) == 0
@@ -129,54 +129,54 @@ def assert_it_works_with(network: PassiveNetwork, ear: SignatureRecorder, key: S
 
 @pytest.mark.extended
 def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> None:
-    ear = SignatureRecorder(network)
+    recorder = SignatureRecorder(network)
     network.nodes["Alice"].chain.keys.add(NEW)
     announce(network, NEW)
     network.run(SESSION)
-    assert ear.voters[max(ear.voters)] == {OLD.public}
-    run_until_in_office(network, NEW)
+    assert recorder.voters[max(recorder.voters)] == {OLD.public}
+    run_until_active(network, NEW)
     assert OLD.public not in members(network.nodes["Bob"])
-    assert_it_works_with(network, ear, NEW)
-    assert {OLD.public, NEW.public} == set.union(*ear.voters.values())
+    assert_it_works_with(network, recorder, NEW)
+    assert {OLD.public, NEW.public} == set.union(*recorder.voters.values())
 
 
 @pytest.mark.extended
 def test_crashes_before_and_after_the_new_key_becomes_active_change_nothing(network: PassiveNetwork) -> None:
-    ear, alice = SignatureRecorder(network), network.nodes["Alice"]
+    recorder, alice = SignatureRecorder(network), network.nodes["Alice"]
     alice.signers.append(NEW)  # it is on the disk
     announce(network, NEW)
     network.disconnect("Alice")
     network.restart("Alice")
     network.connect("Alice")
     assert alice.chain.keys.public_keys == (OLD.public, NEW.public)
-    run_until_in_office(network, NEW)
+    run_until_active(network, NEW)
     for pause in (0.3, 1.1, 2.7):
         network.run(pause)
         network.disconnect("Alice")
         network.restart("Alice")
         network.connect("Alice")
-    assert_it_works_with(network, ear, NEW)
+    assert_it_works_with(network, recorder, NEW)
 
 
 @pytest.mark.extended
 def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -> None:
     stranger = network.add("Stranger", [NEW])
-    ear = SignatureRecorder(network)
+    recorder = SignatureRecorder(network)
     network.run(SESSION)
     assert stranger.chain.ledger.finalized_number >= 5
-    assert NEW.public not in set.union(*ear.voters.values())
-    assert not any(author == NEW.public for blocks in ear.blocks.values() for author, _ in blocks)
+    assert NEW.public not in set.union(*recorder.voters.values())
+    assert not any(author == NEW.public for blocks in recorder.blocks.values() for author, _ in blocks)
 
 
 @pytest.mark.extended
 def test_a_second_machine_with_the_same_key_detects_the_first_before_it_signs(network: PassiveNetwork) -> None:
-    ear = SignatureRecorder(network)
+    recorder = SignatureRecorder(network)
     twin = network.add("Twin", [OLD], quiet_slots=3)
     network.run(SESSION)
     assert any(isinstance(effect, KeyInUse) and effect.key == OLD.public for effect in twin.effects)
     assert twin.chain.keys.public_keys == ()
     assert network.nodes["Alice"].chain.keys.public_keys == (OLD.public,)
-    assert_it_works_with(network, ear, OLD)
+    assert_it_works_with(network, recorder, OLD)
     assert twin.chain.ledger.finalized_number >= 10
 
 
@@ -199,16 +199,16 @@ def test_a_quiet_validator_signs_if_no_other_signer_was_detected(network: Passiv
     alice = network.nodes["Alice"]
     alice.quiet_slots = 6
     network.restart("Alice")
-    signed_before = {signed.vote for signed in remembered(alice) if isinstance(signed, SignedVote)}
-    ear = SignatureRecorder(network)
+    signed_before = {signed.vote for signed in signing_history(alice) if isinstance(signed, SignedVote)}
+    recorder = SignatureRecorder(network)
     network.connect("Alice")
     began = network.now
     network.run(10)
-    assert not ear.blocks
-    assert set().union(*ear.votes.values()) <= signed_before
+    assert not recorder.blocks
+    assert set().union(*recorder.votes.values()) <= signed_before
     network.run(SESSION)
-    assert ear.votes
-    assert min(ear.blocks) >= CLOCK.slot_at(began) + 6
+    assert recorder.votes
+    assert min(recorder.blocks) >= CLOCK.slot_at(began) + 6
     assert not any(isinstance(effect, KeyInUse) for effect in alice.effects)
 
 
@@ -242,8 +242,8 @@ def test_a_node_whose_blocks_were_purged_does_not_vote_again_while_it_catches_up
 ) -> None:
     network.nodes["Alice"].chain.keys.add(NEW)
     announce(network, NEW)
-    run_until_in_office(network, NEW)
-    ear, alice = SignatureRecorder(network), network.nodes["Alice"]
+    run_until_active(network, NEW)
+    recorder, alice = SignatureRecorder(network), network.nodes["Alice"]
     network.run(SESSION)
     reached = alice.chain.finality.set_id
     assert reached >= 1
@@ -262,10 +262,10 @@ def test_a_node_whose_blocks_were_purged_does_not_vote_again_while_it_catches_up
     network.cut = lambda source, target: False
     network.disconnect("Alice")
     network.connect("Alice")
-    said = len(ear.votes)
-    assert_it_works_with(network, ear, NEW)
-    assert len(ear.votes) > said
-    assert min(set_id for set_id, *_ in ear.votes) >= reached
+    vote_count = len(recorder.votes)
+    assert_it_works_with(network, recorder, NEW)
+    assert len(recorder.votes) > vote_count
+    assert min(set_id for set_id, *_ in recorder.votes) >= reached
 
 
 @pytest.mark.extended
@@ -294,7 +294,7 @@ def test_signing_history_that_moves_with_the_keys_is_neither_contradicted_nor_lo
         ):
             with pytest.raises(MemoryRefused):
                 import_memory(new, broken, genesis)
-    mine = next(signed for signed in remembered(alice) if isinstance(signed, SignedVote))
+    mine = next(signed for signed in signing_history(alice) if isinstance(signed, SignedVote))
     other = sign_vote(OLD.seed, genesis, replace(mine.vote, target_hash=bytes(32)))
     with Database(tmp_path / "other") as contradicting:
         contradicting.write(VoteMemory(contradicting, mine.vote.set_id, OLD.public).record(other))

@@ -51,7 +51,7 @@ class Node:
         self.honest = index not in world.plan.byzantine
         self.tree = KnownTree(world.blocks)
         self.disk = Disk(world.blocks.genesis, [world.blocks.genesis])
-        self.spoken: dict[tuple[int, Place], object] = {}
+        self.published: dict[tuple[int, Place], object] = {}
         self.effects_until_crash: int | None = None
         self.wakes_at = float("inf")
         self.voter: GrandpaVoter | None = None
@@ -129,7 +129,7 @@ class Node:
                 disk.grounds = grounds
                 disk.signed = [signed for signed in disk.signed if place_of(signed)[0] >= grounds.completed.round]
             case fx.Broadcast(message):
-                self.check_spoken(message)
+                self.check_published(message)
                 world.broadcast(self.index, message)
             case fx.Relay(message):
                 others = [index for index in range(len(world.nodes)) if index not in (self.index, sender)]
@@ -156,11 +156,11 @@ class Node:
             case fx.FinalityFault(justification, finalized):
                 raise AssertionError(f"finality fault: {justification.target_number} against {finalized.hex()}")
 
-    def check_spoken(self, message: Gossip) -> None:
+    def check_published(self, message: Gossip) -> None:
         if isinstance(message, Justification):
             return
         assert message in self.disk.signed, "published before it was recorded"
-        earlier = self.spoken.setdefault((len(self.disk.bases), place_of(message)), message)
+        earlier = self.published.setdefault((len(self.disk.bases), place_of(message)), message)
         assert earlier == message, "signed twice for one place"
         if isinstance(message, SignedVote):
             self.world.note_vote(message)
@@ -273,7 +273,7 @@ class Simulation:
             self.at(self.now + self.source.uniform(0.3, 1.5), self.grow)
         else:
             for other in self.nodes:
-                self.at(self.now + 2, lambda other=other: self.hand_over_everything(other))  # type: ignore[misc]
+                self.at(self.now + 2, lambda other=other: self.deliver_all_blocks(other))  # type: ignore[misc]
 
     def new_block(self, parent: bytes) -> bytes:
         return self.blocks.extend(parent, self.source.getrandbits(60))
@@ -291,7 +291,7 @@ class Simulation:
             branch.append(self.new_block(branch[-1]))
         return branch
 
-    def hand_over_everything(self, node: Node) -> None:
+    def deliver_all_blocks(self, node: Node) -> None:
         """What block sync would do at last: every node has every block."""
         for block in list(self.blocks.headers):
             node.on_block(block)
@@ -330,29 +330,29 @@ class Simulation:
         if self.harsh and self.now >= self.plan.heals_at:
             return
         if self.plan.flatters:
-            self.flatter(index)
+            self.vote_for_every_fork(index)
         else:
-            self.babble(index)
+            self.vote_at_random(index)
         if self.now < self.plan.heals_at + 30:
             self.at(self.now + self.source.expovariate(1.5), lambda: self.misbehave(index))
 
-    def babble(self, index: int) -> None:
+    def vote_at_random(self, index: int) -> None:
         """Votes for any fork, several at once, each to some nodes only; or silence; or garbage."""
-        eyes, source = self.nodes[index], self.source
-        assert eyes.voter is not None
-        set_id = len(eyes.disk.bases) - 1
+        observer, source = self.nodes[index], self.source
+        assert observer.voter is not None
+        set_id = len(observer.disk.bases) - 1
         for _ in range(source.randint(0, 3)):
-            round_ = max(eyes.voter.round + source.choice((-1, 0, 0, 0, 1)), 1)
-            heads = [block for block in sorted(eyes.tree.known) if len(self.blocks.chains[block]) > 1]
+            round_ = max(observer.voter.round + source.choice((-1, 0, 0, 0, 1)), 1)
+            heads = [block for block in sorted(observer.tree.known) if len(self.blocks.chains[block]) > 1]
             target = source.choice(heads) if heads else self.blocks.genesis
             receivers = [receiver for receiver in range(len(self.nodes)) if source.random() < 0.5]
             self.lie(index, source.choice(("prevote", "precommit", "precommit")), round_, target, set_id, receivers)
         if source.random() < 0.1:
-            garbage = vote(index, "prevote", eyes.voter.round, source.randbytes(32), source.randrange(50), set_id)
+            garbage = vote(index, "prevote", observer.voter.round, source.randbytes(32), source.randrange(50), set_id)
             self.broadcast(index, garbage)
             self.broadcast(index, SignedVote(garbage.vote, key((index + 1) % len(self.nodes)), bytes(64)))
 
-    def flatter(self, index: int) -> None:
+    def vote_for_every_fork(self, index: int) -> None:
         """Tell each honest node, in its own round, just what it would like to hear, and only there.
 
         This is how one finality more is made of few honest votes: all Byzantine voters side with every fork.

@@ -117,9 +117,11 @@ class Schedule:
         target = votes[-1] if votes and self.source.random() < 0.7 else self.source.choice(sorted(player.tree.known))
         for liar in self.liars:
             for stage in self.source.choice((("prevote",), ("precommit",), ("prevote", "precommit"))):
-                self.tell(player, vote(liar, stage, player.voter.round, target, len(self.blocks.chains[target]) - 1))
+                self.deliver_vote(
+                    player, vote(liar, stage, player.voter.round, target, len(self.blocks.chains[target]) - 1)
+                )
 
-    def tell(self, player: Player, signed: SignedVote) -> None:
+    def deliver_vote(self, player: Player, signed: SignedVote) -> None:
         self.note(signed)
         self.carry_out(player, player.hear(signed))
 
@@ -182,12 +184,12 @@ def test_thousands_of_schedules_are_safe(first: int) -> None:
     run_all(range(first, first + 1000))
 
 
-def half_as_patient(view: View, block: bytes, tree: KnownTree) -> bool:
+def with_half_the_threshold(view: View, block: bytes, tree: KnownTree) -> bool:
     """Takes f against a block for enough to make it impossible, where 2f is needed."""
     return view.voted - view.weight_for(block, tree) + view.equivocating <= view._voters.faulty
 
 
-def careless(view: View, block: bytes, tree: KnownTree) -> bool:
+def always_completable(view: View, block: bytes, tree: KnownTree) -> bool:
     """Takes any round with a ghost for completable."""
     return False
 
@@ -196,7 +198,11 @@ def careless(view: View, block: bytes, tree: KnownTree) -> bool:
 @pytest.mark.thorough(except_cases=["Rounds-lock-forget_the_lock"])
 @pytest.mark.parametrize(
     ("owner", "rule", "weaker"),
-    [(Rounds, "lock", forget_the_lock), (View, "is_possible", half_as_patient), (View, "is_child_possible", careless)],
+    [
+        (Rounds, "lock", forget_the_lock),
+        (View, "is_possible", with_half_the_threshold),
+        (View, "is_child_possible", always_completable),
+    ],
 )
 def test_a_weakened_rule_is_detected(
     owner: type, rule: str, weaker: Callable[..., Any], monkeypatch: pytest.MonkeyPatch

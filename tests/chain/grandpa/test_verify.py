@@ -44,7 +44,7 @@ class EquivocationScenario:
 
 
 @pytest.fixture
-def story() -> EquivocationScenario:
+def scenario() -> EquivocationScenario:
     return EquivocationScenario()
 
 
@@ -52,8 +52,8 @@ def judge(justification: Justification) -> None:
     verify_justification(justification, VOTERS, 0, GENESIS_HASH, verify_hash)
 
 
-def test_a_quorum_for_one_block_needs_no_headers(story: EquivocationScenario) -> None:
-    justification = story.justify(*[(voter, story.chain[2]) for voter in range(4)])
+def test_a_quorum_for_one_block_needs_no_headers(scenario: EquivocationScenario) -> None:
+    justification = scenario.justify(*[(voter, scenario.chain[2]) for voter in range(4)])
     assert len(justification.precommits) == 3
     assert justification.ancestry == ()
     judge(justification)
@@ -61,35 +61,37 @@ def test_a_quorum_for_one_block_needs_no_headers(story: EquivocationScenario) ->
     assert decode_gossip(encode(justification)) == justification
 
 
-def test_precommits_for_later_blocks_count_by_their_headers(story: EquivocationScenario) -> None:
-    justification = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
+def test_precommits_for_later_blocks_count_by_their_headers(scenario: EquivocationScenario) -> None:
+    justification = scenario.justify((0, scenario.chain[2]), (1, scenario.chain[4]), (2, scenario.chain[3]))
     assert [header.number for header in justification.ancestry] == [4, 5]
     judge(justification)
 
 
-def test_an_equivocator_counts_for_every_block(story: EquivocationScenario) -> None:
-    justification = story.justify((0, story.chain[2]), (1, story.chain[2]), (3, story.fork), (3, story.chain[0]))
+def test_an_equivocator_counts_for_every_block(scenario: EquivocationScenario) -> None:
+    justification = scenario.justify(
+        (0, scenario.chain[2]), (1, scenario.chain[2]), (3, scenario.fork), (3, scenario.chain[0])
+    )
     assert len(justification.precommits) == 4
     judge(justification)
 
 
-def test_less_than_a_quorum_builds_and_proves_nothing(story: EquivocationScenario) -> None:
-    few = story.round((0, story.chain[2]), (1, story.chain[2]), (2, story.fork))
-    assert build_justification(few, story.chain[2], VOTERS, story.tree) is None
-    whole = story.justify(*[(voter, story.chain[2]) for voter in range(3)])
+def test_less_than_a_quorum_builds_and_proves_nothing(scenario: EquivocationScenario) -> None:
+    few = scenario.round((0, scenario.chain[2]), (1, scenario.chain[2]), (2, scenario.fork))
+    assert build_justification(few, scenario.chain[2], VOTERS, scenario.tree) is None
+    whole = scenario.justify(*[(voter, scenario.chain[2]) for voter in range(3)])
     with pytest.raises(InvalidJustification, match="quorum"):
         judge(replace(whole, precommits=whole.precommits[:2]))
 
 
-def test_every_tampered_justification_is_refused(story: EquivocationScenario) -> None:
-    whole = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
+def test_every_tampered_justification_is_refused(scenario: EquivocationScenario) -> None:
+    whole = scenario.justify((0, scenario.chain[2]), (1, scenario.chain[4]), (2, scenario.chain[3]))
     votes, headers = whole.precommits, whole.ancestry
     stranger = replace(votes[0], voter=key(9))
     forged = replace(votes[0], signature=bytes(64))
-    other_round = vote(0, "precommit", 5, story.chain[2], 3)
-    prevote = vote(0, "prevote", 4, story.chain[2], 3)
-    wrong_number = vote(0, "precommit", 4, story.chain[2], 4)
-    astray = vote(0, "precommit", 4, story.fork, 2)
+    other_round = vote(0, "precommit", 5, scenario.chain[2], 3)
+    prevote = vote(0, "prevote", 4, scenario.chain[2], 3)
+    wrong_number = vote(0, "precommit", 4, scenario.chain[2], 4)
+    astray = vote(0, "precommit", 4, scenario.fork, 2)
     bends = {
         "set 1": replace(whole, set_id=1),
         "not sorted": replace(whole, precommits=votes[::-1]),
@@ -101,10 +103,10 @@ def test_every_tampered_justification_is_refused(story: EquivocationScenario) ->
         "block number": replace(whole, precommits=(wrong_number, *votes[1:])),
         "descendant": replace(whole, precommits=(astray, *votes[1:])),
         "proven descendant": replace(whole, ancestry=headers[:1]),
-        "unused headers": replace(whole, ancestry=(story.blocks.headers[story.chain[0]], *headers)),
+        "unused headers": replace(whole, ancestry=(scenario.blocks.headers[scenario.chain[0]], *headers)),
         "number and hash": replace(whole, ancestry=headers[::-1]),
         "sorted by number": replace(whole, ancestry=(*headers, headers[1])),
-        "not for the target": replace(whole, target_hash=story.fork),
+        "not for the target": replace(whole, target_hash=scenario.fork),
         "block number .*, not 2": replace(whole, target_number=2),
         "for 4 voters": replace(whole, precommits=votes * 3),
         "headers; at most": replace(whole, ancestry=headers * 513),
@@ -115,16 +117,16 @@ def test_every_tampered_justification_is_refused(story: EquivocationScenario) ->
     judge(whole)
 
 
-def test_a_justification_is_of_one_chain_and_one_set_of_keys(story: EquivocationScenario) -> None:
-    whole = story.justify(*[(voter, story.chain[2]) for voter in range(3)])
+def test_a_justification_is_of_one_chain_and_one_set_of_keys(scenario: EquivocationScenario) -> None:
+    whole = scenario.justify(*[(voter, scenario.chain[2]) for voter in range(3)])
     with pytest.raises(InvalidJustification, match="signature"):
         verify_justification(whole, VOTERS, 0, b"h" * 32, verify_hash)
     with pytest.raises(InvalidJustification, match="quorum"):
         verify_justification(whole, VoterSet(authorities(1, 1, 1, 9)), 0, GENESIS_HASH, verify_hash)
 
 
-def test_damaged_bytes_never_make_another_justification(story: EquivocationScenario) -> None:
-    whole = story.justify((0, story.chain[2]), (1, story.chain[4]), (2, story.chain[3]))
+def test_damaged_bytes_never_make_another_justification(scenario: EquivocationScenario) -> None:
+    whole = scenario.justify((0, scenario.chain[2]), (1, scenario.chain[4]), (2, scenario.chain[3]))
     data, source = encode(whole), random.Random(5)
     for _ in range(400):
         damaged = bytearray(data)

@@ -154,17 +154,17 @@ def test_without_the_lock_the_example_of_the_adr_finalizes_two_forks(
     blocks: Blocks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Rounds, "lock", forget_the_lock)
-    first, second = tell_the_example(blocks)
+    first, second = play_the_example(blocks)
     assert not blocks.are_on_one_chain(first[0], second[0])
 
 
 def test_the_lock_keeps_the_example_of_the_adr_on_one_fork(blocks: Blocks) -> None:
-    first, second = tell_the_example(blocks)
+    first, second = play_the_example(blocks)
     assert len(first) == 1
     assert second == []
 
 
-def tell_the_example(blocks: Blocks) -> tuple[list[bytes], list[bytes]]:
+def play_the_example(blocks: Blocks) -> tuple[list[bytes], list[bytes]]:
     """Three honest voters and the Byzantine voter 3, who sides with X before voter 0 and with Y before the others.
 
     The precommit of voter 0 is lost on its way to the others, so that only voter 0 sees that X is final. Returns what

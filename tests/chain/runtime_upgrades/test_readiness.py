@@ -34,11 +34,11 @@ def network(tmp_path: Path) -> Iterator[PassiveNetwork]:
         yield network
 
 
-def heard(network: PassiveNetwork, name: str) -> set[str]:
+def ready_validators(network: PassiveNetwork, name: str) -> set[str]:
     """Whom a node holds for ready."""
-    said = network.nodes[name].chain.readiness.heard(network.now)
-    assert set(said.values()) <= {newest_sealed()}
-    return {name for name, key in KEYS.items() if key in said}
+    versions = network.nodes[name].chain.readiness.heard(network.now)
+    assert set(versions.values()) <= {newest_sealed()}
+    return {name for name, key in KEYS.items() if key in versions}
 
 
 def asked(network: PassiveNetwork) -> int:
@@ -50,7 +50,7 @@ def statement(chain: ChainNode, name: str, height: int, slot: int) -> RulesState
     return RulesStatement(KEYS[name], newest_sealed(), height, slot, signature)
 
 
-def hand_over(network: PassiveNetwork, name: str, *statements: RulesStatement) -> None:
+def answer_with(network: PassiveNetwork, name: str, *statements: RulesStatement) -> None:
     """Whoever is asked next answers with this."""
     chain, before = network.nodes[name].chain, asked(network)
     answer = encode_message(ReadinessResponse(statements))
@@ -65,7 +65,7 @@ def test_every_node_learns_which_validators_are_ready(network: PassiveNetwork) -
     full = network.add("Full")
     network.run(5 * ASK_SECONDS)
     for name in (*NAMES, "Full"):
-        assert heard(network, name) == set(NAMES)
+        assert ready_validators(network, name) == set(NAMES)
         assert network.nodes[name].punished == []
     ledger = full.chain.ledger
     assert readiness(ledger.state(), 2, full.chain.readiness.heard(network.now)) == (4 * STAKE, 4 * STAKE)
@@ -80,8 +80,8 @@ def test_a_validator_that_plans_another_height_is_not_ready(tmp_path: Path) -> N
         network.restart("Bob")
         network.connect("Bob")
         network.run(4 * ASK_SECONDS)
-        assert heard(network, "Alice") == {"Alice"}
-        assert heard(network, "Bob") == {"Bob"}
+        assert ready_validators(network, "Alice") == {"Alice"}
+        assert ready_validators(network, "Bob") == {"Bob"}
 
 
 @pytest.mark.extended
@@ -105,7 +105,7 @@ def test_a_peer_that_refuses_is_not_penalized_and_asked_again_an_hour_later(netw
     network.run(10 * ASK_SECONDS)
     assert asked(network) == 4 * 3
     assert all(node.punished == [] for node in network.nodes.values())
-    assert heard(network, "Alice") == {"Alice"}
+    assert ready_validators(network, "Alice") == {"Alice"}
     alice = network.nodes["Alice"].chain.readiness
     later = network.now + REFUSED_SECONDS
     assert len(alice.on_time(later, ["Bob"], may_sign=False)) == 1
@@ -129,10 +129,10 @@ def test_a_later_statement_replaces_an_earlier_one_and_never_the_other_way_round
     network.run(2)
     alice = network.nodes["Alice"].chain
     slot = CLOCK.slot_at(network.now)
-    hand_over(network, "Alice", statement(alice, "Bob", FAR + 1, slot), statement(alice, "Bob", FAR, slot - 1))
-    assert "Bob" not in heard(network, "Alice")
-    hand_over(network, "Alice", statement(alice, "Bob", FAR, slot + 1))
-    assert "Bob" in heard(network, "Alice")
+    answer_with(network, "Alice", statement(alice, "Bob", FAR + 1, slot), statement(alice, "Bob", FAR, slot - 1))
+    assert "Bob" not in ready_validators(network, "Alice")
+    answer_with(network, "Alice", statement(alice, "Bob", FAR, slot + 1))
+    assert "Bob" in ready_validators(network, "Alice")
     assert network.nodes["Alice"].punished == []
 
 
@@ -145,13 +145,13 @@ def test_false_statements_are_rejected(network: PassiveNetwork) -> None:
     true = statement(node.chain, "Bob", FAR, slot)
     stranger = session_signer("Stranger")
     ahead = statement(node.chain, "Bob", FAR, slot + 1000)
-    hand_over(network, "Alice", replace(true, key=stranger.public), ahead)
+    answer_with(network, "Alice", replace(true, key=stranger.public), ahead)
     assert node.punished == []  # its head may be another one, and its clock
-    hand_over(network, "Alice", replace(true, height=FAR + 1))
+    answer_with(network, "Alice", replace(true, height=FAR + 1))
     assert [(fault.points, fault.reason) for fault in node.punished] == [
         (50, "a readiness statement with an invalid signature")
     ]
-    assert "Bob" not in heard(network, "Alice")
+    assert "Bob" not in ready_validators(network, "Alice")
     known = node.chain.on_request("Bob", READINESS, encode_message(ReadinessRequest()), network.now)[0]
     assert known is not None
-    assert KEYS["Bob"] not in {said.key for said in decode_message(ReadinessResponse, known).statements}
+    assert KEYS["Bob"] not in {versions.key for versions in decode_message(ReadinessResponse, known).statements}

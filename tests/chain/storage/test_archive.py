@@ -55,7 +55,7 @@ def changed(data: bytes, number: int, change: Callable[[BlockData], BlockData]) 
     return file.getvalue()
 
 
-def take_all(ledger: Ledger, data: bytes, now: float = LATER) -> int:
+def import_all(ledger: Ledger, data: bytes, now: float = LATER) -> int:
     """Import an archive; how many blocks were new."""
     job = ArchiveImport(ledger, survey(io.BytesIO(data)))
     for item in read_archive(io.BytesIO(data))[1]:
@@ -95,9 +95,9 @@ def test_a_development_chain_is_restored_from_its_file(tmp_path: Path, as_json: 
     with DevChain(tmp_path / "one") as one, DevChain(tmp_path / "two") as two:
         grow(one, 5)
         data = archive_of(one.ledger, as_json=as_json)
-        assert take_all(two.ledger, archive_of(one.ledger, 2, as_json)) == 2
-        assert take_all(two.ledger, data) == 3
-        assert take_all(two.ledger, data) == 0
+        assert import_all(two.ledger, archive_of(one.ledger, 2, as_json)) == 2
+        assert import_all(two.ledger, data) == 3
+        assert import_all(two.ledger, data) == 0
         assert (two.ledger.finalized, two.ledger.finalized_number) == (one.ledger.head, 5)
 
 
@@ -107,7 +107,7 @@ def test_justifications_are_exported_with_the_blocks(network: PassiveNetwork, em
     data = archive_of(source)
     contents = survey(io.BytesIO(data))
     assert contents.proven == source.finalized_number
-    assert take_all(empty, data) == source.head_number
+    assert import_all(empty, data) == source.head_number
     assert (empty.finalized, empty.head) == (source.finalized, source.head)
     reopened = Ledger(empty.store, slots.is_primary)
     assert (reopened.finalized, reopened.head) == (source.finalized, source.head)
@@ -120,7 +120,7 @@ def test_fresh_blocks_that_note_more_as_final_than_is_proven_are_left_to_the_net
     bare = changed(archive_of(source), source.finalized_number, lambda item: replace(item, justification=b""))
     contents = survey(io.BytesIO(bare))
     assert 0 < contents.proven < source.finalized_number
-    take_all(empty, bare, network.now)
+    import_all(empty, bare, network.now)
     assert empty.finalized_number == contents.proven
     assert empty.head_number < source.finalized_number
 
@@ -134,13 +134,13 @@ def test_an_invalid_justification_is_refused(network: PassiveNetwork, empty: Led
     for forged in (b"\x01", proof[:-1], proof[:-40] + bytes([proof[-40] ^ 1]) + proof[-39:]):
         file = changed(data, number, lambda item, forged=forged: replace(item, justification=forged))  # type: ignore[misc]
         with pytest.raises(ArchiveError, match=f"justification of block {number}"):
-            take_all(empty, file)
+            import_all(empty, file)
     moved = changed(data, number - 1, lambda item: replace(item, justification=proof))
     with pytest.raises(SolventError):
-        take_all(empty, moved)
+        import_all(empty, moved)
     assert empty.finalized_number < number
     missing = source.head_number - empty.head_number
-    assert take_all(empty, data) == missing > 0
+    assert import_all(empty, data) == missing > 0
     assert empty.finalized == source.finalized
 
 
@@ -157,9 +157,9 @@ def test_blocks_that_were_tampered_with_are_refused(tmp_path: Path) -> None:
 
         for change in (without_body, with_root):
             with pytest.raises(InvalidBlock):
-                take_all(two.ledger, changed(data, 2, change))
+                import_all(two.ledger, changed(data, 2, change))
             assert two.ledger.head_number == 1
-        assert take_all(two.ledger, data) == 2
+        assert import_all(two.ledger, data) == 2
 
 
 def test_a_file_of_another_chain_or_another_fork_is_refused(
@@ -170,13 +170,13 @@ def test_a_file_of_another_chain_or_another_fork_is_refused(
         two.time += 5
         grow(two, 1)
         with pytest.raises(ArchiveError, match="conflicts with the finalized block"):
-            take_all(two.ledger, archive_of(one.ledger))
+            import_all(two.ledger, archive_of(one.ledger))
         with pytest.raises(ArchiveError, match="--chain"):
-            take_all(empty, archive_of(one.ledger))
+            import_all(empty, archive_of(one.ledger))
         gap = io.BytesIO()
         write_head(gap, ArchiveHead(one.ledger.genesis_hash, 3, 9), False)
         with pytest.raises(ArchiveError, match="starts with block 3"):
-            take_all(two.ledger, gap.getvalue())
+            import_all(two.ledger, gap.getvalue())
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -226,7 +226,7 @@ def test_stored_blocks_execute_to_the_same_results_and_a_changed_record_is_detec
 
 def test_only_blocks_that_are_not_final_can_be_reverted(network: PassiveNetwork, empty: Ledger) -> None:
     source = network.nodes["Alice"].chain.ledger
-    take_all(empty, archive_of(source))
+    import_all(empty, archive_of(source))
     waiting = empty.head_number - empty.finalized_number
     with pytest.raises(AlreadyFinalized, match=f"block {empty.finalized_number} is final.*only {waiting} of"):
         revert(empty, waiting + 1)

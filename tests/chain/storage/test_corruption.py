@@ -74,7 +74,7 @@ def test_an_undamaged_copy_is_read_whole(chain: tuple[Path, list[bytes]], tmp_pa
     read_all(tmp_path / "db", chain[1])
 
 
-def spoil(chain: tuple[Path, list[bytes]], folder: Path, seed: int) -> bool:
+def is_damage_detected(chain: tuple[Path, list[bytes]], folder: Path, seed: int) -> bool:
     """Damage a copy and read it: whether the damage was noticed. It must be, or there must be nothing wrong."""
     path, hashes = chain
     copy = folder / str(seed)
@@ -96,7 +96,7 @@ def spoil(chain: tuple[Path, list[bytes]], folder: Path, seed: int) -> bool:
 
 @pytest.mark.extended
 def test_damaged_files_never_make_another_chain(chain: tuple[Path, list[bytes]], tmp_path: Path) -> None:
-    noticed = [spoil(chain, tmp_path, seed) for seed in range(60)]
+    noticed = [is_damage_detected(chain, tmp_path, seed) for seed in range(60)]
     assert noticed.count(True) > 40
 
 
@@ -104,7 +104,7 @@ def test_damaged_files_never_make_another_chain(chain: tuple[Path, list[bytes]],
 def test_damaged_files_never_make_another_chain_in_many_more_ways(
     chain: tuple[Path, list[bytes]], tmp_path: Path
 ) -> None:
-    noticed = [spoil(chain, tmp_path, seed) for seed in range(60, 1500)]
+    noticed = [is_damage_detected(chain, tmp_path, seed) for seed in range(60, 1500)]
     assert noticed.count(True) > 900
 
 

@@ -401,8 +401,8 @@ def test_a_peer_that_never_sends_its_status_is_replaced_by_others(network: Passi
     raise AssertionError("Mallory stays for ever")
 
 
-@pytest.mark.parametrize(("shift", "told"), [(0, ""), (-600, "600 seconds behind"), (600, "seconds ahead of")])
-def test_clock_drift_is_detected_from_peers_announcements(network: PassiveNetwork, shift: int, told: str) -> None:
+@pytest.mark.parametrize(("shift", "expected"), [(0, ""), (-600, "600 seconds behind"), (600, "seconds ahead of")])
+def test_clock_drift_is_detected_from_peers_announcements(network: PassiveNetwork, shift: int, expected: str) -> None:
     network.run(20)
     alice, bob = (network.nodes[name].chain for name in ("Alice", "Bob"))
     watch, header = ClockDriftDetector(alice.clock), bob.ledger.header(bob.ledger.head)
@@ -411,7 +411,7 @@ def test_clock_drift_is_detected_from_peers_announcements(network: PassiveNetwor
     watch.note("slow", header, made + 10**6)
     for peer in ("Bob", "Charlie"):
         watch.note(peer, header, made + 0.1 + shift)
-    assert told in watch.describe()
+    assert expected in watch.describe()
     assert watch.is_behind() == (shift < 0)
-    assert bool(told) == bool(watch.describe())
+    assert bool(expected) == bool(watch.describe())
     assert not alice.clock_watch.describe(), "the clocks of this network are right"

@@ -310,16 +310,16 @@ def test_a_new_target_is_chosen_when_nobody_keeps_the_old_one(tmp_path: Path) ->
 @pytest.mark.parametrize("lie", ["body", "other blocks", "silence"])
 def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     late = network.add("Late", warp=WARP_NOW)
-    told = 0
+    forged_count = 0
 
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
-        nonlocal told
-        if (asker, protocol) != ("Late", BLOCK_RANGE) or data is None or told == 2:
+        nonlocal forged_count
+        if (asker, protocol) != ("Late", BLOCK_RANGE) or data is None or forged_count == 2:
             return data
         blocks = decode_message(BlockResponse, data).blocks
         if len(blocks) < 20 or peer != "Charlie":
             return data if len(blocks) < 20 else None  # nobody else gives any history
-        told += 1
+        forged_count += 1
         match lie:
             case "body":
                 forged = replace(blocks[0], block=Block(blocks[0].block.header, (b"forged",)))
@@ -331,7 +331,7 @@ def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
 
     network.answer = answer
     network.run(100)
-    assert told == 2
+    assert forged_count == 2
     assert set(punished(late)) == (set() if lie == "silence" else {"Charlie"})
     assert_whole(network, late)
 

@@ -143,9 +143,9 @@ def test_a_runtime_bug_is_reported_by_every_command_that_executes_the_block(
             caplog.clear()
             done = CliRunner().invoke(command, arguments)
             assert done.exit_code == 0, done.output
-            told = [record.getMessage() for record in caplog.records if "probe.write" in record.getMessage()]
-            assert len(told) == (command is not export_blocks)
-            assert all(f"of block {made.block_number}; please report" in message for message in told)
+            messages = [record.getMessage() for record in caplog.records if "probe.write" in record.getMessage()]
+            assert len(messages) == (command is not export_blocks)
+            assert all(f"of block {made.block_number}; please report" in message for message in messages)
 
 
 @pytest.mark.extended

@@ -54,8 +54,8 @@ def until(url: str, status: str) -> None:
 
 @pytest.mark.slow
 def test_a_newcomer_lowers_a_fee_and_gets_the_tokens_back(url: str) -> None:
-    told = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
-    assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in told
+    output = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
+    assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in output
     until(url, "voting")
     assert "100 SOLV for referendum 0: unlocks in" in gov(url, "vote", "0", "yes", "100", "--from", "//Bob")
     assert "would pass" in gov(url, "show", "0")
@@ -69,9 +69,9 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     assert "10 SOLV for the council candidacy" in gov(url, "submit-candidacy", *ALICE)
     gov(url, "vote-council", "--amount", "5", "//Alice", *ALICE)
     assert "5 SOLV" in gov(url, "council")
-    told = gov(url, "propose", "pay", "50", "--to", "//Bob", "--for", "[/work]", *ALICE)
-    assert "The treasury has only" in told
-    assert re.search(r"solvent gov second \d", told)
+    output = gov(url, "propose", "pay", "50", "--to", "//Bob", "--for", "[/work]", *ALICE)
+    assert "The treasury has only" in output
+    assert re.search(r"solvent gov second \d", output)
     assert "for: [/work]" in gov(url, "status")
     asked = gov(url, "request-payment", "50", "--for", "a [/faster]\x1b\nkernel", "--installments", "3", *ALICE)
     assert "solvent gov approve 0" in asked
@@ -89,9 +89,11 @@ def test_motions_and_locks_are_described_in_words(tmp_path: Path, capsys: pytest
     (payment, *_) = client.call("governance_treasury")["payments"]
     print_motion(client, {**motion, "decision": None, "action": "RejectPayment", "request": payment["number"]})
     print_voter(client, client.call("governance_voter", to_ss58(account("//Solver"))))
-    told = capsys.readouterr().out
-    assert re.search(rf"to reject payment {payment['number']}, \d+ SOLV to \w+ for: {payment['pay']['purpose']}", told)
-    assert re.search(r"unlocks \d+ \w+ after solvent gov undelegate", told)
+    output = capsys.readouterr().out
+    assert re.search(
+        rf"to reject payment {payment['number']}, \d+ SOLV to \w+ for: {payment['pay']['purpose']}", output
+    )
+    assert re.search(r"unlocks \d+ \w+ after solvent gov undelegate", output)
 
 
 @pytest.mark.parametrize(("height", "words"), [(0, "has no block yet"), (1, "runtime version 1")])

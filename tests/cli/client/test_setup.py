@@ -110,7 +110,7 @@ def test_a_node_joins_a_sealed_network_by_url_and_becomes_a_candidate(tmp_path: 
         chain_options = ("--join", invited["url"], "--base-path", str(tmp_path / "newcomer"))
         validator_options = ("--validator", "--password-file", str(tmp_path / "password"))
         port_options = ("--listen-addr", "/ip4/127.0.0.1/tcp/0", *ANY_RPC_PORT)
-        node = network.family.start("newcomer", "node", *chain_options, *validator_options, *port_options)
+        node = network.processes.start("newcomer", "node", *chain_options, *validator_options, *port_options)
         url = node.wait_for_url()
         client = network.full
         account = from_ss58(run(url, "setup", "validator", tmp_path / "validator.key")["account"])

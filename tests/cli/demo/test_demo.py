@@ -27,10 +27,10 @@ def test_the_chain_stays_until_somebody_presses_ctrl_c(monkeypatch: pytest.Monke
             raise KeyboardInterrupt
 
     monkeypatch.setattr(time, "sleep", sleep)
-    said = io.StringIO()
-    demo.keep_explorer_open(Printer(file=said, width=200), "http://127.0.0.1:1234", "dispute/7")
+    output = io.StringIO()
+    demo.keep_explorer_open(Printer(file=output, width=200), "http://127.0.0.1:1234", "dispute/7")
     assert len(waited) == 2
-    assert "http://127.0.0.1:1234/#/dispute/7" in said.getvalue()
+    assert "http://127.0.0.1:1234/#/dispute/7" in output.getvalue()
 
 
 def test_without_a_name_the_scenarios_are_listed_and_none_is_run() -> None:

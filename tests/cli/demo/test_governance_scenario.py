@@ -19,18 +19,18 @@ BLOCK_SECONDS = 0.12
 
 @pytest.mark.story
 def test_people_pay_for_work_upgrade_the_runtime_and_lower_a_fee(tmp_path: Path) -> None:
-    said = io.StringIO()
-    with ChildProcesses(tmp_path / "logs") as family:
-        stage = DemoEnvironment(tmp_path, tmp_path, Printer(file=said, width=200), family)
-        told = play(stage, BLOCK_SECONDS)
-    assert [(vote["decision"]["kind"], vote["status"]) for vote in told["referenda"]] == [
+    output = io.StringIO()
+    with ChildProcesses(tmp_path / "logs") as processes:
+        stage = DemoEnvironment(tmp_path, tmp_path, Printer(file=output, width=200), processes)
+        outcome = play(stage, BLOCK_SECONDS)
+    assert [(vote["decision"]["kind"], vote["status"]) for vote in outcome["referenda"]] == [
         ("SetParameters", "enacted"),
         ("ScheduleRules", "enacted"),
     ]
-    assert int(told["fee"]["after"]) * 10 < int(told["fee"]["before"]) * 6
-    assert (told["payment"]["status"], told["payment"]["paid"]) == ("paid", str(payments.total(COURSE)))
-    assert told["rules"] == {"before": newest_version(), "after": newest_version()}
-    assert "A transfer costs" in said.getvalue()
+    assert int(outcome["fee"]["after"]) * 10 < int(outcome["fee"]["before"]) * 6
+    assert (outcome["payment"]["status"], outcome["payment"]["paid"]) == ("paid", str(payments.total(COURSE)))
+    assert outcome["rules"] == {"before": newest_version(), "after": newest_version()}
+    assert "A transfer costs" in output.getvalue()
 
 
 def test_a_votes_bar_shows_its_share_and_what_it_needs() -> None:

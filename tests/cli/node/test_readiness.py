@@ -20,7 +20,7 @@ from solvent.node.network_probe import ProbeResult
 from solvent.p2p.host import SocketHost
 
 
-def look(*arguments: str) -> tuple[int, dict[str, str]]:
+def run_check(*arguments: str) -> tuple[int, dict[str, str]]:
     """Exit code, and the line of each name."""
     done = CliRunner().invoke(command, ["check", "--chain", "local", "--port", "0", "--rpc-port", "0", *arguments])
     return done.exit_code, {line.split()[1]: line for line in done.output.splitlines() if line}
@@ -33,7 +33,7 @@ def test_missing_requirements_are_reported_before_a_node_starts(tmp_path: Path) 
     data = tmp_path / "data"
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])
-        code, lines = look(
+        code, lines = run_check(
             "--base-path", str(data), "--validator", "--password-file", str(password), "--rpc-port", port
         )
     assert code == 1
@@ -47,7 +47,7 @@ def test_missing_requirements_are_reported_before_a_node_starts(tmp_path: Path) 
 def test_a_stopped_nodes_chain_is_left_unopened_and_not_vouched_for(tmp_path: Path) -> None:
     Database(tmp_path / "db").close()
     files = {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")}
-    _, lines = look("--base-path", str(tmp_path))
+    _, lines = run_check("--base-path", str(tmp_path))
     assert lines["data"].startswith("?")
     assert "needs a new --base-path" in lines["data"]
     assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == files
@@ -61,19 +61,19 @@ def test_only_a_stopped_node_is_to_be_started(
     monkeypatch.setattr(readiness, "_find_running", lambda *_: client)
     monkeypatch.setattr(readiness, "probe_network", lambda *_: ProbeResult(2, 5, reached={True}))
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=2**50))
-    code, lines = look("--base-path", str(tmp_path))
+    code, lines = run_check("--base-path", str(tmp_path))
     assert code == 0
     assert ("Start `solvent node`" in lines["problems"]) != is_running
 
     password = tmp_path / "password"
     password.write_text("secret\n")
-    _, lines = look("--base-path", str(tmp_path), "--validator", "--password-file", str(password))
+    _, lines = run_check("--base-path", str(tmp_path), "--validator", "--password-file", str(password))
     assert "solvent validator rotate-key" in lines["keys"]
     assert ("start the node" in lines["keys"]) != is_running
 
 
 def test_a_boot_node_without_a_peer_id_fails_the_check(tmp_path: Path) -> None:
-    code, lines = look("--base-path", str(tmp_path), "--bootnodes", "/ip4/127.0.0.1/tcp/30333")
+    code, lines = run_check("--base-path", str(tmp_path), "--bootnodes", "/ip4/127.0.0.1/tcp/30333")
     assert code == 1
     assert lines["bootnode"].startswith("wrong")
     assert "/ip4/127.0.0.1/tcp/30333 is ignored: its address needs a port, and must end with /p2p/" in lines["bootnode"]
@@ -129,12 +129,12 @@ def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=12 * 2**30))
-    assert look("--base-path", str(tmp_path))[1]["disk"].startswith("?")
-    assert look("--base-path", str(tmp_path), "--blob-capacity", "9GiB")[1]["disk"].startswith("wrong")
+    assert run_check("--base-path", str(tmp_path))[1]["disk"].startswith("?")
+    assert run_check("--base-path", str(tmp_path), "--blob-capacity", "9GiB")[1]["disk"].startswith("wrong")
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "message"),
     [
         (("--public-addr", "/ip4/0.0.0.0/tcp/30333"), "cannot be dialled"),
         (("--public-addr", "example.org"), "is not a multiaddress"),
@@ -142,10 +142,10 @@ def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
         (("--rpc-host", "::1", "--rpc-external"), "use one of them"),
     ],
 )
-def test_a_wrong_address_is_refused_before_anything_starts(options: tuple[str, ...], said: str) -> None:
+def test_a_wrong_address_is_refused_before_anything_starts(options: tuple[str, ...], message: str) -> None:
     done = CliRunner().invoke(command, ["--chain", "local", *options])
     assert done.exit_code == 2
-    assert said in done.output
+    assert message in done.output
 
 
 def test_a_node_is_one_validator() -> None:

@@ -107,9 +107,9 @@ def test_an_unsupported_operator_is_refused_by_name_and_line(tmp_path: Path) -> 
     line = next(number for number, text in enumerate(source.splitlines(), 1) if "RReLU" in text)
     result = CliRunner().invoke(command, ["compile", str(tmp_path / "model.py")])
     assert result.exit_code != 0
-    said = result.output + str(result.exception)
-    assert "aten.rrelu_with_noise" in said
-    assert f"model.py:{line}" in said
+    output = result.output + str(result.exception)
+    assert "aten.rrelu_with_noise" in output
+    assert f"model.py:{line}" in output
 
 
 @pytest.mark.extended

@@ -28,7 +28,7 @@ NOW = system.RULES_VERSION
 BOND = 10**13
 
 
-def ask(*arguments: str) -> str:
+def invoke(*arguments: str) -> str:
     """What `solvent task` says."""
     result = CliRunner().invoke(command, arguments)
     return result.output + str(result.exception or "")
@@ -59,18 +59,18 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
         assert describe_networks(found.rules, found.newest).startswith(
             f"networks and workers with runtime version {NOW}"
         )
-        priced = json.loads(ask("estimate", str(bundle.folder), "--json", *url))
+        priced = json.loads(invoke("estimate", str(bundle.folder), "--json", *url))
         assert (priced["rules"], priced["able_solvers"], priced["able_verifiers"]) == (NOW, 1, 0)
         assert "they ask 1,000,000 nano-SOLV" in priced["obstacle"]
         for limit, obstacle in (("1000000", "^$"), ("1000000000000", "It would wait for a solver: it locks")):
-            priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", limit, *url))
+            priced = json.loads(invoke("estimate", str(bundle.folder), "--json", "--price-limit", limit, *url))
             assert re.search(obstacle, priced["obstacle"])
         assert client.submit_and_wait(seed("//Bob"), "workers", workers.SetLimits("verifier", 2**30, 2**20)).ok
-        priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
+        priced = json.loads(invoke("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
         assert "wait for a verifier: it needs 3 MiB of memory and 2 MiB of disk, and 0 allow" in priced["obstacle"]
-        said = ask("submit", str(bundle.folder), "--from", "//Alice", "--yes", *url)
+        output = invoke("submit", str(bundle.folder), "--from", "//Alice", "--yes", *url)
         words = f"runtime version {NOW}. This network has solvers: 1, verifiers: 0."
-        assert words in " ".join(said.split())
+        assert words in " ".join(output.split())
         (task,) = client.call("tasks_list")["items"]
         assert client.call("tasks_get", task["task"])["rules"] == NOW
         roles = client.call("workers_get", "0x" + account("//Bob").hex())["roles"]
@@ -85,5 +85,5 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
         assert f"no solver with runtime version {NOW}" in ended.failure
         running = client.read(system.RUNTIME_VERSION)
         come_with(running + 1)
-        said = ask("estimate", str(bundle.folder), *url)
-        assert re.search(f"matmul needs (runtime )?version {running + 1}.* runs version {running}", said)
+        output = invoke("estimate", str(bundle.folder), *url)
+        assert re.search(f"matmul needs (runtime )?version {running + 1}.* runs version {running}", output)

@@ -55,17 +55,21 @@ def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, st
     typed = ["train", str(file), "--parallel", "4", "--rounds", "2", "--merge", "momentum", "--steps", "40"]
     typed += ["--price-limit", "100", "--from", SUBMITTER, "--yes", "--out", str(out)]
     with Submitter(SUBMITTER, cast(Client, TurnTakingClient(stage.market.chain, stage.turn))) as me:
-        said = " ".join(CliRunner().invoke(command, typed, catch_exceptions=False).output.split())
-        assert "A single solver trains the first 2 steps, with the whole batch" in said
-        assert "4 shards train 38 steps each, on batches of 5 of their own samples, and are merged 2 times with" in said
-        assert re.search(r"Finished the start .* Finished round 1 .* Finished round 2 .* Finished the last merge", said)
+        output = " ".join(CliRunner().invoke(command, typed, catch_exceptions=False).output.split())
+        assert "A single solver trains the first 2 steps, with the whole batch" in output
+        assert (
+            "4 shards train 38 steps each, on batches of 5 of their own samples, and are merged 2 times with" in output
+        )
+        assert re.search(
+            r"Finished the start .* Finished round 1 .* Finished round 2 .* Finished the last merge", output
+        )
         assert out.exists()
         tasks = find_tasks(me.client)
         assert len(tasks) == 1 + 4 + 4 + 1
         calls = BALANCE - stage.market.wealth(SUBMITTER) - sum(paid_for(task) for _, task in tasks)
-        (foretold,) = re.findall(r"costs up to ([\d.]+) SOLV in fees", said)
+        (foretold,) = re.findall(r"costs up to ([\d.]+) SOLV in fees", output)
         assert calls <= float(foretold) * TOKEN < 1.5 * calls
-        assert f"and {show_amount(calls)} in fees" in said
+        assert f"and {show_amount(calls)} in fees" in output
         first, listed = tasks[-1][0], " ".join(CliRunner().invoke(command, ["list"]).output.split())
         assert "model Shards finished 10" in listed
         begun, rounds = replace(REQUEST, start=Start(continues=first)), list[Round]()
@@ -73,7 +77,7 @@ def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, st
         trained = train_together(me, str(file), division, request=begun, tell=rounds.append)
         assert len(find_tasks(me.client)) == len(tasks), "nothing is trained or paid for twice"
         assert (trained.name, rounds) == (tasks[0][0], []), "the same from a program"
-        assert f"test accuracy {trained.accuracy():.2%}" in said.split("Finished round 2")[1].split("Submitted")[0]
+        assert f"test accuracy {trained.accuracy():.2%}" in output.split("Finished round 2")[1].split("Submitted")[0]
         with pytest.raises(BudgetExceeded, match="more than `max_fee`"):
             train_together(me, file, division, request=REQUEST, max_fee=10)
         assert len(find_tasks(me.client)) == len(tasks)

@@ -71,11 +71,11 @@ def test_unsupported_code_in_a_forward_pass_is_refused_by_name_and_line(name: st
     path = write(tmp_path, forward)
     with pytest.raises(SolventError) as refusal:
         capture_file(path, tmp_path / "out")  # what the command runs in a process of its own, as the tests below show
-    said = str(refusal.value)
-    assert operator in said
-    assert f"model.py:{line_of(path, forward)}:" in said
-    assert reason in said
-    assert "\n" not in said
+    message = str(refusal.value)
+    assert operator in message
+    assert f"model.py:{line_of(path, forward)}:" in message
+    assert reason in message
+    assert "\n" not in message
     assert not (tmp_path / "out" / "bundle.task").exists()
 
 

@@ -86,8 +86,8 @@ def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[byt
 
 
 def train(bundle: Bundle, *arguments: object) -> Result:
-    said = ["--from", SUBMITTER, "--yes", "--json", *map(str, arguments)]
-    return CliRunner().invoke(command, ["train", str(bundle.folder), *said])
+    options = ["--from", SUBMITTER, "--yes", "--json", *map(str, arguments)]
+    return CliRunner().invoke(command, ["train", str(bundle.folder), *options])
 
 
 def document(result: Result) -> Any:
@@ -110,13 +110,13 @@ def test_training_ends_when_the_model_is_good_enough_and_pays_for_those_parts_on
     market: Market, bundle: Bundle
 ) -> None:
     known = count_tasks(market)
-    told = document(train(bundle, "--part", 2, "--stop-at", 0.9))
-    assert (told["reached"], told["step"], told["steps"]) == (True, 4, 8)
-    assert [part["accuracy"] for part in told["parts"]] == [0, 1]
+    outcome = document(train(bundle, "--part", 2, "--stop-at", 0.9))
+    assert (outcome["reached"], outcome["step"], outcome["steps"]) == (True, 4, 8)
+    assert [part["accuracy"] for part in outcome["parts"]] == [0, 1]
     assert count_tasks(market) == known + 2
-    assert int(told["paid"]) == paid_for(market, *(bytes.fromhex(part["task"][2:]) for part in told["parts"])) > 0
-    assert int(told["not_needed"]) > int(told["paid"]) / 2
-    assert Path(told["model"]).stat().st_size > 24
+    assert int(outcome["paid"]) == paid_for(market, *(bytes.fromhex(part["task"][2:]) for part in outcome["parts"])) > 0
+    assert int(outcome["not_needed"]) > int(outcome["paid"]) / 2
+    assert Path(outcome["model"]).stat().st_size > 24
 
 
 @pytest.mark.extended
@@ -124,9 +124,9 @@ def test_parts_are_private_and_their_readers_are_printed_first(market: Market, b
     known = {name for name, _ in market.chain.items(tasks.TASKS)}
     readers = [option for who in ("//Solver1", "//Verifier1") for option in ("--for", to_ss58(account(who)))]
     common = ["train", str(bundle.folder), "--part", "2", "--stop-at", "0.9", "--from", SUBMITTER, "--yes"]
-    told = CliRunner().invoke(command, [*common, *readers])
-    assert told.exit_code == 0, told.output
-    assert "You and 2 allowlisted workers can read the data and the trained model" in " ".join(told.stdout.split())
+    outcome = CliRunner().invoke(command, [*common, *readers])
+    assert outcome.exit_code == 0, outcome.output
+    assert "You and 2 allowlisted workers can read the data and the trained model" in " ".join(outcome.stdout.split())
     parts = {name for name, _ in market.chain.items(tasks.TASKS)} - known
     assert len(parts) == 2
     assert all(market.chain.read(groups.READERS, name) for name in parts)
@@ -161,11 +161,11 @@ def test_an_interrupted_training_resumes_with_the_command_that_it_names(
         ["0x" + x.hex() for x in waited[:2]],
     )
     options = ("--part", 2, "--stop-at", 0.9, "--continue", "0x" + waited[1].hex())
-    told = document(train(bundle, *options))
-    assert (told["reached"], told["step"], len(told["parts"])) == (True, 4, 1)
-    assert int(told["paid"]) == paid_for(market, *waited[:2]), "the part before the interruption counts"
+    outcome = document(train(bundle, *options))
+    assert (outcome["reached"], outcome["step"], len(outcome["parts"])) == (True, 4, 1)
+    assert int(outcome["paid"]) == paid_for(market, *waited[:2]), "the part before the interruption counts"
     assert count_tasks(market) == known + 2, "the part in training was waited for, not submitted again"
-    assert document(train(bundle, *options))["task"] == told["task"]
+    assert document(train(bundle, *options))["task"] == outcome["task"]
     assert count_tasks(market) == known + 2, "nor does a good model cost anything more"
 
 
@@ -190,9 +190,9 @@ def test_an_interrupted_submission_prints_how_to_avoid_paying_twice(
 
 @pytest.mark.extended
 def test_a_target_that_is_never_reached_ends_with_the_schedule(market: Market, bundle: Bundle) -> None:
-    told = document(train(bundle, "--part", 1, "--until", 2, "--stop-at", 0.9))
-    assert (told["reached"], told["step"], told["accuracy"], told["not_needed"]) == (False, 2, 0, "0")
-    assert len(told["parts"]) == 2
+    outcome = document(train(bundle, "--part", 1, "--until", 2, "--stop-at", 0.9))
+    assert (outcome["reached"], outcome["step"], outcome["accuracy"], outcome["not_needed"]) == (False, 2, 0, "0")
+    assert len(outcome["parts"]) == 2
 
 
 @pytest.mark.extended
@@ -214,9 +214,9 @@ def test_after_a_failed_part_the_printed_command_trains_it_again(
     assert not balances.held(market.chain.chain.state, account(SUBMITTER), tasks.escrow_reason(waited[1]))
     again = shlex.split(broken.stderr.splitlines()[-1])
     assert "resume with a higher --budget" in CliRunner().invoke(command, again[2:]).stderr, "its listing fee is lost"
-    told = document(CliRunner().invoke(command, [*again[2:], "--budget", "1", "--json"]))
-    assert (told["reached"], told["step"], len(told["parts"])) == (True, 4, 2)
-    assert told["loss"] < 0.6
+    outcome = document(CliRunner().invoke(command, [*again[2:], "--budget", "1", "--json"]))
+    assert (outcome["reached"], outcome["step"], len(outcome["parts"])) == (True, 4, 2)
+    assert outcome["loss"] < 0.6
 
 
 def test_an_unmeasurable_or_too_expensive_training_is_refused_before_payment(

@@ -26,8 +26,8 @@ CLOCK_BLOCKS = 150
 class Stage:
     """A node with a verifier that replays nothing, and a task that waits for a solver. Mutable."""
 
-    def __init__(self, family: ChildProcesses, client: Client, folder: Path) -> None:
-        self.family, self.client, self.folder = family, client, folder
+    def __init__(self, processes: ChildProcesses, client: Client, folder: Path) -> None:
+        self.processes, self.client, self.folder = processes, client, folder
         tiny, seed = tiny_task(), derive_seed("//Submitter")
         self.task = tasks.task_id(tiny.spec)
         for blob in (tiny.data_blob, tiny.scalars_blob):
@@ -40,10 +40,10 @@ class Stage:
 
     def work(self, role: str, strategy: str) -> None:
         options = ("--strategy", strategy, "--url", self.client.url, "--work-dir", str(self.folder / "workers"))
-        self.family.start(role, "worker", role, "--from", f"//{role.title()}", *options)
+        self.processes.start(role, "worker", role, "--from", f"//{role.title()}", *options)
 
     def command(self, name: str, *options: str) -> Child:
-        return self.family.start(name, "task", name, f"0x{self.task.hex()}", "--url", self.client.url, *options)
+        return self.processes.start(name, "task", name, f"0x{self.task.hex()}", "--url", self.client.url, *options)
 
     @property
     def record(self) -> tasks.Task:
@@ -57,11 +57,11 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
     genesis = tmp_path / "genesis.json"
     genesis.write_text(json.dumps(development_genesis() | {"parameters": {"disputes": {"clock_blocks": CLOCK_BLOCKS}}}))
     with (
-        ChildProcesses(tmp_path / "logs") as family,
-        connect_to_new_node(family, tmp_path, "--chain", str(genesis), "--block-time", "0.2") as client,
+        ChildProcesses(tmp_path / "logs") as processes,
+        connect_to_new_node(processes, tmp_path, "--chain", str(genesis), "--block-time", "0.2") as client,
     ):
         wait(lambda: answers(client) and client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE)
-        yield Stage(family, client, tmp_path)
+        yield Stage(processes, client, tmp_path)
 
 
 def test_verify_gets_a_solver_slashed_that_skipped_a_segment(stage: Stage) -> None:

@@ -89,7 +89,7 @@ def test_a_task_trains_from_uploaded_weights_and_others_continue_from_it(
         choose_start(client, other, Start(fine_tunes=base))
 
 
-def ask(*arguments: object) -> str:
+def invoke(*arguments: object) -> str:
     result = CliRunner().invoke(command, [str(one) for one in arguments])
     assert result.exit_code == 0, result.output + str(result.exception)
     return " ".join(result.output.split())
@@ -102,12 +102,14 @@ def test_a_submitter_is_shown_which_weights_it_uploads(
 ) -> None:
     monkeypatch.setattr("solvent.cli.task.estimate.Client", lambda url: TurnTakingClient(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    said = "Uploads 2 tensors of initial weights, 0.0 MB; initialized at random: 2.bias, 2.weight."
-    assert said in ask("compile", bundle.folder.parent / "model.py")
-    assert said in ask("estimate", bundle.folder)
-    priced = json.loads(ask("estimate", bundle.folder, "--json"))
+    message = "Uploads 2 tensors of initial weights, 0.0 MB; initialized at random: 2.bias, 2.weight."
+    assert message in invoke("compile", bundle.folder.parent / "model.py")
+    assert message in invoke("estimate", bundle.folder)
+    priced = json.loads(invoke("estimate", bundle.folder, "--json"))
     assert (priced["brought_tensors"], priced["brought_bytes"]) == (2, 1230 * 4)
-    once, again, other = (json.loads(ask("run", bundle.folder, "--seed", one, "--json"))["root"] for one in (3, 3, 4))
+    once, again, other = (
+        json.loads(invoke("run", bundle.folder, "--seed", one, "--json"))["root"] for one in (3, 3, 4)
+    )
     assert once == again != other
 
 
@@ -134,7 +136,7 @@ def test_weights_may_be_hosted_with_the_compiled_task(
         folder = f"{site.url}mine/"
         assert fetch_bundle(folder, tmp_path / "copy", Reach(allowed=(site.url,))).start_root == bundle.start_root
         hosted = ["submit", folder, "--allow-url", site.url, "--from", SUBMITTER, "--yes", "--json"]
-        name = bytes.fromhex(json.loads(ask(*hosted))["task"][2:])
+        name = bytes.fromhex(json.loads(invoke(*hosted))["task"][2:])
     spec = market.task(name).spec
     assert tasks.Location(spec.start, folder + START_FILE) in market.chain.read(tasks.LOCATIONS, name)
     assert market.chain.blobs == before, "nothing was uploaded"

@@ -23,7 +23,7 @@ def url() -> Iterator[str]:
         yield address
 
 
-def look(*arguments: str) -> tuple[int, dict[str, Any]]:
+def run_check(*arguments: str) -> tuple[int, dict[str, Any]]:
     """Exit code, and what is said under each name."""
     done = CliRunner().invoke(command, ["check", *arguments, "--max-disk", "1GiB", "--max-memory", "64MiB", "--json"])
     return done.exit_code, {one["name"]: one for one in json.loads(done.stdout)["checks"]}
@@ -31,7 +31,7 @@ def look(*arguments: str) -> tuple[int, dict[str, Any]]:
 
 @pytest.mark.extended
 def test_a_ready_machine_passes_the_check(url: str, tmp_path: Path) -> None:
-    code, found = look("--from", "//Solver", "--url", url, "--work-dir", str(tmp_path / "work"))
+    code, found = run_check("--from", "//Solver", "--url", url, "--work-dir", str(tmp_path / "work"))
     assert {name for name, one in found.items() if one["ok"] is False} == set()
     assert code == 0
     assert "solvent worker verifier" in found["market"]["found"]
@@ -44,13 +44,13 @@ def test_a_ready_machine_passes_the_check(url: str, tmp_path: Path) -> None:
 def test_each_missing_requirement_is_printed_with_a_remedy(url: str, tmp_path: Path) -> None:
     config = tmp_path / "verifier.toml"
     config.write_text(f'from = "//Nobody"\nurl = "{url}"\nbond = 500\n')
-    code, found = look("verifier", "--config", str(config))
+    code, found = run_check("verifier", "--config", str(config))
     assert code == 1
     assert found["money"]["do"].startswith("send it 500.1 SOLV or more (solvent tx transfer --from //Alice --to 5")
-    _, found = look("--from", "//Solver", "--url", url, "--bond", "1")
+    _, found = run_check("--from", "//Solver", "--url", url, "--bond", "1")
     assert found["money"]["do"] == "set --bond to 10 SOLV or more"
     nowhere = f"http://127.0.0.1:{reserve_port()}"
-    _, found = look("--url", nowhere)
+    _, found = run_check("--url", nowhere)
     assert "`solvent key generate`" in found["key"]["do"]
     assert found["node"]["found"] == f"no node answers at {nowhere}"
 
@@ -68,9 +68,9 @@ def test_a_proxy_cannot_register_with_a_bond_above_its_cap(url: str, tmp_path: P
     out = tmp_path / "worker.proxy"
     adding = ["add", "--from", "//Dave", "--kind", "worker", "--cap", "300", "--out", str(out), "--url", url]
     assert CliRunner().invoke(proxy.command, adding).exit_code == 0
-    _, found = look("--from", f"@{out}", "--url", url)
+    _, found = run_check("--from", f"@{out}", "--url", url)
     assert found["money"]["found"] == "a bond of 1,000 SOLV is above the proxy's cap of 300 SOLV"
-    _, found = look("--from", f"@{out}", "--url", url, "--bond", "300")
+    _, found = run_check("--from", f"@{out}", "--url", url, "--bond", "300")
     assert found["money"]["ok"]
     assert "at most the proxy's cap of 300 SOLV" in found["risk"]["found"]
 

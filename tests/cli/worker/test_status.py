@@ -34,8 +34,8 @@ def test_status_explains_why_a_worker_gets_no_work_and_when_its_funds_unlock(cli
     assert "not registered" in empty.stdout
     assert "send it 10.05 SOLV" in status_document(client, bytes(32))["shortage"]
     seed, tiny = derive_seed("//Solver"), tiny_task()
-    dear = workers.Register("solver", 1000 * TOKEN, tiny.spec.price_limit + 1, 4)
-    assert client.submit_and_wait(seed, "workers", dear).ok
+    expensive = workers.Register("solver", 1000 * TOKEN, tiny.spec.price_limit + 1, 4)
+    assert client.submit_and_wait(seed, "workers", expensive).ok
     call = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     assert client.submit_and_wait(derive_seed("//Alice"), "tasks", call).ok
     found = status(client)

@@ -27,7 +27,7 @@ def build():
 """
 
 
-def complaint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, *options: str) -> str:
+def capture_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, *options: str) -> str:
     """What the program says about a task file; empty when it is captured."""
     file = tmp_path / "mine.py"
     file.write_text(text)
@@ -40,19 +40,19 @@ def complaint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, *optio
 
 
 def test_a_plain_task_file_is_captured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert complaint(tmp_path, monkeypatch, DATA + BUILD) == ""
+    assert capture_error(tmp_path, monkeypatch, DATA + BUILD) == ""
     assert (tmp_path / "bundle" / "bundle.task").is_file()
 
 
 def test_a_script_is_refused_before_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     script = "raise SystemExit('it ran')\nsolvent.train(model, loss, optimizer, data, budget=1)\n"
-    assert "is a script that calls solvent.train" in complaint(tmp_path, monkeypatch, script)
+    assert "is a script that calls solvent.train" in capture_error(tmp_path, monkeypatch, script)
 
 
 def test_a_model_is_scored_on_no_more_samples_at_once_than_a_step_has(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert complaint(tmp_path, monkeypatch, DATA + BUILD, "--batch-size", "4") == ""
+    assert capture_error(tmp_path, monkeypatch, DATA + BUILD, "--batch-size", "4") == ""
     assert Bundle.open(tmp_path / "bundle").record.evaluation_batch == 4  # more might not fit into the memory
 
 
@@ -70,7 +70,7 @@ def build():
 
 def test_a_scheduler_is_precomputed_for_every_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = SCHEDULED.replace("SCHEDULER", "StepLR(optimizer, 2, 0.5)")
-    assert complaint(tmp_path, monkeypatch, text) == ""
+    assert capture_error(tmp_path, monkeypatch, text) == ""
     bundle = Bundle.open(tmp_path / "bundle")
     assert bundle.record.scalar_names == ("lr", "lr.1")
     table = np.frombuffer(bundle.scalars, "<f4").reshape(5, 2)
@@ -81,7 +81,7 @@ def test_a_schedule_that_follows_from_the_files_steps_is_stretched_to_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     falling = "LEARNING_RATES = lambda step: 1 - step / STEPS"
-    assert complaint(tmp_path, monkeypatch, DATA + falling + BUILD, "--steps", "10") == ""
+    assert capture_error(tmp_path, monkeypatch, DATA + falling + BUILD, "--steps", "10") == ""
     bundle = Bundle.open(tmp_path / "bundle")
     assert bundle.record.steps == 10
     assert np.allclose(np.frombuffer(bundle.scalars, "<f4"), [1 - step / 10 for step in range(10)])
@@ -96,7 +96,7 @@ def test_a_schedule_that_follows_from_the_files_steps_is_stretched_to_others(
 def test_a_schedule_that_is_no_table_of_rates_is_refused(
     scheduler: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert words in complaint(tmp_path, monkeypatch, SCHEDULED.replace("SCHEDULER", scheduler))
+    assert words in capture_error(tmp_path, monkeypatch, SCHEDULED.replace("SCHEDULER", scheduler))
 
 
 @pytest.mark.parametrize(
@@ -126,9 +126,9 @@ def test_a_schedule_that_is_no_table_of_rates_is_refused(
 def test_a_missing_or_wrong_definition_is_reported(
     text: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said = complaint(tmp_path, monkeypatch, text)
-    assert words in said
-    assert "\n" not in said
+    message = capture_error(tmp_path, monkeypatch, text)
+    assert words in message
+    assert "\n" not in message
 
 
 def test_a_layer_without_a_definition_is_named_with_the_users_line(
@@ -136,15 +136,15 @@ def test_a_layer_without_a_definition_is_named_with_the_users_line(
 ) -> None:
     text = (DATA + BUILD).replace("nn.ReLU()", "nn.RReLU()")
     line = next(number for number, words in enumerate(text.splitlines(), 1) if "RReLU" in words)
-    assert f"mine.py:{line}, layer 1 (RReLU)" in complaint(tmp_path, monkeypatch, text)
+    assert f"mine.py:{line}, layer 1 (RReLU)" in capture_error(tmp_path, monkeypatch, text)
 
 
 def test_a_shape_mismatch_is_reported_in_one_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    said = complaint(tmp_path, monkeypatch, (DATA + BUILD).replace("nn.Linear(6, 4)", "nn.Linear(5, 4)"))
-    assert "layer 0 (Linear): it cannot be traced" in said
-    assert "\n" not in said
+    message = capture_error(tmp_path, monkeypatch, (DATA + BUILD).replace("nn.Linear(6, 4)", "nn.Linear(5, 4)"))
+    assert "layer 0 (Linear): it cannot be traced" in message
+    assert "\n" not in message
     assert capfd.readouterr().err == ""
 
 
@@ -152,10 +152,10 @@ def test_a_shape_mismatch_is_reported_in_one_line(
 def test_a_traceback_starts_at_the_task_file(
     broken: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said = complaint(tmp_path, monkeypatch, DATA + broken + BUILD)
-    assert words in said
-    assert 'mine.py", line' in said
-    assert "ml/capture/file.py" not in said
+    message = capture_error(tmp_path, monkeypatch, DATA + broken + BUILD)
+    assert words in message
+    assert 'mine.py", line' in message
+    assert "ml/capture/file.py" not in message
 
 
 @pytest.mark.extended
@@ -163,7 +163,7 @@ def test_a_table_is_trained_on_and_its_target_is_reported(tmp_path: Path, monkey
     rows = "".join(f"{row / 7:.3f};{row % 3};{'yes' if row % 2 else 'no'}\n".replace(".", ",") for row in range(60))
     (tmp_path / "table.csv").write_text(f"size;rooms;sold\n{rows}")
     text = "from torch import nn, optim\nDATA, BATCH_SIZE, STEPS = 'table.csv', 8, 3\n" + BUILD
-    assert complaint(tmp_path, monkeypatch, text.replace("nn.Linear(6, 4)", "nn.Linear(2, 4)")) == ""
+    assert capture_error(tmp_path, monkeypatch, text.replace("nn.Linear(6, 4)", "nn.Linear(2, 4)")) == ""
     bundle = Bundle.open(tmp_path / "bundle")
     assert bundle.data_note == "the target is 'sold' (0 no, 1 yes)"
     assert (bundle.record.samples, bundle.record.test_samples) == (48, 12)
@@ -179,5 +179,5 @@ from torch.utils.data import DataLoader, TensorDataset
 loader = DataLoader(TensorDataset(torch.rand(40, 6), torch.arange(40) % 3), batch_size=7)
 """
     text += "DATA = " + given.replace("{}", "loader")
-    assert complaint(tmp_path, monkeypatch, text) == ""
+    assert capture_error(tmp_path, monkeypatch, text) == ""
     assert Bundle.open(tmp_path / "bundle").record.batch_size == 7

@@ -14,7 +14,7 @@ from tests.ml.capture.training import train_both
 SIZE, CLASSES = 8, 4
 
 
-def pictures(samples: int = 40, channels: int = 3) -> Dataset:
+def images(samples: int = 40, channels: int = 3) -> Dataset:
     generator = np.random.default_rng(5)
     image = generator.standard_normal((samples, channels, SIZE, SIZE), np.float32)
     return Dataset({"image": image, "label": (np.abs(image).sum(axis=(1, 2, 3)) % CLASSES).astype(np.int32)})
@@ -23,7 +23,7 @@ def pictures(samples: int = 40, channels: int = 3) -> Dataset:
 def follow(model: nn.Module, steps: int = 4) -> None:
     """Train both ways with SGD and compare everything, buffers too."""
     optimizer = torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9)
-    train_both(model, optimizer, nn.CrossEntropyLoss(), pictures(), steps=steps).assert_close(2e-3, 2e-5)
+    train_both(model, optimizer, nn.CrossEntropyLoss(), images(), steps=steps).assert_close(2e-3, 2e-5)
 
 
 class Residual(nn.Module):
@@ -83,7 +83,7 @@ def test_a_vision_transformer_trains_as_in_pytorch() -> None:
 def test_dropout_drops_the_given_fraction_and_scales_the_rest() -> None:
     model = nn.Sequential(nn.Flatten(), nn.Dropout(0.25), nn.Linear(192, CLASSES))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.0)
-    trained = train_both(model, optimizer, nn.CrossEntropyLoss(), pictures(), steps=30)
+    trained = train_both(model, optimizer, nn.CrossEntropyLoss(), images(), steps=30)
     assert len(set(trained.ours)) == 30, "every step draws anew"
     assert abs(np.mean(trained.ours) - np.mean(trained.theirs)) < 0.1
     assert [source.kind for source in trained.task.train.inputs].count("key") == 1

@@ -60,7 +60,7 @@ def arrays_of(inputs: Sequence[TensorType], seed: int) -> list[np.ndarray]:
     return [example_array(kind, seed + number) for number, kind in enumerate(inputs)]
 
 
-def bent(generator: random.Random, op: str) -> tuple[tuple[int, ...], list[TensorType]]:
+def mutate_example(generator: random.Random, op: str) -> tuple[tuple[int, ...], list[TensorType]]:
     """An operator's example with one to three edits."""
     example = OPERATORS[op].example
     attributes, shapes = list(example.attributes), [(dtype, list(shape)) for dtype, shape in example.inputs]
@@ -87,7 +87,7 @@ def require_defined(checked: CheckedProgram, arrays: list[np.ndarray]) -> None:
 def test_every_accepted_program_is_computed_as_defined(op: str) -> None:
     generator, ran = random.Random(op), 0
     for seed in range(60):
-        attributes, shapes = bent(generator, op)
+        attributes, shapes = mutate_example(generator, op)
         if any(size <= 0 or size > SMALL for _, shape in shapes for size in shape):
             continue
         arrays = arrays_of(shapes, seed)
@@ -110,7 +110,7 @@ def test_a_program_of_absurd_sizes_is_checked_without_allocating(op: str) -> Non
     tracemalloc.start()
     try:
         for _ in range(150):
-            attributes, shapes = bent(generator, op)
+            attributes, shapes = mutate_example(generator, op)
             huge = [
                 np.broadcast_to(DTYPES[dtype].type(0), shape) for dtype, shape in shapes if min(shape, default=1) > 0
             ]

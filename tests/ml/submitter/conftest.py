@@ -30,11 +30,11 @@ def url(tmp_path_factory: pytest.TempPathFactory, home: None) -> Iterator[str]:
     genesis = development_genesis() | {"parameters": {"market": {"challenge_blocks": 4}}}
     (folder / "genesis.json").write_text(json.dumps(genesis))
     fast_chain = ("--chain", str(folder / "genesis.json"), "--block-time", "0.2")
-    with ChildProcesses(folder / "logs") as family, connect_to_new_node(family, folder, *fast_chain) as client:
+    with ChildProcesses(folder / "logs") as processes, connect_to_new_node(processes, folder, *fast_chain) as client:
         for role in ("solver", "verifier"):
             options = ("--url", client.url, "--work-dir", str(folder / "workers"))
-            family.start(role, "worker", role, "--from", f"//{role.title()}", *options)
-        wait(lambda: len(list(client.items(workers.WORKERS))) == 2, log=family.children["solver"].tail)
+            processes.start(role, "worker", role, "--from", f"//{role.title()}", *options)
+        wait(lambda: len(list(client.items(workers.WORKERS))) == 2, log=processes.children["solver"].tail)
         yield client.url
 
 

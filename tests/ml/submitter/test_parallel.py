@@ -140,6 +140,6 @@ def test_choices_are_combined() -> None:
         ("lr=2", "BATCH_SIZE=8"),
         ("lr=2", "BATCH_SIZE=16"),
     ]
-    for wrong, said in ((["lr"], "'lr' is not of the form NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
-        with pytest.raises(InvalidRequest, match=said):
+    for wrong, message in ((["lr"], "'lr' is not of the form NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
+        with pytest.raises(InvalidRequest, match=message):
             Sweep.parse(wrong)

@@ -67,11 +67,11 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     right = {"right": lambda outputs, targets: (outputs.argmax(1) == targets).float().mean()}
     more: dict[str, Any] = {"epochs": 15, "validation": (X[::2], Y[::2]), "metrics": right, "name": "halves"}
     assert solvent.train(model, loss, optimizer, loader, scheduler=scheduler, limit=2, **more) is model
-    told = capsys.readouterr().out
+    output = capsys.readouterr().out
     score = (model(X[::2]).argmax(1) == Y[::2]).float().mean().item()
     assert score > 0.7
-    assert "\n60 steps of 10 samples cost at most 0." in told
-    assert f"on 20 held-out samples: accuracy {score:.1%}, right {score:.4g}." in told
+    assert "\n60 steps of 10 samples cost at most 0." in output
+    assert f"on 20 held-out samples: accuracy {score:.1%}, right {score:.4g}." in output
     (name,) = (task.name for task in me.tasks())
     assert me.client.read(tasks.NAMES, name) == "halves"
     assert find_task("halves", me.client) == name
@@ -153,10 +153,10 @@ def test_the_guides_first_program_trains_a_table(
     (tmp_path / "flowers.csv").write_text("\n".join(["stem,petal,leaf,width,kind", *rows]))
     monkeypatch.chdir(tmp_path)
     exec(GUIDE.read_text("utf-8").split("```python\n")[1].split("```")[0], {})
-    told = capsys.readouterr().out
-    assert told.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
-    assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in told
-    assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in told
+    output = capsys.readouterr().out
+    assert output.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
+    assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in output
+    assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in output
 
 
 def test_a_user_error_is_reported_without_internal_frames(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -215,10 +215,10 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
         solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
         torch.testing.assert_close(model.weight, models[0].weight)
     (task,) = (one for one in me.tasks() if one.name not in before)
-    told = capsys.readouterr().out
-    assert "Its 5 updates take 7 steps of the program." in told
-    assert "5/5" in told
-    assert "7/7" not in told
+    output = capsys.readouterr().out
+    assert "Its 5 updates take 7 steps of the program." in output
+    assert "5/5" in output
+    assert "7/7" not in output
     shown = CliRunner().invoke(command, ["losses", "0x" + task.name.hex()]).output
     assert shown.splitlines()[-1].startswith("5,")
 

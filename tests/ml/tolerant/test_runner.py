@@ -24,16 +24,16 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.tolerance import PRECISIONS
 from tests.ml.capture.test_transformers import gpt, sentences, small_gpt
-from tests.ml.capture.test_vision import CLASSES, Residual, pictures
+from tests.ml.capture.test_vision import CLASSES, Residual, images
 from tests.ml.capture.training import job_of, start_state
-from tests.runtime.dispute.toy import menagerie
+from tests.runtime.dispute.toy import all_operators
 
 NOTHING = Inputs({}, np.zeros((0, 0), np.float32))
 
 
 def test_every_operator_of_the_table_is_close_to_the_exact_one() -> None:
     exact_only = ("quantize_int8", "matmul_int8")  # the chain refuses them in tolerant mode
-    toy = menagerie(without=exact_only)
+    toy = all_operators(without=exact_only)
     assert {node.op for node in toy.checked.program.nodes} == set(OPERATORS) - set(exact_only)
     runner = TorchRunner(toy.checked, toy.job, NOTHING, "fp32")
     start = {"halves": np.frombuffer(toy.inputs.state["halves"], np.uint8).reshape(3, 5, 2).copy()}
@@ -82,13 +82,13 @@ class Task:
 def perceptron() -> Task:
     layers = nn.Flatten(), nn.Linear(192, 24), nn.ReLU(), nn.Dropout(0.3), nn.Linear(24, CLASSES)
     model = nn.Sequential(*layers)
-    return Task(model, nn.CrossEntropyLoss(), pictures(), torch.optim.SGD(model.parameters(), 0.05, 0.9))
+    return Task(model, nn.CrossEntropyLoss(), images(), torch.optim.SGD(model.parameters(), 0.05, 0.9))
 
 
 def convolutions() -> Task:
     first = nn.Conv2d(3, 4, 3, 1, 1), nn.BatchNorm2d(4), nn.ReLU(), nn.MaxPool2d(3, 1, 1)
     model = nn.Sequential(*first, Residual(4, 6, 2), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(6, CLASSES))
-    return Task(model, nn.CrossEntropyLoss(), pictures(), torch.optim.SGD(model.parameters(), 0.05, 0.9))
+    return Task(model, nn.CrossEntropyLoss(), images(), torch.optim.SGD(model.parameters(), 0.05, 0.9))
 
 
 def transformer() -> Task:

@@ -27,43 +27,43 @@ UNANSWERED = {"grandpa_roundState": "no finality votes", "faucet_request": "no f
 """Methods that this chain has no answer to, and what they say; another test gives them one."""
 
 
-def transfer(story: DisputedTaskChain, suri: str) -> str:
+def transfer(disputed_chain: DisputedTaskChain, suri: str) -> str:
     """An extrinsic that could be in the next block."""
     call, nonce = (
         build_call(balances.Transfer(account("//Verifier1"), 5)),
-        system.nonce(story.chain.state, account(suri)),
+        system.nonce(disputed_chain.chain.state, account(suri)),
     )
-    genesis = story.chain.ledger.genesis_hash
+    genesis = disputed_chain.chain.ledger.genesis_hash
     return (
         "0x" + encode(sign_extrinsic(seed(suri), call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)).hex()
     )
 
 
-def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
+def parameters(disputed_chain: DisputedTaskChain) -> dict[str, list[list[Any]]]:
     """Method -> parameters to ask it with; methods that are not named take none."""
-    ledger, state, spec = story.chain.ledger, story.chain.state, story.record.spec
+    ledger, state, spec = disputed_chain.chain.ledger, disputed_chain.chain.state, disputed_chain.record.spec
     key, head = "0x" + balances.ACCOUNTS.key(account(SUBMITTER)).hex(), "0x" + ledger.head.hex()
     programs = ["0x" + tasks.PROGRAMS.get(state, name).hex() for name in (spec.program, spec.init_program)]
-    listed = story.result("explorer_extrinsics", 1)["items"][0]["hash"]
+    listed = disputed_chain.result("explorer_extrinsics", 1)["items"][0]["hash"]
     people = [to_ss58(account(suri)) for suri in ("//Mallory", "//Verifier1", SUBMITTER, "//Nobody")]
-    raw, nothing = transfer(story, SUBMITTER), "0x" + "00" * 32
+    raw, nothing = transfer(disputed_chain, SUBMITTER), "0x" + "00" * 32
     return {
         "author_hasKey": [[nothing]],
         "author_hasSessionKeys": [[nothing]],
         "author_removeExtrinsic": [[[nothing]]],
         "author_rotateKeysWithOwner": [[people[0]]],
-        "author_submitAndWatchExtrinsic": [[transfer(story, "//Solver1")]],
+        "author_submitAndWatchExtrinsic": [[transfer(disputed_chain, "//Solver1")]],
         "author_submitExtrinsic": [[raw]],
         "blobs_holder": [[people[1]]],
-        "blobs_placement": [[story.task]],
+        "blobs_placement": [[disputed_chain.task]],
         "blobs_receipts": [[people[1]]],
         "blobs_wanted": [[[nothing]]],
         "chain_getBlock": [[], [head], [nothing]],
         "chain_getBlockHash": [[], [1], [[0, 1, 10**9]]],
         "chain_getHeader": [[], [nothing]],
-        "disputes_demands": [[], [story.task]],
+        "disputes_demands": [[], [disputed_chain.task]],
         "disputes_get": [[0], [1]],
-        "disputes_list": [[], ["challenger_won", story.task]],
+        "disputes_list": [[], ["challenger_won", disputed_chain.task]],
         "disputes_subscribe": [[0], [1]],
         "explorer_account": [[one] for one in people],
         "explorer_accountHistory": [[one, 100] for one in people],
@@ -71,7 +71,7 @@ def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "explorer_blocks": [[], [100]],
         "explorer_events": [[None, 100], ["disputes"]],
         "explorer_extrinsic": [[listed], [nothing]],
-        "explorer_search": [["0"], [story.task[:12]], [people[0]], ["nothing"]],
+        "explorer_search": [["0"], [disputed_chain.task[:12]], [people[0]], ["nothing"]],
         "faucet_request": [[people[0]]],
         "governance_preview": [["0x" + encode(LOWER_FEE).hex()]],
         "governance_referendum": [[0]],
@@ -79,8 +79,8 @@ def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "grandpa_proveAuthorities": [[0]],
         "grandpa_proveFinality": [[1]],
         "payment_queryInfo": [[raw]],
-        "proofs_get": [[story.task], [nothing]],
-        "proofs_reports": [[story.task]],
+        "proofs_get": [[disputed_chain.task], [nothing]],
+        "proofs_reports": [[disputed_chain.task]],
         "proxy_list": [[people[0]]],
         "state_call": [["Core_version", "0x"]],
         "state_getKeysPaged": [["0x", 5]],
@@ -93,14 +93,14 @@ def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "system_dryRun": [[raw]],
         "author_tryExtrinsic": [[raw]],
         "tasks_estimate": [["0x" + encode(spec).hex(), *programs]],
-        "tasks_get": [[story.task], [nothing]],
+        "tasks_get": [[disputed_chain.task], [nothing]],
         "tasks_list": [[], ["settled", people[2]]],
-        "tasks_origins": [[story.task], [nothing]],
+        "tasks_origins": [[disputed_chain.task], [nothing]],
         "tasks_program": [["0x" + spec.program.hex()], ["0x" + spec.init_program.hex()], [nothing]],
-        "tasks_progress": [[story.task]],
-        "tasks_subscribeTimeline": [[story.task], [nothing]],
-        "tasks_score": [[story.task], [nothing]],
-        "tasks_timeline": [[story.task, 100]],
+        "tasks_progress": [[disputed_chain.task]],
+        "tasks_subscribeTimeline": [[disputed_chain.task], [nothing]],
+        "tasks_score": [[disputed_chain.task], [nothing]],
+        "tasks_timeline": [[disputed_chain.task, 100]],
         "workers_earnings": [[one, 100] for one in people],
         "workers_get": [[one] for one in people],
         "workers_list": [[], ["solver"]],
@@ -109,32 +109,32 @@ def parameters(story: DisputedTaskChain) -> dict[str, list[list[Any]]]:
 
 
 @pytest.mark.extended
-def test_every_method_answers_in_the_shape_that_it_declares(story: DisputedTaskChain) -> None:
-    asked = parameters(story)
+def test_every_method_answers_in_the_shape_that_it_declares(disputed_chain: DisputedTaskChain) -> None:
+    asked = parameters(disputed_chain)
     for name, method in TABLE.methods.items():
         if method.ends or method.notification:
             continue
         for params in asked.get(name, [[]]):
-            answer = ask(story.view, name, *params)
+            answer = ask(disputed_chain.view, name, *params)
             assert "result" in answer or UNANSWERED.get(name, "?") in answer["error"]["message"], (name, answer)
 
 
-def test_every_subscription_notifies_in_the_shape_that_it_declares(story: DisputedTaskChain) -> None:
-    asked = parameters(story)
+def test_every_subscription_notifies_in_the_shape_that_it_declares(disputed_chain: DisputedTaskChain) -> None:
+    asked = parameters(disputed_chain)
     for name, method in TABLE.methods.items():
         if not method.notification:
             continue
         for params in asked.get(name, [[]]):
             arguments = [kind.parse(value) for kind, value in zip(method.parameters.values(), params, strict=True)]
-            results = method.handler(story.view, *arguments).poll(story.view)
+            results = method.handler(disputed_chain.view, *arguments).poll(disputed_chain.view)
             assert results, name
             for result in results:
                 require_answer(name, json.loads(json.dumps(result)), notified=True)
 
 
-def test_response_schemas_reject_wrong_and_extra_fields(story: DisputedTaskChain) -> None:
+def test_response_schemas_reject_wrong_and_extra_fields(disputed_chain: DisputedTaskChain) -> None:
     assert all(each["result"]["schema"] for each in document()["methods"])
-    shown = story.result("disputes_get", 0)
+    shown = disputed_chain.result("disputes_get", 0)
     for name in ("claim", "moves", "levels", "leaf", "verdict", "payments"):
         with pytest.raises(jsonschema.ValidationError):
             require_answer("disputes_get", {**shown, name: "?"})

@@ -21,9 +21,11 @@ from tests.support.chain import account
 from tests.support.node import running_node, solvent
 
 
-def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsified(story: DisputedTaskChain) -> None:
-    shown = story.result("disputes_get", 0)
-    verdict = story.chain.read(disputes.VERDICTS, 0)
+def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsified(
+    disputed_chain: DisputedTaskChain,
+) -> None:
+    shown = disputed_chain.result("disputes_get", 0)
+    verdict = disputed_chain.chain.read(disputes.VERDICTS, 0)
     assert shown["status"] == "challenger_won"
     assert [move["number"] for move in shown["moves"]] == list(range(len(shown["moves"])))
     for move, following in zip(shown["moves"], shown["moves"][1:], strict=False):
@@ -40,8 +42,8 @@ def test_the_descent_of_a_dispute_narrows_to_the_operation_that_the_solver_falsi
     assert sorted(number for level in shown["levels"] for number in level["moves"]) == list(range(len(shown["moves"])))
 
 
-def test_the_leaf_shows_the_instructions_operands_and_both_results(story: DisputedTaskChain) -> None:
-    shown = story.result("disputes_get", 0)
+def test_the_leaf_shows_the_instructions_operands_and_both_results(disputed_chain: DisputedTaskChain) -> None:
+    shown = disputed_chain.result("disputes_get", 0)
     leaf, evidence = shown["leaf"], shown["verdict"]["evidence"]
     [disputed] = [instruction for instruction in leaf["instructions"] if instruction["disputed"]]
     assert disputed["opcode"] == evidence["opcode"] == "FMA_F32"
@@ -58,22 +60,22 @@ def test_the_leaf_shows_the_instructions_operands_and_both_results(story: Disput
     assert float(leaf["claimedDecimal"]) != float(leaf["computedDecimal"])
 
 
-def test_the_money_of_a_dispute_adds_up(story: DisputedTaskChain) -> None:
-    shown = story.result("disputes_get", 0)
+def test_the_money_of_a_dispute_adds_up(disputed_chain: DisputedTaskChain) -> None:
+    shown = disputed_chain.result("disputes_get", 0)
     slashed = sum(int(slash["amount"]) for slash in shown["slashes"])
     assert slashed == sum(int(payment["amount"]) for payment in shown["payments"]) > 0
     assert {slash["account"] for slash in shown["slashes"]} == {to_ss58(account("//Mallory"))}
 
 
-def test_a_timeline_lists_the_whole_lifecycle_in_order(story: DisputedTaskChain) -> None:
+def test_a_timeline_lists_the_whole_lifecycle_in_order(disputed_chain: DisputedTaskChain) -> None:
     pages, cursor = [], None
     while True:
-        page = story.result("tasks_timeline", story.task, 7, cursor)
+        page = disputed_chain.result("tasks_timeline", disputed_chain.task, 7, cursor)
         pages += page["items"]
         cursor = page["next"]
         if cursor is None:
             break
-    assert pages == story.result("tasks_timeline", story.task, 100)["items"]
+    assert pages == disputed_chain.result("tasks_timeline", disputed_chain.task, 100)["items"]
     kinds = [entry["kind"] for entry in pages]
     wanted = [
         "submitted",
@@ -101,67 +103,67 @@ def test_a_timeline_lists_the_whole_lifecycle_in_order(story: DisputedTaskChain)
     assert {entry["attempt"] for entry in pages if entry["kind"] == "settled"} == {2}
 
 
-def test_the_loss_curve_has_a_line_for_each_attempt(story: DisputedTaskChain) -> None:
-    points = story.result("tasks_progress", story.task)
+def test_the_loss_curve_has_a_line_for_each_attempt(disputed_chain: DisputedTaskChain) -> None:
+    points = disputed_chain.result("tasks_progress", disputed_chain.task)
     assert {point["attempt"] for point in points} == {1, 2}
     for attempt in (1, 2):
         mine = [point for point in points if point["attempt"] == attempt]
-        assert mine[-1]["step"] == story.record.spec.steps
+        assert mine[-1]["step"] == disputed_chain.record.spec.steps
         assert mine[-1]["loss"] < mine[0]["loss"]
 
 
-def test_a_task_shows_its_segments_audits_and_payments(story: DisputedTaskChain) -> None:
-    shown = story.result("tasks_get", story.task)
+def test_a_task_shows_its_segments_audits_and_payments(disputed_chain: DisputedTaskChain) -> None:
+    shown = disputed_chain.result("tasks_get", disputed_chain.task)
     assert shown["status"] == "settled"
     assert [segment["segment"] for segment in shown["proof"]["segments"]] == [0, 1, 2, 3]
     assert all(segment["passedBy"] for segment in shown["proof"]["segments"])
     assert shown["proof"]["segments"][-1]["end"] == shown["finalRoot"]
     assert {payment["role"] for payment in shown["payments"]} >= {"solver", "verifier", "challenger", "treasury"}
     assert [dispute["dispute"] for dispute in shown["disputes"]] == [0]
-    program = story.result("tasks_program", shown["spec"]["program"])
+    program = disputed_chain.result("tasks_program", shown["spec"]["program"])
     assert len(program["nodes"]) == shown["program"]["nodes"]
-    assert story.result("proofs_get", story.task) == shown["proof"]
+    assert disputed_chain.result("proofs_get", disputed_chain.task) == shown["proof"]
 
 
-def test_tasks_and_disputes_are_listed_by_their_status(story: DisputedTaskChain) -> None:
-    [task] = story.result("tasks_list")["items"]
-    assert task["task"] == story.task
-    assert story.result("tasks_list", "settled")["items"] == [task]
-    assert story.result("tasks_list", None, to_ss58(account(SUBMITTER)))["items"] == [task]
-    assert story.result("tasks_list", "training")["items"] == []
-    [dispute] = story.result("disputes_list")["items"]
-    assert story.result("disputes_list", "challenger_won", story.task)["items"] == [dispute]
-    assert story.result("disputes_list", "open")["items"] == []
+def test_tasks_and_disputes_are_listed_by_their_status(disputed_chain: DisputedTaskChain) -> None:
+    [task] = disputed_chain.result("tasks_list")["items"]
+    assert task["task"] == disputed_chain.task
+    assert disputed_chain.result("tasks_list", "settled")["items"] == [task]
+    assert disputed_chain.result("tasks_list", None, to_ss58(account(SUBMITTER)))["items"] == [task]
+    assert disputed_chain.result("tasks_list", "training")["items"] == []
+    [dispute] = disputed_chain.result("disputes_list")["items"]
+    assert disputed_chain.result("disputes_list", "challenger_won", disputed_chain.task)["items"] == [dispute]
+    assert disputed_chain.result("disputes_list", "open")["items"] == []
 
 
-def test_statistics_agree_with_the_chain(story: DisputedTaskChain) -> None:
-    shown = story.result("explorer_statistics")
+def test_statistics_agree_with_the_chain(disputed_chain: DisputedTaskChain) -> None:
+    shown = disputed_chain.result("explorer_statistics")
     assert shown["tasks"]["total"] == shown["tasks"]["settled"] == 1
     assert shown["disputes"]["challenger_won"] == shown["disputes"]["total"] == 1
-    assert int(shown["slashed"]) == sum(slash.amount for slash in story.record.slashes)
-    blocks = story.result("explorer_blocks", 100)["items"]
+    assert int(shown["slashed"]) == sum(slash.amount for slash in disputed_chain.record.slashes)
+    blocks = disputed_chain.result("explorer_blocks", 100)["items"]
     assert shown["extrinsics"] == sum(block["extrinsics"] for block in blocks)
     assert shown["events"] == sum(block["events"] for block in blocks)
 
 
-def test_earnings_sum_up_to_what_the_worker_list_shows(story: DisputedTaskChain) -> None:
-    workers = story.result("workers_list")["items"]
+def test_earnings_sum_up_to_what_the_worker_list_shows(disputed_chain: DisputedTaskChain) -> None:
+    workers = disputed_chain.result("workers_list")["items"]
     assert any(int(worker["earned"]) for worker in workers)
     assert any(int(worker["slashed"]) for worker in workers)
     for worker in workers:
-        earnings = story.result("workers_earnings", worker["account"], 100)["items"]
+        earnings = disputed_chain.result("workers_earnings", worker["account"], 100)["items"]
         paid = sum(int(item["amount"]) for item in earnings if item["kind"] == "paid")
         assert str(paid) == worker["earned"]
         slashed = sum(int(item["amount"]) for item in earnings if item["kind"] == "slashed")
         assert str(slashed) == worker["slashed"]
 
 
-def test_search_finds_numbers_addresses_hashes_and_their_first_digits(story: DisputedTaskChain) -> None:
+def test_search_finds_numbers_addresses_hashes_and_their_first_digits(disputed_chain: DisputedTaskChain) -> None:
     def kinds(query: str) -> set[tuple[str, str]]:
-        return {(match["kind"], match["id"]) for match in story.result("explorer_search", query)}
+        return {(match["kind"], match["id"]) for match in disputed_chain.result("explorer_search", query)}
 
-    extrinsic = story.result("explorer_extrinsics", 1)["items"][0]
-    assert ("task", story.task) in kinds(story.task[2:13])
+    extrinsic = disputed_chain.result("explorer_extrinsics", 1)["items"][0]
+    assert ("task", disputed_chain.task) in kinds(disputed_chain.task[2:13])
     assert ("extrinsic", extrinsic["hash"]) in kinds(extrinsic["hash"])
     assert ("block", extrinsic["blockHash"]) in kinds(extrinsic["blockHash"][:20])
     address = to_ss58(account("//Solver1"))
@@ -174,7 +176,9 @@ def test_search_finds_numbers_addresses_hashes_and_their_first_digits(story: Dis
     assert all(kinds(form) == {("account", address)} for form in shown), "whole, begun, and without its middle"
     assert kinds(f"{address[:6]}...111111") == set()
     assert ("account", address) in kinds("0x" + account("//Solver1").hex())
-    assert kinds(f"{story.task[:10]}\N{HORIZONTAL ELLIPSIS}{story.task[-6:]}") == {("task", story.task)}
+    assert kinds(f"{disputed_chain.task[:10]}\N{HORIZONTAL ELLIPSIS}{disputed_chain.task[-6:]}") == {
+        ("task", disputed_chain.task)
+    }
     assert kinds("1 0") == kinds("10"), "as pages group digits"
     assert {kind for kind, _ in kinds("0")} == {"block", "dispute"}
     assert kinds("nothing of the kind") == set()
@@ -196,37 +200,37 @@ def test_search_finds_tasks_by_name_prefix(tmp_path: Path) -> None:
     view.indexes.close()
 
 
-def test_an_extrinsic_and_its_block_agree(story: DisputedTaskChain) -> None:
-    listed = story.result("explorer_extrinsics", 1)["items"][0]
-    alone = story.result("explorer_extrinsic", listed["hash"])
-    block = story.result("explorer_block", listed["block"])
-    assert block == story.result("explorer_block", listed["blockHash"])
+def test_an_extrinsic_and_its_block_agree(disputed_chain: DisputedTaskChain) -> None:
+    listed = disputed_chain.result("explorer_extrinsics", 1)["items"][0]
+    alone = disputed_chain.result("explorer_extrinsic", listed["hash"])
+    block = disputed_chain.result("explorer_block", listed["block"])
+    assert block == disputed_chain.result("explorer_block", listed["blockHash"])
     assert block["body"][listed["index"]] == alone
     assert {**alone, "events": None} == {**listed, "events": None}
-    assert story.result("explorer_extrinsic", "0x" + "00" * 32) is None
-    assert story.result("explorer_block", 10**9) is None
+    assert disputed_chain.result("explorer_extrinsic", "0x" + "00" * 32) is None
+    assert disputed_chain.result("explorer_block", 10**9) is None
 
 
-def test_an_accounts_history_names_everything_that_touched_it(story: DisputedTaskChain) -> None:
+def test_an_accounts_history_names_everything_that_touched_it(disputed_chain: DisputedTaskChain) -> None:
     mallory = to_ss58(account("//Mallory"))
-    history = story.result("explorer_accountHistory", mallory, 100)["items"]
+    history = disputed_chain.result("explorer_accountHistory", mallory, 100)["items"]
     assert any(event["name"] == "Slashed" for item in history for event in item["events"])
     signed = [item["extrinsic"]["hash"] for item in history if item["signed"]]
-    assert len(signed) == story.result("explorer_account", mallory)["nonce"]
+    assert len(signed) == disputed_chain.result("explorer_account", mallory)["nonce"]
     for item in history:
         assert item["signed"] or any(mallory in str(event["fields"]) for event in item["events"])
 
 
-def test_the_holds_of_an_account_add_up_to_what_is_held(story: DisputedTaskChain) -> None:
+def test_the_holds_of_an_account_add_up_to_what_is_held(disputed_chain: DisputedTaskChain) -> None:
     for suri in ("//Mallory", "//Verifier1", "//Solver1", SUBMITTER):
-        shown = story.result("explorer_account", to_ss58(account(suri)))
+        shown = disputed_chain.result("explorer_account", to_ss58(account(suri)))
         assert sum(int(hold["amount"]) for hold in shown["holds"]) == int(shown["held"])
 
 
-def test_events_of_one_kind_come_in_pages(story: DisputedTaskChain) -> None:
+def test_events_of_one_kind_come_in_pages(disputed_chain: DisputedTaskChain) -> None:
     everything, cursor = [], None
     while True:
-        page = story.result("explorer_events", "tasks", 5, cursor)
+        page = disputed_chain.result("explorer_events", "tasks", 5, cursor)
         everything += page["items"]
         cursor = page["next"]
         if cursor is None:
@@ -235,19 +239,19 @@ def test_events_of_one_kind_come_in_pages(story: DisputedTaskChain) -> None:
     assert places == sorted(places, reverse=True)
     assert len(set(places)) == len(places)
     assert {event["pallet"] for event in everything} == {"tasks"}
-    paid = story.result("explorer_events", "tasks.Paid", 100)["items"]
+    paid = disputed_chain.result("explorer_events", "tasks.Paid", 100)["items"]
     assert paid == [event for event in everything if event["name"] == "Paid"]
-    assert ask(story.view, "explorer_events", "nothing")["error"]["data"]["parameter"] == "kind"
+    assert ask(disputed_chain.view, "explorer_events", "nothing")["error"]["data"]["parameter"] == "kind"
 
 
-def test_without_an_index_the_methods_that_need_one_report_it(story: DisputedTaskChain) -> None:
-    indexes, story.view.indexes = story.view.indexes, None  # type: ignore[assignment]
+def test_without_an_index_the_methods_that_need_one_report_it(disputed_chain: DisputedTaskChain) -> None:
+    indexes, disputed_chain.view.indexes = disputed_chain.view.indexes, None  # type: ignore[assignment]
     try:
-        assert ask(story.view, "tasks_timeline", story.task)["error"]["code"] == -32002
-        assert story.result("tasks_get", story.task)["disputes"] == []
-        assert story.result("explorer_statistics")["indexed"] is None
+        assert ask(disputed_chain.view, "tasks_timeline", disputed_chain.task)["error"]["code"] == -32002
+        assert disputed_chain.result("tasks_get", disputed_chain.task)["disputes"] == []
+        assert disputed_chain.result("explorer_statistics")["indexed"] is None
     finally:
-        story.view.indexes = indexes
+        disputed_chain.view.indexes = indexes
 
 
 @pytest.mark.extended
@@ -264,19 +268,19 @@ def test_the_command_line_shows_the_market_of_a_running_node(tmp_path: Path) -> 
         assert solvent("query", "dispute", "0", "--url", client.url).returncode == 1
 
 
-def test_a_followed_task_is_reported_completely_and_once(story: DisputedTaskChain) -> None:
+def test_a_followed_task_is_reported_completely_and_once(disputed_chain: DisputedTaskChain) -> None:
     class Offline:
         """A client over the view, whose subscription finds the task over."""
 
         def call(self, method: str, *params: Any) -> Any:
-            return story.result(method, *params)
+            return disputed_chain.result(method, *params)
 
         def subscribe(self, method: str, *params: Any) -> Any:
-            summary = story.result("tasks_list")["items"][0]
+            summary = disputed_chain.result("tasks_list")["items"][0]
             news = SimpleNamespace(next_within=lambda seconds: {"task": summary, "entries": []})
             return nullcontext(news)
 
-    entries = list(follow_task(Offline(), story.name))  # type: ignore[arg-type]
-    assert entries == story.result("tasks_timeline", story.task, 100)["items"]
-    losses = [beat.loss for beat in follow_loss(Offline(), story.name)]  # type: ignore[arg-type]
-    assert losses == [point["loss"] for point in story.result("tasks_progress", story.task)]
+    entries = list(follow_task(Offline(), disputed_chain.name))  # type: ignore[arg-type]
+    assert entries == disputed_chain.result("tasks_timeline", disputed_chain.task, 100)["items"]
+    losses = [beat.loss for beat in follow_loss(Offline(), disputed_chain.name)]  # type: ignore[arg-type]
+    assert losses == [point["loss"] for point in disputed_chain.result("tasks_progress", disputed_chain.task)]

@@ -155,38 +155,40 @@ def test_every_parameter_of_the_list_lies_within_its_bounds(node: GovernanceNode
 
 
 @pytest.fixture(scope="module")
-def assembly(tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
+def governance_chain(tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:
     """A chain on which people govern, to look at."""
-    return ReferendumHistory(tmp_path_factory.mktemp("assembly"))
+    return ReferendumHistory(tmp_path_factory.mktemp("governance"))
 
 
 @pytest.mark.extended
-def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(assembly: ReferendumHistory) -> None:
-    state = assembly.chain.state
+def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(
+    governance_chain: ReferendumHistory,
+) -> None:
+    state = governance_chain.chain.state
     has = balances.spendable(state, treasury.ACCOUNT)
     for limit in (1, 2, 7, 100):
-        spans = assembly.result("governance_income", limit)
+        spans = governance_chain.result("governance_income", limit)
         assert len(spans) <= limit + 1
         assert [int(one["first"], 16) for one in spans[1:]] == [int(one["last"], 16) + 1 for one in spans[:-1]]
-        assert (spans[0]["first"], spans[-1]["last"]) == ("0x1", hex(assembly.chain.ledger.head_number))
+        assert (spans[0]["first"], spans[-1]["last"]) == ("0x1", hex(governance_chain.chain.ledger.head_number))
         came = {name: sum(int(one[name]) for one in spans) for name in ("fees", "tasks", "others", "paid")}
         assert came["fees"] + came["tasks"] + came["others"] - came["paid"] == has
         assert (came["others"], came["paid"]) == (GIFT, 210 * TOKEN)
 
 
 @pytest.mark.extended
-def test_treasury_debts_are_listed_by_due_date(assembly: ReferendumHistory) -> None:
-    found = assembly.result("governance_treasury")
+def test_treasury_debts_are_listed_by_due_date(governance_chain: ReferendumHistory) -> None:
+    found = governance_chain.result("governance_treasury")
     assert [(one["payment"], one["amount"]) for one in found["due"]] == [(1, str(90 * TOKEN)), (1, str(60 * TOKEN))]
     assert [int(one["height"]) % WATCHED.spend_blocks for one in found["due"]] == [0, 0]
     assert sum(int(one["amount"]) for one in found["due"]) == int(found["owed"])
 
 
-def test_treasury_income_from_tasks_is_listed_separately(story: DisputedTaskChain) -> None:
-    while story.view.indexes.advance():
+def test_treasury_income_from_tasks_is_listed_separately(disputed_chain: DisputedTaskChain) -> None:
+    while disputed_chain.view.indexes.advance():
         pass
-    spans = story.result("governance_income")
-    paid = sum(one.amount for one in story.record.payments if one.account == treasury.ACCOUNT)
+    spans = disputed_chain.result("governance_income")
+    paid = sum(one.amount for one in disputed_chain.record.payments if one.account == treasury.ACCOUNT)
     assert sum(int(one["tasks"]) for one in spans) == paid > 0
 
 
@@ -199,10 +201,10 @@ def test_a_chain_on_runtime_version_1_reports_that_it_has_no_governance(tmp_path
 
 @pytest.mark.extended
 def test_a_node_without_an_index_knows_what_an_account_holds_for_its_votes(tmp_path: Path) -> None:
-    assembly = ReferendumHistory(tmp_path)
-    assembly.view.indexes.close()
-    assembly.view.indexes = None  # type: ignore[assignment]
-    holds = assembly.result("explorer_account", to_ss58(account("//Dave")))["holds"]
+    governance_chain = ReferendumHistory(tmp_path)
+    governance_chain.view.indexes.close()
+    governance_chain.view.indexes = None  # type: ignore[assignment]
+    holds = governance_chain.result("explorer_account", to_ss58(account("//Dave")))["holds"]
     assert [(one["reason"], one["amount"]) for one in holds] == [("governance", str(50_000 * TOKEN))]
 
 

@@ -16,9 +16,11 @@ HOLDER = [to_ss58(account(suri)) for suri in HOLDERS]
 VERIFIER, WHISTLE, MALLORY = (to_ss58(account(suri)) for suri in ("//Verifier1", "//Whistle", "//Mallory"))
 
 
-def test_a_tasks_placement_is_shown_with_its_committee_even_after_the_task_ends(guarded: HolderAndJackpotChain) -> None:
-    first, second = "0x" + guarded.first.hex(), "0x" + guarded.second.hex()
-    over, kept = guarded.result("blobs_placement", first), guarded.result("blobs_placement", second)
+def test_a_tasks_placement_is_shown_with_its_committee_even_after_the_task_ends(
+    holder_chain: HolderAndJackpotChain,
+) -> None:
+    first, second = "0x" + holder_chain.first.hex(), "0x" + holder_chain.second.hex()
+    over, kept = holder_chain.result("blobs_placement", first), holder_chain.result("blobs_placement", second)
     assert (over["status"], kept["status"]) == ("released", "placed")
     assert (over["task"], over["segment"], over["blobs"], over["contents"]) == (first, None, 2, [])
     assert {seat["holder"] for seat in over["seats"]} == set(HOLDER[1:5]), "one did not keep its word"
@@ -27,67 +29,78 @@ def test_a_tasks_placement_is_shown_with_its_committee_even_after_the_task_ends(
     names = [event["name"] for event in over["events"]]
     assert (names[0], names[-1], names.count("ReceiptSigned")) == ("PlacementOpened", "PlacementReleased", 5)
     assert names.index("ChunkChallenged") < names.index("ChunkRefused")
-    listed = guarded.result("blobs_placements")["items"]
+    listed = holder_chain.result("blobs_placements")["items"]
     assert [one["placement"] for one in listed] == [second, first]
-    assert guarded.result("blobs_placement", "0x" + "00" * 32) is None
+    assert holder_chain.result("blobs_placement", "0x" + "00" * 32) is None
 
 
-def test_a_holder_is_shown_with_its_receipts_pay_and_losses(guarded: HolderAndJackpotChain) -> None:
-    receipts = guarded.result("blobs_receipts", HOLDER[1])["items"]
-    assert [one["placement"]["task"] for one in receipts] == ["0x" + guarded.second.hex(), "0x" + guarded.first.hex()]
-    [paid] = guarded.result("workers_earnings", HOLDER[1])["items"]
-    assert (paid["role"], paid["kind"], paid["task"]) == ("holder", "paid", "0x" + guarded.first.hex())
-    [slashed] = guarded.result("workers_earnings", HOLDER[0])["items"]
+def test_a_holder_is_shown_with_its_receipts_pay_and_losses(holder_chain: HolderAndJackpotChain) -> None:
+    receipts = holder_chain.result("blobs_receipts", HOLDER[1])["items"]
+    assert [one["placement"]["task"] for one in receipts] == [
+        "0x" + holder_chain.second.hex(),
+        "0x" + holder_chain.first.hex(),
+    ]
+    [paid] = holder_chain.result("workers_earnings", HOLDER[1])["items"]
+    assert (paid["role"], paid["kind"], paid["task"]) == ("holder", "paid", "0x" + holder_chain.first.hex())
+    [slashed] = holder_chain.result("workers_earnings", HOLDER[0])["items"]
     assert (slashed["role"], slashed["kind"]) == ("holder", "slashed")
-    listed = guarded.result("blobs_holders")["items"]
+    listed = holder_chain.result("blobs_holders")["items"]
     assert {one["account"]: int(one["earned"]) for one in listed} == {
         one: int(paid["amount"]) if one != HOLDER[0] else 0 for one in HOLDER[:5]
     }
-    assert guarded.result("blobs_holder", HOLDER[1]) in listed
-    assert guarded.result("blobs_holder", WHISTLE) is None
-    assert guarded.result("blobs_terms")["holders"] == 5
+    assert holder_chain.result("blobs_holder", HOLDER[1]) in listed
+    assert holder_chain.result("blobs_holder", WHISTLE) is None
+    assert holder_chain.result("blobs_terms")["holders"] == 5
 
 
-def test_a_withheld_state_is_shown_with_its_demander(guarded: HolderAndJackpotChain) -> None:
-    task = "0x" + guarded.second.hex()
-    [demand] = guarded.result("disputes_demands", task)["items"]
+def test_a_withheld_state_is_shown_with_its_demander(holder_chain: HolderAndJackpotChain) -> None:
+    task = "0x" + holder_chain.second.hex()
+    [demand] = holder_chain.result("disputes_demands", task)["items"]
     assert (demand["status"], demand["demander"], demand["byVerifier"]) == ("withheld", VERIFIER, True)
-    assert guarded.result("disputes_demands")["items"] == [demand]
-    story = guarded.result("tasks_timeline", task, 100)["items"]
-    [withheld] = [entry for entry in story if entry["kind"] == "state_withheld"]
+    assert holder_chain.result("disputes_demands")["items"] == [demand]
+    disputed_chain = holder_chain.result("tasks_timeline", task, 100)["items"]
+    [withheld] = [entry for entry in disputed_chain if entry["kind"] == "state_withheld"]
     assert (withheld["block"], withheld["fields"]["solver"]) == (demand["ended"]["block"], MALLORY)
-    assert "receipt_signed" in [entry["kind"] for entry in story], "the placement of its data belongs to a task's story"
+    assert "receipt_signed" in [entry["kind"] for entry in disputed_chain], (
+        "the placement of its data belongs to a task's story"
+    )
 
 
-def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(guarded: HolderAndJackpotChain) -> None:
-    story = guarded.result("tasks_timeline", "0x" + guarded.first.hex(), 100)["items"]
-    [stood] = [entry for entry in story if entry["kind"] == "witness_stood"]
+def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(
+    holder_chain: HolderAndJackpotChain,
+) -> None:
+    disputed_chain = holder_chain.result("tasks_timeline", "0x" + holder_chain.first.hex(), 100)["items"]
+    [stood] = [entry for entry in disputed_chain if entry["kind"] == "witness_stood"]
     assert stood["fields"]["winners"] == [WHISTLE]
-    entries = guarded.result("workers_earnings", WHISTLE)["items"]
+    entries = holder_chain.result("workers_earnings", WHISTLE)["items"]
     assert [entry["feeFor"] for entry in entries] == ["bets", None, "bets"]
     won = entries[1]
     assert (won["role"], won["amount"]) == ("whistleblower", stood["fields"]["share"])
-    [witness] = guarded.result("jackpot_open")["items"]
-    assert (witness["task"], witness["phase"], witness["commitments"]) == ("0x" + guarded.second.hex(), "window", 1)
-    terms = guarded.result("jackpot_terms")
+    [witness] = holder_chain.result("jackpot_open")["items"]
+    assert (witness["task"], witness["phase"], witness["commitments"]) == (
+        "0x" + holder_chain.second.hex(),
+        "window",
+        1,
+    )
+    terms = holder_chain.result("jackpot_terms")
     assert (terms["rarity"], terms["multiple"]) == (1, 50)
     assert 0 < int(witness["jackpot"]) <= int(terms["pot"]) // 9
 
 
-def test_every_hold_of_an_account_has_a_reason(guarded: HolderAndJackpotChain) -> None:
+def test_every_hold_of_an_account_has_a_reason(holder_chain: HolderAndJackpotChain) -> None:
     for suri in (*HOLDERS, "//Whistle", "//Verifier1", "//Solver1", "//Submitter"):
-        shown = guarded.result("explorer_account", to_ss58(account(suri)))
+        shown = holder_chain.result("explorer_account", to_ss58(account(suri)))
         assert "other" not in [one["reason"] for one in shown["holds"]]
         assert sum(int(one["amount"]) for one in shown["holds"]) == int(shown["held"])
-        assert int(shown["held"]) == (guarded.chain.read(balances.ACCOUNTS, account(suri)) or balances.EMPTY).held
-    [bet] = guarded.result("explorer_account", WHISTLE)["holds"]
-    assert (bet["reason"], bet["task"]) == ("witness", "0x" + guarded.second.hex())
+        assert int(shown["held"]) == (holder_chain.chain.read(balances.ACCOUNTS, account(suri)) or balances.EMPTY).held
+    [bet] = holder_chain.result("explorer_account", WHISTLE)["holds"]
+    assert (bet["reason"], bet["task"]) == ("witness", "0x" + holder_chain.second.hex())
 
 
-def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(guarded: HolderAndJackpotChain) -> None:
-    client: Any = SimpleNamespace(call=guarded.result)
+def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(holder_chain: HolderAndJackpotChain) -> None:
+    client: Any = SimpleNamespace(call=holder_chain.result)
     for suri in ("//Whistle", *HOLDERS[:2]):
-        listed = guarded.result("workers_earnings", to_ss58(account(suri)))["items"]
+        listed = holder_chain.result("workers_earnings", to_ss58(account(suri)))["items"]
         report = collect_earnings(client, account(suri))
         assert (
             report.roles.total() + report.penalties + report.fees["bets"]

@@ -17,7 +17,7 @@ from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
-from tests.scenarios.test_stacking import FIRST, bringing, first_part, last_part
+from tests.scenarios.test_stacking import FIRST, first_part, last_part, with_uploaded_layer
 from tests.scenarios.tiny import HIDDEN, PIXELS, STEPS, program_bytes
 
 
@@ -75,7 +75,7 @@ def test_a_refused_estimate_says_which_amounts_the_runtime_has_rounded(view: Vie
 
 def test_a_task_and_its_successors_name_the_weights_uploaded_for_the_first(market: Market, view: View) -> None:
     layer = {"w1": np.ones((PIXELS, HIDDEN), np.float32)}
-    tiny = bringing(layer)
+    tiny = with_uploaded_layer(layer)
     base = market.submit(dataclasses.replace(tiny, spec=replace(tiny.spec, steps=FIRST, audits=2)), layer)
     market.run_until(base, "settled")
     after = market.submit(last_part(market, base))

@@ -31,10 +31,10 @@ def test_a_dispute_about_a_profile_is_listed_and_described_by_its_claim(tmp_path
 
     (listed,) = ask(view, "disputes_list")["result"]["items"]
     shown = ask(view, "disputes_get", 0)["result"]
-    told = ask(view, "tasks_get", task)["result"]
+    task_view = ask(view, "tasks_get", task)["result"]
 
     assert (listed["kind"], listed["part"], listed["status"]) == ("profile", 1, disputes.CHALLENGER_WON)
-    assert told["disputes"] == [listed]
+    assert task_view["disputes"] == [listed]
     assert (shown["kind"], shown["challenger"], shown["defender"]) == ("profile", whistleblower, liar)
     assert (shown["claim"]["firstStep"], shown["claim"]["steps"]) == (0, market.task(name).spec.checkpoint_interval)
     assert shown["verdict"]["evidence"]["opcode"] == "FMA_F32"

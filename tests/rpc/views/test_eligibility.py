@@ -10,36 +10,36 @@ from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Mar
 from tests.support.chain import account
 
 
-def why(market: Market, suri: str) -> str:
+def reason_not_drawn(market: Market, suri: str) -> str:
     (standing,) = list_eligibilities(market.state, account(suri))
     return standing.passed_by(market.state, market.task)
 
 
 def test_a_solver_is_shown_that_verifiers_are_missing_and_that_nobody_got_the_task() -> None:
     market = Market(solvers=1, verifiers=0).to_pooled()
-    assert f"waiting for verifiers: it needs {SPEC.verifiers}, and 0 could" in why(market, SOLVERS[0])
+    assert f"waiting for verifiers: it needs {SPEC.verifiers}, and 0 could" in reason_not_drawn(market, SOLVERS[0])
     market.submit(SUBMITTER, tasks.Cancel(market.task))
-    assert why(market, SOLVERS[0]) == "the task ended without a solver: cancelled"
+    assert reason_not_drawn(market, SOLVERS[0]) == "the task ended without a solver: cancelled"
 
 
 def test_the_draw_is_given_as_the_reason_only_if_the_worker_took_part_in_it() -> None:
     market = Market(solvers=2).to_assigned()
     drawn, other = market.solver, next(suri for suri in SOLVERS[:2] if suri != market.solver)
-    assert (why(market, drawn), why(market, other)) == ("", BY_LOT)
-    assert "drawn after training" in why(market, VERIFIERS[0])
+    assert (reason_not_drawn(market, drawn), reason_not_drawn(market, other)) == ("", BY_LOT)
+    assert "drawn after training" in reason_not_drawn(market, VERIFIERS[0])
     market.submit(other, workers.SetAsk("solver", 1, 2))
-    assert why(market, other) == LATE
+    assert reason_not_drawn(market, other) == LATE
     market.submit(drawn, tasks.Decline(market.task))
-    assert "declined" in why(market, drawn)
+    assert "declined" in reason_not_drawn(market, drawn)
 
 
 def test_a_task_that_a_verifier_audited_is_not_listed_as_missed() -> None:
     market = Market(verifiers=2, spec=replace(SPEC, verifiers=1)).to_settled()
-    assert sorted(why(market, suri) for suri in VERIFIERS[:2]) == ["", BY_LOT]
+    assert sorted(reason_not_drawn(market, suri) for suri in VERIFIERS[:2]) == ["", BY_LOT]
 
 
 def test_a_verifier_that_declined_is_shown_that_reason() -> None:
     market = Market(verifiers=2, spec=replace(SPEC, verifiers=1)).to_auditing()
     (first,) = market.auditors()
     market.submit(first, proofs.Decline(market.task))
-    assert "declined" in why(market, first)
+    assert "declined" in reason_not_drawn(market, first)

@@ -13,9 +13,9 @@ from solvent.runtime.codec import decode, encode
 from solvent.runtime.dispute.bounds import maximum_moves
 from solvent.runtime.dispute.moves import MAX_MOVE_BYTES, Party
 from solvent.runtime.dispute.records import Evidence, Game, Reason
-from tests.runtime.dispute.toy import Played, Toy, initialisation, long_sums, menagerie, mlp, play_fault
+from tests.runtime.dispute.toy import Played, Toy, all_operators, initialisation, long_sums, mlp, play_fault
 
-MENAGERIE_VALUES = len(menagerie().checked.values)
+MENAGERIE_VALUES = len(all_operators().checked.values)
 
 
 def evidence_of(played: Played, reason: Reason) -> Evidence:
@@ -42,7 +42,7 @@ def test_the_toys_shortcut_gives_the_same_runs_as_a_full_faulty_replay(fault: Fa
 
 @pytest.mark.parametrize("value", range(MENAGERIE_VALUES))
 def test_a_wrong_result_of_any_operator_is_found_at_its_element(value: int) -> None:
-    toy = menagerie()
+    toy = all_operators()
     element = toy.checked.values[value].elements - 1
     played = play_fault(toy, WrongResult(1, value, element, flip_of(toy, value)))
     evidence = evidence_of(played, Reason.WRONG_RESULT)
@@ -71,9 +71,9 @@ def harmful_misreading(toy: Toy, value: int) -> WrongOperand:
 
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["11", "35", "62", "86"])
-@pytest.mark.parametrize("value", [v for v in range(MENAGERIE_VALUES) if menagerie().tracer().operands(1, v, 0, 1)])
+@pytest.mark.parametrize("value", [v for v in range(MENAGERIE_VALUES) if all_operators().tracer().operands(1, v, 0, 1)])
 def test_a_misread_operand_of_any_operator_is_found(value: int) -> None:
-    toy = menagerie()
+    toy = all_operators()
     fault = harmful_misreading(toy, value)
     evidence = evidence_of(play_fault(toy, fault), Reason.WRONG_OPERAND)
     assert (evidence.value, evidence.element) == (value, fault.element)

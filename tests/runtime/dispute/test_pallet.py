@@ -119,7 +119,7 @@ class DisputeMarket(Market):
     def commitment(self, who: str = ALICE, segment: int = 2) -> disputes.Commit:
         return disputes.Commit(self.task, disputes.commitment_of(self.task, segment, SALT, account(who)))
 
-    def revelation(self, segment: int = 2, before: int = 1) -> disputes.Reveal:
+    def reveal_call(self, segment: int = 2, before: int = 1) -> disputes.Reveal:
         """Of the last commitment, or of one before it."""
         return disputes.Reveal(disputes.NEXT_COMMITMENT.get(self.state) - before, segment, SALT)
 
@@ -276,9 +276,9 @@ def test_ineligible_accounts_cannot_open_a_dispute() -> None:
     for segment in (3, 2, 2):
         market.submit(ALICE, market.commitment(segment=segment))
     market.to_hearing()
-    market.reject(ALICE, market.revelation(3, before=3), "UnknownSegment")
-    market.submit(ALICE, market.revelation(before=2))
-    market.reject(ALICE, market.revelation(), "AlreadyDisputed")
+    market.reject(ALICE, market.reveal_call(3, before=3), "UnknownSegment")
+    market.submit(ALICE, market.reveal_call(before=2))
+    market.reject(ALICE, market.reveal_call(), "AlreadyDisputed")
 
 
 def test_a_challenger_without_the_bond_is_refused() -> None:

@@ -173,7 +173,7 @@ def long_sums() -> Toy:
 
 
 @cache
-def menagerie(without: tuple[str, ...] = ()) -> Toy:
+def all_operators(without: tuple[str, ...] = ()) -> Toy:
     """Every operator's example, from two keys and some bytes. Every value is kept, so any fault shows in the end."""
     at = Builder()
     key, noise = at.input("key", "key", "u32", 2), at.input("noise", "noise", "u32", 2)

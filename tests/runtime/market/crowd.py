@@ -23,7 +23,7 @@ from tests.runtime.market.market import BOND, PEOPLE, SHORT, SPEC, SUBMITTER, TO
 from tests.runtime.market.market import SOLVERS as ALL_SOLVERS
 from tests.runtime.market.market import VERIFIERS as ALL_VERIFIERS
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
-from tests.runtime.pallets.tasks.stacked import taking_over
+from tests.runtime.pallets.tasks.stacked import identity_init
 from tests.runtime.pallets.test_groups import keys_for
 from tests.support.chain import CountedChain, account
 
@@ -98,14 +98,14 @@ class Crowd(CountedChain):
         events = self.events()
         self.seen |= {type(event).__name__ for event in events}
         for event in events if self.is_watched else ():
-            self.require_justice(event)
+            self.require_fair_outcome(event)
         return receipts
 
-    def fate(self, *what: object) -> Random:
+    def seeded_random(self, *what: object) -> Random:
         """Dice that fall the same way whenever they are thrown about this."""
         return Random(repr((self.seed, *what)))
 
-    def will(self, suri: str) -> bool:
+    def will_act(self, suri: str) -> bool:
         """Whether somebody does now what is asked of it."""
         return suri in HONEST or self.dice.random() < 0.5
 
@@ -114,7 +114,7 @@ class Crowd(CountedChain):
     def wrong(self, name: bytes) -> frozenset[int]:
         """The segments that end elsewhere than the solver of a task says."""
         task = tasks.require_task(self.state, name)
-        fate = self.fate("wrong", name, task.attempt)
+        fate = self.seeded_random("wrong", name, task.attempt)
         if NAMES[task.solver] in HONEST or fate.random() < 0.3:
             return frozenset()
         segments = range(tasks.first_segment(task.spec), tasks.segment_count(task.spec))
@@ -123,7 +123,7 @@ class Crowd(CountedChain):
     def misstated(self, name: bytes) -> frozenset[int]:
         """The segments that moved the state of a tolerant task by another way than its solver says."""
         task = tasks.require_task(self.state, name)
-        fate = self.fate("misstated", name, task.attempt)
+        fate = self.seeded_random("misstated", name, task.attempt)
         if task.spec.mode == tasks.EXACT or NAMES[task.solver] in HONEST or fate.random() < 0.6:
             return frozenset()
         return frozenset({1 + fate.randrange(tasks.segment_count(task.spec) - 1)})
@@ -131,22 +131,22 @@ class Crowd(CountedChain):
     def is_lost(self, name: bytes) -> bool:
         """Whether the solver of a task never comes back from its training."""
         task = tasks.require_task(self.state, name)
-        return NAMES[task.solver] not in HONEST and self.fate("lost", name, task.attempt).random() < 0.1
+        return NAMES[task.solver] not in HONEST and self.seeded_random("lost", name, task.attempt).random() < 0.1
 
     def withholds(self, name: bytes) -> bool:
         """Whether the solver of a task answers no demand for a state."""
         task = tasks.require_task(self.state, name)
-        return NAMES[task.solver] not in HONEST and self.fate("withholds", name, task.attempt).random() < 0.5
+        return NAMES[task.solver] not in HONEST and self.seeded_random("withholds", name, task.attempt).random() < 0.5
 
     def is_lazy(self, name: bytes, verifier: bytes) -> bool:
         """Whether a verifier has made up its witness."""
         attempt = tasks.require_task(self.state, name).attempt
-        return NAMES[verifier] not in HONEST and self.fate("lazy", name, attempt, verifier).random() < 0.4
+        return NAMES[verifier] not in HONEST and self.seeded_random("lazy", name, attempt, verifier).random() < 0.4
 
     def tensors(self, name: bytes) -> list[bytes]:
         """The root of the only tensor of each state that a solver registers. Now and then the state stands still."""
         task = tasks.require_task(self.state, name)
-        fate = self.fate("tensors", name, task.attempt)
+        fate = self.seeded_random("tensors", name, task.attempt)
         first = self.tensors(task.spec.base)[-1] if task.spec.base else fate.randbytes(32)
         roots = [first, *(fate.randbytes(32) for _ in range(tasks.segment_count(task.spec) - 1))]
         if NAMES[task.solver] not in HONEST and fate.random() < 0.2:
@@ -161,7 +161,7 @@ class Crowd(CountedChain):
 
     # --- what must never happen
 
-    def require_justice(self, event: Any) -> None:
+    def require_fair_outcome(self, event: Any) -> None:
         """Nobody honest loses a dispute, a bond or a stake, and no false proof settles that somebody could refute."""
         kind = type(event).__name__
         if kind == "Slashed" and hasattr(event, "job"):
@@ -176,9 +176,9 @@ class Crowd(CountedChain):
         if kind == "ProfileStood":
             assert event.fit, "the watchman has refuted it"
         if kind == "Settled":
-            self.require_truth(event.task)
+            self.require_true_claims(event.task)
 
-    def require_truth(self, name: bytes) -> None:
+    def require_true_claims(self, name: bytes) -> None:
         """A task has settled: nothing that its solver says exactly is false, and no audit that was paid."""
         task, board = tasks.require_task(self.state, name), proofs.AUDITS.get(self.state, name)
         assert board is not None
@@ -203,17 +203,17 @@ class Crowd(CountedChain):
         """A new task of any kind, for everybody or not; one that continues another where there is a settled one."""
         number, dice = self.number, self.dice
         settled = [name for name, task in tasks.TASKS.items(self.state) if task.status == "settled"]
-        usual = TOLERANT if dice.random() < 0.5 else replace(SPEC, **PROGRAMS)
-        lot = {"audits": dice.randint(1, 4), "verifiers": dice.randint(1, 2), "training_blocks": 20}
-        spec, init, start = replace(usual, salt=number.to_bytes(32, "big"), **lot), encode(init_program()), ()
+        default = TOLERANT if dice.random() < 0.5 else replace(SPEC, **PROGRAMS)
+        drawn = {"audits": dice.randint(1, 4), "verifiers": dice.randint(1, 2), "training_blocks": 20}
+        spec, init, start = replace(default, salt=number.to_bytes(32, "big"), **drawn), encode(init_program()), ()
         if settled and dice.random() < 0.7:
             base = dice.choice(settled)
             root = tasks.require_task(self.state, base).final_root
-            takes = taking_over(training_program())
+            takes = identity_init(training_program())
             init, named = (encode(takes), checked(takes).root) if number % 2 else (b"", b"")
             spec, start = replace(spec, init_program=named, base=base, start=root), (self.tensors(base)[-1],)
         submission = tasks.Submit(encode(spec), encode(training_program()), init, start)
-        if self.fate("readers", number).random() < 0.6:
+        if self.seeded_random("readers", number).random() < 0.6:
             return SUBMITTER, submission
         counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, workers.parameters(self.state)))
         return SUBMITTER, tasks.SubmitFor(counted, "", keys_for(*READERS), (), public_key(SECRET))

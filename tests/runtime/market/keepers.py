@@ -19,7 +19,7 @@ FORGED = bytes(16)
 """What dishonest solvers have holders keep in place of a tensor."""
 
 
-def keepers(crowd: Crowd) -> Iterator[Act]:
+def availability_calls(crowd: Crowd) -> Iterator[Act]:
     """All that is asked of people now about what somebody must keep."""
     for name, task in crowd.live():
         is_waiting = blobs.is_on(crowd.state) and task.status in ("profiling", "pooled")
@@ -34,7 +34,7 @@ def receipts(crowd: Crowd) -> Iterator[Act]:
     for name, placement in blobs.PLACEMENTS.items(crowd.state):
         for seat in placement.seats:
             who = NAMES[seat.holder]
-            if not seat.signed and crowd.will(who):
+            if not seat.signed and crowd.will_act(who):
                 yield who, blobs.SignReceipt(name)
 
 
@@ -49,7 +49,7 @@ def demands(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
     for key, demand in disputes.DEMANDS.items(crowd.state):
         is_due = key.task == name and demand.open and not demand.answered and demand.attempt == task.attempt
         who = NAMES[task.solver] if is_due else ""
-        if who and not crowd.withholds(name) and crowd.will(who):
+        if who and not crowd.withholds(name) and crowd.will_act(who):
             yield who, answer(crowd, key, who)
         if key.task == name and demand.attempt == task.attempt and is_forged(crowd, demand):
             proof = vrf.prove(SECRET, part_input(demand.placement, 0, 0))
@@ -61,7 +61,7 @@ def answer(crowd: Crowd, key: disputes.DemandKey, who: str) -> Record:
     tensors = (crowd.tensors(key.task)[key.segment - 1],)
     if not groups.is_closed(crowd.state, key.task):
         return disputes.PlaceState(key.task, key.segment, tensors)
-    sealed = crowd.fate("sealed", key).randbytes(32) if who in HONEST else tensor_root(FORGED)
+    sealed = crowd.seeded_random("sealed", key).randbytes(32) if who in HONEST else tensor_root(FORGED)
     return disputes.PlaceSealed(key.task, key.segment, tensors, (sealed,), public_key(SECRET))
 
 

@@ -11,15 +11,15 @@ from solvent.runtime.pallets.proofs import Audit, Board
 from solvent.runtime.pallets.tasks import Task
 from tests.runtime.market import referee
 from tests.runtime.market.crowd import FALSE, HONEST, NAMES, OTHERS, SALT, SUBMITTER, WATCHMAN, Act, Crowd
-from tests.runtime.market.keepers import keepers
+from tests.runtime.market.keepers import availability_calls
 from tests.runtime.market.market import TOKEN, checked, forcing_of, secret_of
 from tests.runtime.market.profilers import is_false as is_false_profile
 from tests.runtime.market.profilers import profilers
-from tests.runtime.market.tolerant import FAR, NEAR, figures, training_program
+from tests.runtime.market.tolerant import FAR, NEAR, pack_distances, training_program
 from tests.support.chain import account
 
 
-def everybody(crowd: Crowd) -> Iterator[Act]:
+def due_calls(crowd: Crowd) -> Iterator[Act]:
     """All that is asked of people now."""
     for name, task in crowd.live():
         yield from submitter(crowd, name, task)
@@ -28,13 +28,13 @@ def everybody(crowd: Crowd) -> Iterator[Act]:
         if board is None:
             continue
         for place, audit in enumerate(board.audits):
-            if crowd.will(NAMES[audit.verifier]):
+            if crowd.will_act(NAMES[audit.verifier]):
                 yield from verifier(crowd, name, task, board, place, audit)
             yield from betting(crowd, name, board, place, audit)
         yield from challengers(crowd, name, task, board)
-    yield from keepers(crowd)
+    yield from availability_calls(crowd)
     yield from profilers(crowd)
-    yield from court(crowd)
+    yield from dispute_calls(crowd)
 
 
 # --- submitter, solvers and verifiers
@@ -52,7 +52,7 @@ def submitter(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
 
 def solver(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
     who = NAMES.get(task.solver)
-    if who is None or not crowd.will(who):
+    if who is None or not crowd.will_act(who):
         return
     if task.status == "assigned":
         yield who, tasks.Accept(name)
@@ -118,9 +118,9 @@ def finding(crowd: Crowd, name: bytes, task: Task, audit: Audit) -> Record:
 
 def report(crowd: Crowd, name: bytes, who: str, segment: int, is_wrong: bool) -> reports.Submit:
     roots = crowd.tensors(name)
-    end = crowd.fate("replay", name, segment).randbytes(32) if is_wrong else roots[segment]
+    end = crowd.seeded_random("replay", name, segment).randbytes(32) if is_wrong else roots[segment]
     noisy = ((bytes([1]) * 32,), (bytes([2]) * 32,))
-    measured = figures(FAR if is_wrong else NEAR)
+    measured = pack_distances(FAR if is_wrong else NEAR)
     return reports.Submit(
         name, secret_of(who), segment, (roots[segment - 1],), (roots[segment],), (end,), noisy, measured
     )
@@ -168,7 +168,7 @@ def challengers(crowd: Crowd, name: bytes, task: Task, board: Board) -> Iterator
     if board.phase == "hearing":
         for number, one in made:
             who = NAMES[one.challenger]
-            if crowd.will(who):
+            if crowd.will_act(who):
                 yield who, crowd.hidden[one.commitment](number)
 
 
@@ -184,7 +184,7 @@ def betting(crowd: Crowd, name: bytes, board: Board, place: int, audit: Audit) -
         yield WATCHMAN, jackpot.Commit(name, audit.verifier, hidden)
     if board.phase == "revealing" and found and found.exposed:
         for who in sealed:
-            if crowd.will(who):
+            if crowd.will_act(who):
                 yield who, jackpot.Reveal(name, audit.verifier, true if who == WATCHMAN else FALSE, SALT, 0)
 
 
@@ -202,17 +202,17 @@ def is_false(crowd: Crowd, found: disputes.Dispute) -> bool:
     if found.kind == disputes.WITNESS:
         return crowd.is_lazy(found.task, found.defender)
     key = reports.ReportKey(found.task, found.attempt, found.defender, found.segment)
-    said = reports.REPORTS.get(crowd.state, key)
-    assert said is not None
-    return found.part == 0 and said.passed == (found.segment in crowd.wrong(found.task))
+    posted = reports.REPORTS.get(crowd.state, key)
+    assert posted is not None
+    return found.part == 0 and posted.passed == (found.segment in crowd.wrong(found.task))
 
 
-def court(crowd: Crowd) -> Iterator[Act]:
+def dispute_calls(crowd: Crowd) -> Iterator[Act]:
     """Games end when they end. Those in which the defender says nothing are left to its clock."""
     for number, found in disputes.DISPUTES.items(crowd.state):
         if found.status != "open" or (crowd.dice.random() < 0.7 and found.deadline > crowd.number + 8):
             continue
-        fate = crowd.fate("court", number)
+        fate = crowd.seeded_random("court", number)
         answers = [NAMES[who] in HONEST or fate.random() < 0.7 for who in (found.defender, found.challenger)]
         if not answers[0]:
             continue
@@ -224,7 +224,7 @@ def court(crowd: Crowd) -> Iterator[Act]:
 # --- everybody else
 
 
-def mischief(crowd: Crowd) -> Act:
+def random_call(crowd: Crowd) -> Act:
     """Something that somebody might try at any time."""
     dice, who = crowd.dice, crowd.dice.choice(OTHERS)
     live = [name for name, _ in crowd.live()]

@@ -10,7 +10,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes, profiles, system, tasks
 from solvent.runtime.pallets.profiles import Profile, ProfileKey
 from tests.runtime.market.crowd import HONEST, NAMES, OTHERS, SALT, WATCHMAN, Act, Crowd
-from tests.runtime.market.tolerant import FAR, NEAR, figures
+from tests.runtime.market.tolerant import FAR, NEAR, pack_distances
 from tests.support.chain import account
 
 
@@ -18,12 +18,12 @@ def profilers(crowd: Crowd) -> Iterator[Act]:
     """All that is asked of people now about profiles."""
     for key, profile in profiles.PROFILES.items(crowd.state):
         who = NAMES[key.verifier]
-        if profile.status == "drawn" and crowd.will(who):
+        if profile.status == "drawn" and crowd.will_act(who):
             yield who, profiles.Accept(key.task)
-        elif profile.status == "opened" and crowd.will(who):
+        elif profile.status == "opened" and crowd.will_act(who):
             yield who, measurement(crowd, key)
         elif profile.status == "reported":
-            yield from doubters(crowd, key, profile)
+            yield from profile_challengers(crowd, key, profile)
 
 
 def measurement(crowd: Crowd, key: ProfileKey) -> Record:
@@ -32,10 +32,10 @@ def measurement(crowd: Crowd, key: ProfileKey) -> Record:
     spec = tasks.require_task(crowd.state, key.task).spec
     start = crowd.tensors(spec.base)[-1] if spec.base else bytes(32)
     roots = tuple((bytes([number]) * 32,) for number in range(4))
-    return profiles.Submit(key.task, (start,), roots[0], roots[1:], figures(NEAR if is_true else FAR))
+    return profiles.Submit(key.task, (start,), roots[0], roots[1:], pack_distances(NEAR if is_true else FAR))
 
 
-def doubters(crowd: Crowd, key: ProfileKey, profile: Profile) -> Iterator[Act]:
+def profile_challengers(crowd: Crowd, key: ProfileKey, profile: Profile) -> Iterator[Act]:
     """The watchman commits to a challenge of what is false, others to anything; then they open it, or not."""
     finding = profiles.FINDINGS.get(crowd.state, key)
     assert finding is not None
@@ -50,7 +50,7 @@ def doubters(crowd: Crowd, key: ProfileKey, profile: Profile) -> Iterator[Act]:
         if is_new and who != NAMES[key.verifier]:
             yield who, profiles.Commit(key.task, hidden)
     for number, one in made if 0 < profile.heard <= system.finalized(crowd.state, crowd.number) else ():
-        if crowd.will(NAMES[one.challenger]):
+        if crowd.will_act(NAMES[one.challenger]):
             yield NAMES[one.challenger], crowd.hidden[one.commitment](number)
 
 

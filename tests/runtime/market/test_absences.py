@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, 
 from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
 from tests.runtime.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
-from tests.runtime.market.test_takeover import take_over
+from tests.runtime.market.test_takeover import upgrade_from_version_1
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
 from tests.support.chain import account
 
@@ -174,7 +174,7 @@ def test_a_solver_that_was_training_at_the_upgrade_still_repays_the_profile() ->
     market.to_pooled()
     profile = sum(payment.amount for payment in market.record.payments)
     market.to_training()
-    take_over(market)
+    upgrade_from_version_1(market)
     before = market.owned("//Submitter")
     market.until("pooled")
     (penalty,) = (slash.amount for slash in market.record.slashes)

@@ -11,7 +11,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes, proofs, reports, tasks, workers
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS
 from tests.runtime.market.tolerant import FAR, NEAR, Tolerant
-from tests.runtime.pallets.test_reports import challenge, revelation
+from tests.runtime.pallets.test_reports import challenge, reveal_call
 
 
 def useful_act(market: Tolerant, kind: int) -> tuple[str, Record] | None:
@@ -47,7 +47,7 @@ def odd_act(market: Tolerant, who: str, kind: int) -> tuple[str, Record] | None:
     number = disputes.NEXT_COMMITMENT.get(market.state)
     acts: list[Record] = [
         challenge(market, who, verifier, segment, kind % 4),
-        revelation(market, verifier, segment, kind % 4, max(number - 1, 0)),
+        reveal_call(market, verifier, segment, kind % 4, max(number - 1, 0)),
         market.contest(verifier, segment, kind % 4),
         market.report(verifier, segment),
     ]

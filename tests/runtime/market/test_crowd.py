@@ -23,7 +23,7 @@ from solvent.runtime.parameters import PARTS
 from tests.runtime.market import referee
 from tests.runtime.market.crowd import LAG, Crowd, heights
 from tests.runtime.market.keepers import receipts
-from tests.runtime.market.people import everybody, mischief
+from tests.runtime.market.people import due_calls, random_call
 from tests.support.finality import finalized_by
 
 QUEUES = (
@@ -50,10 +50,10 @@ def play(seed: int, blocks: int) -> Crowd:
     room = system.parameters(crowd.state).block.normal_share
     for number in range(blocks):
         if number % STRETCH == 0:
-            is_full = crowd.fate("full", number).random() < 0.4
+            is_full = crowd.seeded_random("full", number).random() < 0.4
             crowd.narrow_blocks(normal_share=PARTS if is_full else room)
-        odd = [mischief(crowd) for _ in range(crowd.dice.randrange(3))]
-        crowd.author(*everybody(crowd), *odd)
+        odd = [random_call(crowd) for _ in range(crowd.dice.randrange(3))]
+        crowd.author(*due_calls(crowd), *odd)
     crowd.narrow_blocks(normal_share=room)
     crowd.is_watched = False
     for _ in range(600):
@@ -99,7 +99,7 @@ def test_in_a_random_market_no_honest_player_loses_and_no_checked_lie_settles(se
 
 
 @functools.cache
-def told_to(seed: int) -> frozenset[str]:
+def events_of(seed: int) -> frozenset[str]:
     """The events that a longer crowd meets with. Each crowd is run once, whoever asks first."""
     return frozenset(run(seed, 200).seen)
 
@@ -107,7 +107,7 @@ def told_to(seed: int) -> frozenset[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", MANY)
 def test_a_longer_random_market_keeps_the_same_invariants(seed: int) -> None:
-    assert "Settled" in told_to(seed)
+    assert "Settled" in events_of(seed)
 
 
 @pytest.mark.slow
@@ -115,8 +115,8 @@ def test_a_longer_random_market_keeps_the_same_invariants(seed: int) -> None:
 def test_many_random_markets_cover_the_markets_events() -> None:
     """Some events take a rare coincidence, so more crowds are run as long as one is missing."""
     pallets = (tasks, profiles, proofs, disputes, reports, jackpot)
-    told = {name for pallet in pallets for name in pallet.PALLET.events}
-    missing = told - {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}  # no crowd aims at these
+    declared = {name for pallet in pallets for name in pallet.PALLET.events}
+    missing = declared - {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}  # no crowd aims at these
     for seed in range(MANY.start, MANY.start + 4 * len(MANY)):
-        missing -= told_to(seed) if missing else set()
+        missing -= events_of(seed) if missing else set()
     assert not missing

@@ -116,7 +116,7 @@ class Market(PalletMarket):
         return [dispute.status for _, dispute in disputes.DISPUTES.items(self.state)]
 
 
-def without_means(market: Market, name: str, has_proxy: bool, plan: TaskPlan, **strategies: str) -> bytes:
+def without_funds(market: Market, name: str, has_proxy: bool, plan: TaskPlan, **strategies: str) -> bytes:
     """Submit a task whose worker ``name`` has no free balance, or a proxy whose cap is used up once it is drawn."""
     if has_proxy:
         market.use_proxy(name, cap=BOND)
@@ -139,7 +139,7 @@ with_and_without_proxy = pytest.mark.parametrize("has_proxy", [False, True], ids
 @with_and_without_proxy
 def test_a_solver_without_funds_answers_every_free_demand_at_no_cost(has_proxy: bool) -> None:
     with Market() as market:
-        task = without_means(market, SOLVER, has_proxy, WIDE)
+        task = without_funds(market, SOLVER, has_proxy, WIDE)
         market.to_window(task)
         before = market.wealth(SOLVER)
         own_calls = market.tab(SOLVER, task).calls
@@ -157,7 +157,7 @@ def test_a_solver_without_funds_wins_many_disputes_at_once(has_proxy: bool) -> N
     with Market() as market:
         for name in STRANGERS:
             market.join(name, "whistleblower", "accuse")
-        task = without_means(market, SOLVER, has_proxy, PLAN)
+        task = without_funds(market, SOLVER, has_proxy, PLAN)
         market.run(lambda: market.list_outcomes().count("open") >= len(STRANGERS))
         market.run_until(task, "settled")
         assert set(market.list_outcomes()) == {disputes.DEFENDER_WON}
@@ -172,7 +172,7 @@ def test_the_moves_of_one_false_accusation_leave_a_solver_the_credit_to_contest_
     accusers = (VERIFIER, STRANGERS[0])
     with Market(disputes={"bond": TOKEN // 100, "replay_share": 0}) as market:
         market.verifier(STRANGERS[0], bond=BOND)
-        task = without_means(market, SOLVER, True, plan)
+        task = without_funds(market, SOLVER, True, plan)
         for name in accusers:
             worker = market.workers[name]
             assert isinstance(worker, Verifier)
@@ -185,7 +185,7 @@ def test_the_moves_of_one_false_accusation_leave_a_solver_the_credit_to_contest_
 def test_a_solver_whose_note_of_a_contest_is_lost_does_not_contest_again(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = TaskPlan(segments=1, interval=2, audits=1, fee=TOKEN, mode=tasks.TOLERANT, training_blocks=500)
     with Market() as market:
-        task = without_means(market, SOLVER, False, plan)
+        task = without_funds(market, SOLVER, False, plan)
         verifier = market.workers[VERIFIER]
         verifier.auditor = Auditor(verifier.session, partial(erring_runner, bit=30))
         notebook = market.workers[SOLVER].auditor.notebook
@@ -244,7 +244,7 @@ def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> No
 @pytest.mark.parametrize("solver", ["corrupt", "withhold"])
 def test_a_verifier_without_funds_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
     with Market() as market:
-        task = without_means(market, VERIFIER, has_proxy, PLAN, solver=solver)
+        task = without_funds(market, VERIFIER, has_proxy, PLAN, solver=solver)
         market.run(lambda: account(SOLVER) in market.slashes(task))
         assert market.list_outcomes() == ([disputes.CHALLENGER_WON] if solver == "corrupt" else [])
         assert account(VERIFIER) not in market.slashes(task)
@@ -254,7 +254,7 @@ def test_a_verifier_without_funds_demands_states_and_refutes_a_false_proof(has_p
 @with_and_without_proxy
 def test_a_verifier_without_funds_audits_and_pays_its_tab_from_its_pay(has_proxy: bool) -> None:
     with Market() as market:
-        task = without_means(market, VERIFIER, has_proxy, PLAN)
+        task = without_funds(market, VERIFIER, has_proxy, PLAN)
         market.to_window(task)
         before = market.wealth(VERIFIER)
         owed = market.tab(VERIFIER, task).calls
@@ -331,7 +331,7 @@ def test_a_whistleblower_that_has_only_its_bond_reveals_and_wins() -> None:
 
 def test_a_restarted_worker_that_cannot_pay_for_its_new_offer_does_its_duties() -> None:
     with Market() as market:
-        task = without_means(market, SOLVER, False, PLAN)
+        task = without_funds(market, SOLVER, False, PLAN)
         market.to_window(task)
         market.solver(SOLVER, price=2, bond=BOND)
         market.demand_all(task, segments=1)
@@ -416,7 +416,7 @@ def test_a_challenger_that_wins_has_paid_for_all_moves(bond: int) -> None:
 def test_a_cheat_without_funds_contests_a_true_report_only_while_its_reserve_pays_for_that() -> None:
     plan = TaskPlan(segments=1, interval=2, audits=1, fee=7 * TOKEN, mode=tasks.TOLERANT, training_blocks=500)
     with Market() as market:
-        task = without_means(market, SOLVER, True, plan)
+        task = without_funds(market, SOLVER, True, plan)
         market.set_conduct(SOLVER, trains=False, filter=drop_contests)
         market.run(lambda: bool(market.sent(reports.Submit)))
 
@@ -445,7 +445,7 @@ def drop_contests(_: str, call: Record) -> Record | None:
 def demanded() -> Iterator[tuple[Market, disputes.PlaceState]]:
     """A solver without a free balance, and the answer that it owes."""
     with Market() as market:
-        task = without_means(market, SOLVER, False, PLAN)
+        task = without_funds(market, SOLVER, False, PLAN)
         market.to_window(task)
         market.chain.step([(SUBMITTER, disputes.DemandState(task, 1, b""))])
         with market.chain.block():
@@ -548,7 +548,7 @@ def test_a_tab_is_limited_and_is_paid_from_the_bond_by_a_worker_that_earns_nothi
 
 def test_a_tab_does_not_raise_what_a_stolen_key_costs_after_it_is_revoked() -> None:
     with Market() as market:
-        task = without_means(market, VERIFIER, True, PLAN._replace(price_limit=1, fee=0), verifier="accuse")
+        task = without_funds(market, VERIFIER, True, PLAN._replace(price_limit=1, fee=0), verifier="accuse")
         key = caps.find(market.state, account(VERIFIER), caps.WORK)
         assert key is not None
         before = market.wealth(VERIFIER) + key.lost
@@ -635,7 +635,7 @@ def test_on_version_4_a_solver_counts_the_demands_of_verifiers_that_leave_and_ar
 @with_and_without_proxy
 def test_demands_for_48_states_of_800_tensors_cost_their_solver_nothing(has_proxy: bool) -> None:
     with Market() as market:
-        task = without_means(market, SOLVER, has_proxy, PLAN._replace(segments=48, tensors=800))
+        task = without_funds(market, SOLVER, has_proxy, PLAN._replace(segments=48, tensors=800))
         market.to_window(task)
         coalition = (SUBMITTER, STRANGERS[0])
         before = {name: market.wealth(name) for name in (SOLVER, *coalition)}

@@ -37,7 +37,7 @@ from solvent.runtime.vm.program import Program
 from tests.runtime.market import referee
 from tests.runtime.market.crowd import PROGRAMS, READERS, SECRET, SOLVERS, VERIFIERS, Act, Crowd
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN
-from tests.runtime.market.people import everybody, mischief
+from tests.runtime.market.people import due_calls, random_call
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.runtime.pallets.test_groups import keys_for
@@ -226,7 +226,7 @@ def _referee() -> Iterator[None]:
 
 
 def workers_act(crowd: Fork) -> list[Act]:
-    return list(everybody(crowd))
+    return list(due_calls(crowd))
 
 
 def rich_market(has_holders: bool) -> Fork:
@@ -271,7 +271,7 @@ def test_an_extreme_task_is_refused_or_handled(kind: str, has_holders: bool) -> 
 def test_extreme_calls_about_running_tasks_are_refused_or_handled() -> None:
     crowd, seen = rich_market(has_holders=True), set[type]()
     for _ in range(150):
-        acts = [*everybody(crowd), mischief(crowd)]
+        acts = [*due_calls(crowd), random_call(crowd)]
         training = [(name, task) for name, task in crowd.live() if task.status == "training"]
         beats = [(who, tasks.Heartbeat(name, 1, 2)) for name, _ in training for who in SOLVERS]
         for who, call in (*acts, *beats):

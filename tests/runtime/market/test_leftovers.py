@@ -14,7 +14,7 @@ from tests.runtime.market.market import SUBMITTER, WHISTLEBLOWERS, Market
 from tests.runtime.market.tolerant import SEGMENTS, Tolerant, tensor
 from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket
 from tests.runtime.pallets.proofs.test_outcomes import open_dispute, win
-from tests.runtime.pallets.test_profiles import ANNA, BERT, SALT, challenge, revelation, to_hearing
+from tests.runtime.pallets.test_profiles import ANNA, BERT, SALT, challenge, reveal_call, to_hearing
 from tests.support.chain import account
 
 
@@ -47,15 +47,15 @@ def test_a_commitment_about_a_profile_opens_no_dispute_about_the_next_one() -> N
     market = Tolerant()
     to_hearing(market, (ANNA, 0), (BERT, 0))
     delay_forfeits(market)
-    market.submit(ANNA, revelation(market, 0, 0))
+    market.submit(ANNA, reveal_call(market, 0, 0))
     market.until_event(profiles.ProfileRefuted, 100)
     market.let_profile()
     market.submit(market.profiler, market.profile())
     market.submit(BERT, challenge(market, BERT, 0))
     while not 0 < market.found_profile(market.profiler).heard <= market.number:
         market.skip(1)
-    market.reject(BERT, revelation(market, 1, 0), "WrongTime")
-    market.submit(BERT, revelation(market, 2, 0))
+    market.reject(BERT, reveal_call(market, 1, 0), "WrongTime")
+    market.submit(BERT, reveal_call(market, 2, 0))
 
 
 def test_a_report_that_is_not_of_the_current_audit_cannot_be_disputed() -> None:

@@ -11,7 +11,7 @@ from tests.support.chain import account, pallet_of
 ANNA = WHISTLEBLOWERS[0]
 
 
-def has_room(market: Market, suri: str, args: Record) -> bool:
+def has_reserved_space(market: Market, suri: str, args: Record) -> bool:
     """Whether a call may use the reserved share; nobody else's may, with the same words."""
     definition = pallet_of(args).call_of(args)
     assert not definition.is_operational(market.state, account(SUBMITTER), args)
@@ -21,25 +21,31 @@ def has_room(market: Market, suri: str, args: Record) -> bool:
 def test_a_solver_finds_block_space_to_accept_its_task_and_to_register_its_proof_while_that_is_due() -> None:
     market = Market().to_assigned()
     accept, register = tasks.Accept(market.task), market.registration()
-    assert (has_room(market, market.solver, accept), has_room(market, market.solver, register)) == (True, False)
+    assert (has_reserved_space(market, market.solver, accept), has_reserved_space(market, market.solver, register)) == (
+        True,
+        False,
+    )
     market.submit(market.solver, accept)
-    assert (has_room(market, market.solver, accept), has_room(market, market.solver, register)) == (False, True)
+    assert (has_reserved_space(market, market.solver, accept), has_reserved_space(market, market.solver, register)) == (
+        False,
+        True,
+    )
 
 
 def test_a_drawn_verifier_finds_block_space_to_accept_its_audit() -> None:
     market = Market().to_auditing()
     verifier = market.auditors("drawn")[0]
     accept = proofs.AcceptAudit(market.task, SALT, SALT)
-    assert has_room(market, verifier, accept)
+    assert has_reserved_space(market, verifier, accept)
     market.accept_audit(verifier)
-    assert not has_room(market, verifier, accept)
+    assert not has_reserved_space(market, verifier, accept)
 
 
 def test_accepting_and_challenging_a_profile_are_operational_calls_when_due() -> None:
     market = Tolerant().to_sought()
     while not list(profiles.PROFILES.items(market.state)):
         market.skip(1)
-    assert has_room(market, market.profiler, profiles.Accept(market.task))
+    assert has_reserved_space(market, market.profiler, profiles.Accept(market.task))
     market = Tolerant().to_profiling()
     doubt = profiles.Commit(market.task, SALT)
     definition = profiles.PALLET.calls["commit"]

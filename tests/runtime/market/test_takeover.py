@@ -24,7 +24,7 @@ STAGES: list[Callable[[Market], Market]] = [
 ]
 
 
-def take_over(market: Market, change: Callable[[State], None] = lambda state: None) -> None:
+def upgrade_from_version_1(market: Market, change: Callable[[State], None] = lambda state: None) -> None:
     """Let the chain have run under version 1 until now."""
     state = market.state
     change(state)
@@ -54,7 +54,7 @@ def finish(market: Market) -> None:
 def test_a_task_settles_whatever_its_stage_at_the_upgrade(drive: Callable[[Market], Market]) -> None:
     market = Market(verdict_blocks=12, audit_acceptance_blocks=12)
     drive(market)
-    take_over(market)
+    upgrade_from_version_1(market)
     finish(market)
     assert not market.record.slashes
 
@@ -69,7 +69,7 @@ def test_verifiers_whose_secrets_are_due_get_the_deadline_of_the_new_runtime() -
         end = system.CLOCK.get(state) + workers.parameters(state).reveal_blocks
         proofs.AUDITS.put(state, market.task, replace(market.board, window=end))
 
-    take_over(market, shorten)
+    upgrade_from_version_1(market, shorten)
     market.skip(8)
     market.submit(market.verifier, market.exposure(market.verifier))
     market.until("settled")

@@ -58,7 +58,7 @@ def tensor(label: str) -> bytes:
     return hash_tagged(b"test:tensor", label.encode())
 
 
-def figures(distance: float, noise: float = 1e-6) -> bytes:
+def pack_distances(distance: float, noise: float = 1e-6) -> bytes:
     """What a comparison leaves of one tensor and the whole state: they moved by 1, and ended so far off, squared."""
     return pack("<8f", *(1.0, distance, noise, noise) * 2)
 
@@ -94,7 +94,7 @@ class Tolerant(Market):
             claimed=(tensor(f"end {segment}"),),
             replayed=(tensor(f"{end} {segment}"),),
             noisy=((tensor(f"{end} {segment} noisy1"),), (tensor(f"{end} {segment} noisy2"),)),
-            figures=figures(distance),
+            figures=pack_distances(distance),
         )
 
     def report_all(self, verifier: str) -> None:

@@ -21,10 +21,10 @@ class ClaimedMagnitudesMarket(Tolerant):
     """A solver says something else than that all segments moved alike."""
 
     __test__ = False
-    told: tuple[int, ...] = tuple(map(bits, (3.0, 2.0, 9.0, 2.5)))
+    claimed: tuple[int, ...] = tuple(map(bits, (3.0, 2.0, 9.0, 2.5)))
 
     def magnitudes(self) -> tuple[int, ...]:
-        return self.told
+        return self.claimed
 
 
 def test_every_verifier_audits_the_segment_of_the_largest_magnitude_besides_those_that_it_draws() -> None:
@@ -53,14 +53,14 @@ words = st.one_of(st.sampled_from((0, bits(1.0), INFINITY, NAN, NEGATIVE, 2**32 
 
 @given(st.lists(words, min_size=1, max_size=40), st.integers(0, 4), st.integers(0, 40))
 def test_the_largest_of_any_magnitudes_are_found_and_no_more_than_are_paid_for(
-    told: list[int], largest: int, refuted: int
+    claimed: list[int], largest: int, refuted: int
 ) -> None:
-    found = find_largest(told, largest)
-    assert len(found) == min(largest, len(told))
-    left = [number for place, number in enumerate(told, 1) if place not in found]
-    assert all(told[place - 1] >= other for place in found for other in left)
-    checkpoints = tuple(number.to_bytes(32, "big") for number in range(len(told) + 1))
-    proof = proofs.Proof(bytes(32), 1, bytes(32), checkpoints, tuple(told), bytes(32), 1)
+    found = find_largest(claimed, largest)
+    assert len(found) == min(largest, len(claimed))
+    left = [number for place, number in enumerate(claimed, 1) if place not in found]
+    assert all(claimed[place - 1] >= other for place in found for other in left)
+    checkpoints = tuple(number.to_bytes(32, "big") for number in range(len(claimed) + 1))
+    proof = proofs.Proof(bytes(32), 1, bytes(32), checkpoints, tuple(claimed), bytes(32), 1)
     required = required_segments(proof, largest, refuted)
     assert required == tuple(sorted({*found, refuted} - {0}))
 
@@ -75,7 +75,7 @@ def commitment(market: Tolerant, who: str, segment: int) -> Record:
     return disputes.Commit(market.task, disputes.commitment_of(market.task, segment, SALT, account(who)))
 
 
-def revelation(segment: int, number: int = 0) -> magnitudes.Reveal:
+def reveal_call(segment: int, number: int = 0) -> magnitudes.Reveal:
     """Of the states that the solver has registered."""
     return magnitudes.Reveal(number, segment, SALT, (tensor(f"end {segment - 1}"),), (tensor(f"end {segment}"),))
 
@@ -87,7 +87,7 @@ def test_refuting_a_magnitude_voids_the_proof_and_penalizes_no_verifier() -> Non
     fees = {one: market.audit(one).gas * market.spec.price_limit for one in verifiers}
     market.submit(ANNA, commitment(market, ANNA, segment))
     market.to_exposed()
-    market.submit(ANNA, revelation(segment))
+    market.submit(ANNA, reveal_call(segment))
     poor, before = market.owned(solver), {one: market.owned(one) for one in (ANNA, *verifiers)}
     assert (market.dispute().kind, market.dispute().defender) == (disputes.MAGNITUDE, account(solver))
     assert market.record.status == "disputed"
@@ -105,7 +105,7 @@ def test_a_challenger_of_a_true_magnitude_pays_the_solver_and_the_task_settles()
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     market.submit(BERT, commitment(market, BERT, 2))
     market.to_exposed()
-    market.submit(BERT, revelation(2))
+    market.submit(BERT, reveal_call(2))
     market.answer()
     rich, bond = market.owned(market.solver), market.dispute().bond
     assert market.until_decided().status == "defender_won"
@@ -118,7 +118,7 @@ def test_a_verifier_may_challenge_what_its_report_does_not_cover() -> None:
     verifier = market.auditors()[0]
     market.submit(verifier, commitment(market, verifier, 4))
     market.to_exposed()
-    market.submit(verifier, revelation(4))
+    market.submit(verifier, reveal_call(4))
     assert market.until_decided().status == "challenger_won"
     market.skip(1)
     assert market.record.status == "pooled"
@@ -131,11 +131,11 @@ def test_only_magnitudes_of_registered_states_are_disputed() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     for segment in (0, 2, 5):
         market.submit(ANNA, commitment(market, ANNA, segment))
-    good = revelation(2, 1)
+    good = reveal_call(2, 1)
     market.reject(ANNA, good, "NotHeardYet")
     market.to_exposed()
-    market.reject(ANNA, replace(revelation(2, 0), segment=0), "UnknownSegment")
-    market.reject(ANNA, replace(revelation(2, 2), segment=5), "UnknownSegment")
+    market.reject(ANNA, replace(reveal_call(2, 0), segment=0), "UnknownSegment")
+    market.reject(ANNA, replace(reveal_call(2, 2), segment=5), "UnknownSegment")
     market.reject(BERT, good, "UnknownCommitment")
     market.reject(ANNA, replace(good, segment=3), "WrongRevelation")
     for wrong in ((), (tensor("another"),), good.start * 2):

@@ -126,7 +126,7 @@ def challenge(market: Tolerant, who: str, part: int) -> profiles.Commit:
     return profiles.Commit(market.task, hidden)
 
 
-def revelation(market: Tolerant, number: int, part: int) -> profiles.Reveal:
+def reveal_call(market: Tolerant, number: int, part: int) -> profiles.Reveal:
     return profiles.Reveal(number, account(market.profiler), part, SALT)
 
 
@@ -148,9 +148,9 @@ def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_
     market = Tolerant()
     liar = to_hearing(market, (ANNA, 5), noise=noise)
     lock = market.worker(liar).locked
-    market.reject(BERT, revelation(market, 0, 5), "UnknownCommitment")
-    market.reject(ANNA, revelation(market, 0, 4), "WrongRevelation")
-    market.submit(ANNA, revelation(market, 0, 5))
+    market.reject(BERT, reveal_call(market, 0, 5), "UnknownCommitment")
+    market.reject(ANNA, reveal_call(market, 0, 4), "WrongRevelation")
+    market.submit(ANNA, reveal_call(market, 0, 5))
     before, dispute = market.owned(ANNA), market.dispute()
     assert (dispute.kind, dispute.part, dispute.defender) == ("profile", 5, account(liar))
     event = market.until_event(profiles.ProfileRefuted)
@@ -170,7 +170,7 @@ def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_
 def test_an_honest_verifier_keeps_the_bond_of_its_challenger_and_the_task_waits_for_that() -> None:
     market = Tolerant()
     verifier = to_hearing(market, (ANNA, 1))
-    market.submit(ANNA, revelation(market, 0, 1))
+    market.submit(ANNA, reveal_call(market, 0, 1))
     market.answer()
     before, bond, fee = market.owned(verifier), market.dispute().bond, market.record.estimate.profile_fee
     while market.record.status == "profiling":
@@ -186,7 +186,7 @@ def test_challengers_that_refute_a_profile_share_the_reward_and_one_that_never_r
     liar = to_hearing(market, (ANNA, 2), (BERT, 0), (others[0], 2), (others[1], 3))
     lock = market.worker(liar).locked
     for number, who, part in ((1, BERT, 0), (0, ANNA, 2), (2, others[0], 2)):
-        market.submit(who, revelation(market, number, part))
+        market.submit(who, reveal_call(market, number, part))
     poor = market.owned(others[1])
     event = market.until_event(profiles.ProfileRefuted, 100)
     assert (set(event.winners), event.share) == ({account(one) for one in (ANNA, BERT, others[0])}, lock // 8)
@@ -204,7 +204,7 @@ def test_a_commitment_that_nobody_opens_holds_a_task_up_for_the_hearing_only() -
         market.skip(1)
     assert market.number == heard + 1
     assert market.record.status == "pooled"
-    market.reject(ANNA, revelation(market, 0, 0), "UnknownCommitment")
+    market.reject(ANNA, reveal_call(market, 0, 0), "UnknownCommitment")
     assert market.found_profile(verifier).status == "stood"
 
 
@@ -219,9 +219,9 @@ def test_a_jump_of_finality_over_the_hearing_of_a_profile_leaves_time_to_open_ch
     began, long = market.number, 2 * disputes.parameters(market.state).reveal_blocks
     with finalized_by(lambda parent: began - 1 if parent < began + long else parent):
         market.skip(long - 1)
-        market.reject(ANNA, revelation(market, 0, 5), "WrongTime")
+        market.reject(ANNA, reveal_call(market, 0, 5), "WrongTime")
         market.skip(1)
-        market.submit(ANNA, revelation(market, 0, 5))
+        market.submit(ANNA, reveal_call(market, 0, 5))
     assert market.until_event(profiles.ProfileRefuted).winners == (account(ANNA),)
 
 
@@ -233,10 +233,10 @@ def test_a_profile_is_challenged_in_its_window_opened_after_that_and_never_by_it
     until = market.events(profiles.TaskProfiled)[0].until
     market.reject(verifier, challenge(market, verifier, 0), "NotTheProfiler")
     market.submit(ANNA, challenge(market, ANNA, 6))
-    market.reject(ANNA, revelation(market, 0, 6), "WrongTime")
+    market.reject(ANNA, reveal_call(market, 0, 6), "WrongTime")
     market.skip(until - market.number)
     market.reject(BERT, challenge(market, BERT, 0), "WrongTime")
-    market.reject(ANNA, revelation(market, 0, 6), "UnknownClaim")
+    market.reject(ANNA, reveal_call(market, 0, 6), "UnknownClaim")
 
 
 def hostile(market: Tolerant) -> list[Record]:

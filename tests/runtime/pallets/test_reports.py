@@ -7,7 +7,7 @@ import pytest
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
 from tests.runtime.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market, secret_of
-from tests.runtime.market.tolerant import TOLERANT, Tolerant, figures, tensor
+from tests.runtime.market.tolerant import TOLERANT, Tolerant, pack_distances, tensor
 from tests.support.chain import account
 
 ANNA, BERT = WHISTLEBLOWERS
@@ -140,7 +140,7 @@ def challenge(market: Tolerant, who: str, verifier: str, segment: int, part: int
     return disputes.Commit(market.task, hidden)
 
 
-def revelation(market: Tolerant, verifier: str, segment: int, part: int, number: int = 0) -> reports.Reveal:
+def reveal_call(market: Tolerant, verifier: str, segment: int, part: int, number: int = 0) -> reports.Reveal:
     return reports.Reveal(number, account(verifier), segment, part, SALT)
 
 
@@ -149,11 +149,11 @@ def test_a_whistleblower_refutes_a_false_pass_and_the_proof_is_audited_again() -
     liar = market.auditors()[0]
     segment, lock = market.segments(liar)[1], market.stake(liar)
     market.submit(ANNA, challenge(market, ANNA, liar, segment, 3))
-    market.reject(ANNA, revelation(market, liar, segment, 3), "NotHeardYet")
+    market.reject(ANNA, reveal_call(market, liar, segment, 3), "NotHeardYet")
     market.to_exposed()
-    market.reject(BERT, revelation(market, liar, segment, 3), "UnknownCommitment")
-    market.reject(ANNA, revelation(market, liar, segment, 2), "WrongRevelation")
-    market.submit(ANNA, revelation(market, liar, segment, 3))
+    market.reject(BERT, reveal_call(market, liar, segment, 3), "UnknownCommitment")
+    market.reject(ANNA, reveal_call(market, liar, segment, 2), "WrongRevelation")
+    market.submit(ANNA, reveal_call(market, liar, segment, 3))
     assert market.dispute().part == 3
     before = market.owned(ANNA)
     market.until_decided()
@@ -173,7 +173,7 @@ def test_all_challengers_that_refute_a_verifier_share_the_reward_whichever_claim
         market.submit(who, challenge(market, who, liar, segment, part))
     market.to_exposed()
     for number, (who, segment, part) in enumerate(challenges):
-        market.submit(who, revelation(market, liar, segment, part, number))
+        market.submit(who, reveal_call(market, liar, segment, part, number))
     lock, before = market.stake(liar), market.owned(ANNA)
     while not (refuted := market.events(proofs.VerifierRefuted)):
         market.skip(1)
@@ -262,10 +262,10 @@ def test_nan_measurements_fail_unless_the_solvers_state_is_identical() -> None:
     for number in (NAN, INFINITY):
         market = Tolerant().to_drawn()
         verifier, other = market.auditors()
-        report = replace(market.report(verifier, market.segments(verifier)[1]), figures=figures(number))
+        report = replace(market.report(verifier, market.segments(verifier)[1]), figures=pack_distances(number))
         market.submit(verifier, report)
         assert market.audit(verifier).status == "accusing"
-        report = replace(market.report(other, market.segments(other)[1]), figures=figures(number))
+        report = replace(market.report(other, market.segments(other)[1]), figures=pack_distances(number))
         market.submit(other, replace(report, replayed=report.claimed))
         assert market.audit(other).status == "opened"
 

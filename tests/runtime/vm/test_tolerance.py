@@ -85,13 +85,13 @@ def test_a_program_that_cannot_be_perturbed_is_refused() -> None:
     refuse("noise input", check_program(perturb_program(TRAINING, "fp32")))
 
 
-def keeping(*sources: Input) -> CheckedProgram:
+def identity_program(*sources: Input) -> CheckedProgram:
     """A program that leaves its state as it is."""
     return check_program(Program(1, sources, (), tuple(Named(one.name, n) for n, one in enumerate(sources)), ()))
 
 
 COUNTS = Input("state", "count", "i32", (2,)), Input("state", "mask", "u8", (2,))
-COMPARED = keeping(Input("state", "big", "f32", (3, 1400)), *COUNTS, Input("state", "tiny", "f32", ()))
+COMPARED = identity_program(Input("state", "big", "f32", (3, 1400)), *COUNTS, Input("state", "tiny", "f32", ()))
 
 
 def states(spread: float) -> dict[str, Array]:
@@ -135,14 +135,14 @@ def test_integers_must_be_equal(row: int) -> None:
     counts: dict[str, Array] = {"count": np.array([3, 4], np.int32), "mask": np.array([0, 255], np.uint8)}
     name = ("count", "mask")[row]
     claimed = counts | {name: counts[name] ^ 1}
-    figures = compare(keeping(*COUNTS), [counts, claimed, counts, counts])[0]
+    figures = compare(identity_program(*COUNTS), [counts, claimed, counts, counts])[0]
     assert np.isinf(figures).tolist() == [[False, row == 0, False], [False, row == 1, False], [False, True, False]]
     assert not judge_figures(figures.tobytes(), 2, 1, TAU).passed
 
 
 def test_a_state_without_a_defined_distance_is_refused() -> None:
     with pytest.raises(ProgramError, match="tensor 'x' is u32, which has no distance"):
-        distance_program(keeping(Input("state", "x", "u32", (2,))).state, 2)
+        distance_program(identity_program(Input("state", "x", "u32", (2,))).state, 2)
     for replays in (0, 7):
         with pytest.raises(ProgramError, match="number of noisy replays"):
             distance_program(COMPARED.state, replays)

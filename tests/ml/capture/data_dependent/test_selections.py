@@ -44,7 +44,7 @@ def collect(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor
     return result
 
 
-def write_places(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
+def write_by_index(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
     result = x.new_zeros(len(x), CLASSES)
     for number, expert in enumerate(layer.experts):
         rows = (chosen[:, 0] == number).nonzero().squeeze(1)
@@ -133,7 +133,7 @@ def squares(found: Tensor, label: Tensor) -> Tensor:
 MODELS: dict[str, Callable[[], nn.Module]] = {
     "assignment to what a mask selects": lambda: Mixture(assign),
     "sums at places where a condition holds": lambda: Mixture(collect, 2),
-    "assignment to places": lambda: Mixture(write_places),
+    "assignment to places": lambda: Mixture(write_by_index),
     "experts that are left out": lambda: Mixture(skip),
     "conditions on what there is": lambda: between(Apply(careful)),
     "one row for all that are selected": lambda: between(Apply(tokens)),

@@ -72,7 +72,7 @@ def gammas(x: Tensor) -> Tensor:
     return torch.lgamma(x.abs() * 3 + 0.4) + torch.lgamma(x.square() * 40 + 0.6) * 0.01 + torch.digamma(x.exp() + 0.4)
 
 
-def sounds(x: Tensor) -> Tensor:
+def stft_round_trip(x: Tensor) -> Tensor:
     """A spectrum that is changed, and heard again."""
     window = torch.hann_window(8, dtype=x.dtype)
     found = torch.stft(x.repeat(1, 3), 8, 2, window=window, return_complex=True)
@@ -96,7 +96,7 @@ FUNCTIONS: dict[str, Callable[[Tensor], Tensor]] = {
     "medians and quantiles": middles,
     "distributions": measures,
     "gamma functions": gammas,
-    "an inverse short-time Fourier transform": sounds,
+    "an inverse short-time Fourier transform": stft_round_trip,
     "pools without a batch": one_by_one,
     "an exponential of matrices": lambda x: (
         x @ torch.matrix_exp(x[:8].T @ x[:8] * 0.1 - torch.eye(WIDTH, dtype=x.dtype)) * 0.1
@@ -108,13 +108,13 @@ def speech(**options: object) -> Loss:
     """Labels [N, 2] of logits [N, T, C]; the last steps of some samples do not count."""
 
     def loss(logits: Tensor, target: Tensor) -> Tensor:
-        said, lengths = logits.log_softmax(2).transpose(0, 1), 5 + target[:, 0] % 2
+        log_probabilities, lengths = logits.log_softmax(2).transpose(0, 1), 5 + target[:, 0] % 2
         labels = (
             target[:, :2].clamp(1, LETTERS - 2)
             if options.get("reduction") != "sum"
             else target[:, :2].clamp(1, LETTERS - 2).flatten()
         )
-        return functional.ctc_loss(said, labels, lengths, torch.full_like(lengths, 2), **options)  # type: ignore[arg-type]
+        return functional.ctc_loss(log_probabilities, labels, lengths, torch.full_like(lengths, 2), **options)  # type: ignore[arg-type]
 
     return loss
 
@@ -122,8 +122,10 @@ def speech(**options: object) -> Loss:
 def picked_speech(logits: Tensor, target: Tensor) -> Tensor:
     """Those labels that a mask selects, one sample's after another's, as `transformers` has them."""
     labels, is_label = target.clamp(1, LETTERS - 2), target % 3 != 0
-    said, lengths = logits.log_softmax(2).transpose(0, 1), torch.full((len(target),), logits.shape[1])
-    return functional.ctc_loss(said, labels.masked_select(is_label), lengths, is_label.sum(1), zero_infinity=True)
+    log_probabilities, lengths = logits.log_softmax(2).transpose(0, 1), torch.full((len(target),), logits.shape[1])
+    return functional.ctc_loss(
+        log_probabilities, labels.masked_select(is_label), lengths, is_label.sum(1), zero_infinity=True
+    )
 
 
 LOSSES: dict[str, Loss] = {

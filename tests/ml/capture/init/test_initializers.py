@@ -37,7 +37,7 @@ def built(build: Build) -> nn.Module:
         return build()
 
 
-def brought(model: nn.Module, given: Mapping[str, Draw] | None = None) -> set[str]:
+def uploaded(model: nn.Module, given: Mapping[str, Draw] | None = None) -> set[str]:
     return set(plan_init(model, tensors_of(model), given or {}).brought)
 
 
@@ -82,12 +82,12 @@ OWN: dict[str, Build] = {
 
 @pytest.mark.parametrize("name", DRAWN)
 def test_one_draw_of_a_whole_tensor_is_redrawn(name: str) -> None:
-    assert brought(built(DRAWN[name])) == set()
+    assert uploaded(built(DRAWN[name])) == set()
 
 
 @pytest.mark.parametrize("name", OWN)
 def test_any_other_last_write_is_kept(name: str) -> None:
-    assert brought(built(OWN[name])) == {"weight"}
+    assert uploaded(built(OWN[name])) == {"weight"}
 
 
 @pytest.mark.parametrize("notes", [built, lambda build: build()], ids=["seen", "built before"])
@@ -95,13 +95,13 @@ def test_a_zero_that_was_drawn_is_no_write(notes: Callable[[Build], nn.Module]) 
     torch.manual_seed(1965)
     model = notes(lambda: nn.Linear(40, 30))
     assert (model.weight == 0).any()
-    assert brought(model) == set()
+    assert uploaded(model) == set()
 
 
 def test_a_draw_is_kept_if_other_weights_were_derived_from_it() -> None:
-    kept = brought(built(lambda: nn.Sequential(spectral_norm(nn.Linear(40, 30)), nn.Linear(30, 30))))
+    kept = uploaded(built(lambda: nn.Sequential(spectral_norm(nn.Linear(40, 30)), nn.Linear(30, 30))))
     assert kept == {f"0.parametrizations.weight.{one}" for one in ("original", "0._u", "0._v")}
-    kept = brought(built(lambda: weight_norm(nn.Linear(40, 30))))
+    kept = uploaded(built(lambda: weight_norm(nn.Linear(40, 30))))
     assert kept == {f"parametrizations.weight.original{one}" for one in (0, 1)}
 
     def follow() -> nn.Module:
@@ -109,7 +109,7 @@ def test_a_draw_is_kept_if_other_weights_were_derived_from_it() -> None:
         pair[1].load_state_dict(pair[0].state_dict())
         return pair
 
-    assert brought(built(follow)) == {"0.weight", "1.weight", "0.bias", "1.bias"}
+    assert uploaded(built(follow)) == {"0.weight", "1.weight", "0.bias", "1.bias"}
 
 
 def start(model: nn.Module, **options: object) -> tuple[CapturedTask, dict[str, np.ndarray]]:
@@ -155,16 +155,16 @@ def test_an_existing_model_is_redrawn_if_pytorch_drew_exactly_its_values() -> No
     model = layers()
     torch.randn(1001)  # the notebook goes on
     state = torch.get_rng_state()
-    assert brought(model) == set()
+    assert uploaded(model) == set()
     assert torch.equal(state, torch.get_rng_state())
     torch.manual_seed(1)
-    assert {"0.weight", "3.weight"} <= brought(model), "nothing proves it any more"
+    assert {"0.weight", "3.weight"} <= uploaded(model), "nothing proves it any more"
 
 
 def test_an_unchanged_layer_is_kept_with_the_layers_trained_on_top_of_it() -> None:
     model = nn.Sequential(nn.Linear(40, 30), nn.Linear(30, 30))
     model[1].weight.data *= 0.9999
-    assert brought(model) == set(tensors_of(model))
+    assert uploaded(model) == set(tensors_of(model))
 
 
 class Odd(nn.Module):
@@ -227,20 +227,20 @@ def test_an_explicit_initializer_takes_precedence() -> None:
 def test_a_few_numbers_are_written_into_the_program() -> None:
     """So that networks under the first rules take them, too."""
     model = built(changed(nn.init.orthogonal_, nn.Linear(40, 6)))
-    assert brought(model) == set()
+    assert uploaded(model) == set()
     assert "weight" in plan_init(model, tensors_of(model), {}).made
 
 
 def test_weights_that_look_like_a_draw_stay_if_they_were_trained_or_loaded() -> None:
     table, layer, saved = nn.Embedding(50, 30), nn.Linear(40, 30), io.BytesIO()
-    assert brought(table) == set()
+    assert uploaded(table) == set()
     table(torch.arange(50)).sum().backward()
     torch.optim.SGD(table.parameters(), lr=0.01).step()
     layer.load_state_dict(nn.Linear(40, 30).state_dict())
     torch.save(table, saved)
     loaded = built(lambda: torch.load(io.BytesIO(saved.getvalue()), weights_only=False))
     for model in (table, layer, loaded, nn.Embedding.from_pretrained(torch.randn(50, 30))):
-        assert "weight" in brought(model)
+        assert "weight" in uploaded(model)
 
 
 def trained(layer: nn.Module) -> nn.Module:
@@ -257,7 +257,7 @@ def given(layer: nn.Module, weight: Tensor) -> nn.Module:
 @pytest.mark.parametrize("make", [nn.Embedding, nn.Linear])
 def test_no_way_of_loading_or_training_is_taken_for_a_draw(make: Callable[[int, int], nn.Module]) -> None:
     torch.manual_seed(0)
-    assert brought(make(50, 30)) == set()
+    assert uploaded(make(50, 30)) == set()
     for model in (
         pickle.loads(pickle.dumps(make(50, 30))),
         trained(make(50, 30)),
@@ -265,4 +265,4 @@ def test_no_way_of_loading_or_training_is_taken_for_a_draw(make: Callable[[int, 
         trained(make(50, 30)).double().float(),
         given(make(50, 30), trained(make(50, 30)).weight),
     ):
-        assert "weight" in brought(model)
+        assert "weight" in uploaded(model)

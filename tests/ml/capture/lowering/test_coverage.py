@@ -33,7 +33,7 @@ def vectors() -> Dataset:
     return Dataset({"x": x, "label": (np.arange(24) % CLASSES).astype(np.int32)})
 
 
-def pictures() -> Dataset:
+def images() -> Dataset:
     image = generator().standard_normal((24, 3, SIZE, SIZE), np.float32)
     return Dataset({"image": image, "label": (np.arange(24) % CLASSES).astype(np.int32)})
 
@@ -67,7 +67,7 @@ def fill_products(x: Tensor) -> Tensor:
     return x * products.mean((1, 2, 3)).unsqueeze(1)
 
 
-def on_pictures(*layers: nn.Module) -> nn.Module:
+def on_images(*layers: nn.Module) -> nn.Module:
     """Layers on images, then a linear one."""
     body = nn.Sequential(*layers, nn.Flatten()).eval()
     with torch.no_grad():
@@ -134,7 +134,7 @@ class Grouped(nn.Module):
         return mixed.transpose(1, 2).flatten(2)
 
 
-def per_place(**options: Any) -> Loss:
+def per_token(**options: Any) -> Loss:
     """Cross-entropy of every place of a sentence."""
     weight = options.pop("weight", None)
 
@@ -265,49 +265,49 @@ def masked(x: Tensor) -> Tensor:
     return x * kept.to(x.dtype) + torch.where(kept, 0, places).to(x.dtype) * 0.1
 
 
-PICTURES: dict[str, Build] = {
-    "Conv2d": lambda: on_pictures(nn.Conv2d(3, 5, 3)),
-    "Conv2d with stride, padding, dilation and groups": lambda: on_pictures(
+IMAGES: dict[str, Build] = {
+    "Conv2d": lambda: on_images(nn.Conv2d(3, 5, 3)),
+    "Conv2d with stride, padding, dilation and groups": lambda: on_images(
         nn.Conv2d(3, 6, (3, 2), stride=(2, 1), padding=(2, 1), dilation=(1, 2), groups=3)
     ),
-    "depthwise convolution": lambda: on_pictures(nn.Conv2d(3, 3, 3, padding="same", groups=3), nn.Conv2d(3, 4, 1)),
-    "Conv1d with stride, padding, dilation and groups": lambda: on_pictures(
+    "depthwise convolution": lambda: on_images(nn.Conv2d(3, 3, 3, padding="same", groups=3), nn.Conv2d(3, 4, 1)),
+    "Conv1d with stride, padding, dilation and groups": lambda: on_images(
         nn.Flatten(2), nn.Conv1d(3, 6, 5, stride=2, padding=3, dilation=2, groups=3)
     ),
-    "Conv3d": lambda: on_pictures(nn.Unflatten(1, (1, 3)), nn.Conv3d(1, 4, 3, padding=1), nn.Conv3d(4, 2, (2, 3, 1))),
-    "Conv3d with stride, padding, dilation and groups": lambda: on_pictures(
+    "Conv3d": lambda: on_images(nn.Unflatten(1, (1, 3)), nn.Conv3d(1, 4, 3, padding=1), nn.Conv3d(4, 2, (2, 3, 1))),
+    "Conv3d with stride, padding, dilation and groups": lambda: on_images(
         nn.Conv2d(3, 12, 2),
         nn.Unflatten(1, (2, 6)),
         nn.Conv3d(2, 4, (3, 2, 3), stride=(2, 1, 2), padding=(1, 0, 1), dilation=(2, 1, 1), groups=2),
     ),
-    "ConvTranspose2d": lambda: on_pictures(nn.ConvTranspose2d(3, 4, 3, 2, 1, 1, groups=1)),
-    "max pool": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.MaxPool2d(3, 2, 1)),
-    "max pool of one dimension": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.Flatten(2), nn.MaxPool1d(3, 2)),
-    "average pool": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.AvgPool2d(3, 2, 1)),
-    "average pool without padding": lambda: on_pictures(nn.AvgPool2d(3, 2, 1, count_include_pad=False)),
-    "average pool in ceil mode": lambda: on_pictures(
+    "ConvTranspose2d": lambda: on_images(nn.ConvTranspose2d(3, 4, 3, 2, 1, 1, groups=1)),
+    "max pool": lambda: on_images(nn.Conv2d(3, 4, 2), nn.MaxPool2d(3, 2, 1)),
+    "max pool of one dimension": lambda: on_images(nn.Conv2d(3, 4, 2), nn.Flatten(2), nn.MaxPool1d(3, 2)),
+    "average pool": lambda: on_images(nn.Conv2d(3, 4, 2), nn.AvgPool2d(3, 2, 1)),
+    "average pool without padding": lambda: on_images(nn.AvgPool2d(3, 2, 1, count_include_pad=False)),
+    "average pool in ceil mode": lambda: on_images(
         nn.Conv2d(3, 4, 2), nn.AvgPool2d(3, 2, 1, ceil_mode=True), nn.AvgPool2d(2, ceil_mode=True)
     ),
-    "average pool in ceil mode without padding": lambda: on_pictures(
+    "average pool in ceil mode without padding": lambda: on_images(
         nn.Conv2d(3, 4, 2), nn.AvgPool2d(3, 2, 1, ceil_mode=True, count_include_pad=False)
     ),
-    "average pool of one dimension": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.Flatten(2), nn.AvgPool1d(3, 2)),
-    "adaptive average pool": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.AdaptiveAvgPool2d((4, 2))),
-    "adaptive average pool of channels that lie last": lambda: on_pictures(
+    "average pool of one dimension": lambda: on_images(nn.Conv2d(3, 4, 2), nn.Flatten(2), nn.AvgPool1d(3, 2)),
+    "adaptive average pool": lambda: on_images(nn.Conv2d(3, 4, 2), nn.AdaptiveAvgPool2d((4, 2))),
+    "adaptive average pool of channels that lie last": lambda: on_images(
         nn.Conv2d(3, 4, 2), Apply(lambda x: x.contiguous(memory_format=torch.channels_last)), nn.AdaptiveAvgPool2d(1)
     ),
-    "uneven adaptive average pool": lambda: on_pictures(nn.Conv2d(3, 4, 1), nn.AdaptiveAvgPool2d((4, 7))),
-    "adaptive pool to more places": lambda: on_pictures(nn.Conv2d(3, 4, 1), nn.AdaptiveAvgPool2d((13, 5))),
-    "adaptive max pool": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.AdaptiveMaxPool2d((4, 2))),
-    "uneven adaptive max pool": lambda: on_pictures(nn.Conv2d(3, 4, 1), nn.AdaptiveMaxPool2d((4, 7))),
-    "uneven adaptive pool of one dimension": lambda: on_pictures(nn.Flatten(2), nn.AdaptiveAvgPool1d(7)),
-    "BatchNorm2d": lambda: on_pictures(nn.Conv2d(3, 4, 3, bias=False), nn.BatchNorm2d(4), nn.ReLU()),
-    "GroupNorm": lambda: on_pictures(nn.Conv2d(3, 6, 3), nn.GroupNorm(3, 6)),
-    "InstanceNorm2d": lambda: on_pictures(nn.Conv2d(3, 6, 3, bias=False), nn.InstanceNorm2d(6, affine=True)),
-    "Dropout2d": lambda: on_pictures(nn.Conv2d(3, 6, 3), nn.Dropout2d(0.4)),
-    "upsampling": lambda: on_pictures(nn.Conv2d(3, 2, 3, 2), nn.Upsample(scale_factor=2)),
-    "bilinear upsampling": lambda: on_pictures(nn.Conv2d(3, 2, 3, 2), nn.Upsample(scale_factor=2, mode="bilinear")),
-    "bilinear resizing with aligned corners": lambda: on_pictures(
+    "uneven adaptive average pool": lambda: on_images(nn.Conv2d(3, 4, 1), nn.AdaptiveAvgPool2d((4, 7))),
+    "adaptive pool to more places": lambda: on_images(nn.Conv2d(3, 4, 1), nn.AdaptiveAvgPool2d((13, 5))),
+    "adaptive max pool": lambda: on_images(nn.Conv2d(3, 4, 2), nn.AdaptiveMaxPool2d((4, 2))),
+    "uneven adaptive max pool": lambda: on_images(nn.Conv2d(3, 4, 1), nn.AdaptiveMaxPool2d((4, 7))),
+    "uneven adaptive pool of one dimension": lambda: on_images(nn.Flatten(2), nn.AdaptiveAvgPool1d(7)),
+    "BatchNorm2d": lambda: on_images(nn.Conv2d(3, 4, 3, bias=False), nn.BatchNorm2d(4), nn.ReLU()),
+    "GroupNorm": lambda: on_images(nn.Conv2d(3, 6, 3), nn.GroupNorm(3, 6)),
+    "InstanceNorm2d": lambda: on_images(nn.Conv2d(3, 6, 3, bias=False), nn.InstanceNorm2d(6, affine=True)),
+    "Dropout2d": lambda: on_images(nn.Conv2d(3, 6, 3), nn.Dropout2d(0.4)),
+    "upsampling": lambda: on_images(nn.Conv2d(3, 2, 3, 2), nn.Upsample(scale_factor=2)),
+    "bilinear upsampling": lambda: on_images(nn.Conv2d(3, 2, 3, 2), nn.Upsample(scale_factor=2, mode="bilinear")),
+    "bilinear resizing with aligned corners": lambda: on_images(
         nn.Conv2d(3, 2, 1), nn.Upsample((4, 13), mode="bilinear", align_corners=True)
     ),
 }
@@ -402,13 +402,13 @@ LOSSES: dict[str, Loss] = {
     "cross-entropy of parts": against_numbers(lambda x, y: functional.cross_entropy(x, y / y.sum(1, keepdim=True))),
 }
 SENTENCE_LOSSES: dict[str, Loss] = {
-    "cross-entropy": per_place(),
-    "cross-entropy, summed": per_place(reduction="sum"),
-    "label smoothing": per_place(label_smoothing=0.1),
-    "ignored labels": per_place(ignore_index=3),
-    "class weights": per_place(weight=True),
-    "class weights, summed": per_place(weight=True, reduction="sum"),
-    "class weights, smoothing and ignored labels": per_place(weight=True, label_smoothing=0.2, ignore_index=3),
+    "cross-entropy": per_token(),
+    "cross-entropy, summed": per_token(reduction="sum"),
+    "label smoothing": per_token(label_smoothing=0.1),
+    "ignored labels": per_token(ignore_index=3),
+    "class weights": per_token(weight=True),
+    "class weights, summed": per_token(weight=True, reduction="sum"),
+    "class weights, smoothing and ignored labels": per_token(weight=True, label_smoothing=0.2, ignore_index=3),
 }
 
 
@@ -498,8 +498,8 @@ def accumulated(logits: Tensor, target: Tensor) -> Tensor:
 
 CASES: dict[str, Callable[[], Double]] = {
     **{name: lambda b=b: Double(b(), nn.CrossEntropyLoss(), vectors()) for name, b in LAYERS.items()},
-    **{name: lambda b=b: Double(b(), nn.CrossEntropyLoss(), pictures()) for name, b in PICTURES.items()},
-    **{name: lambda b=b: Double(b(), per_place(), sentences()) for name, b in TOKENS.items()},
+    **{name: lambda b=b: Double(b(), nn.CrossEntropyLoss(), images()) for name, b in IMAGES.items()},
+    **{name: lambda b=b: Double(b(), per_token(), sentences()) for name, b in TOKENS.items()},
     **{name: lambda f=f: Double(between(nn.Tanh()), f, vectors()) for name, f in LOSSES.items()},
     **{name: lambda f=f: Double(OnTokens(nn.Tanh()), f, sentences()) for name, f in SENTENCE_LOSSES.items()},
     **{

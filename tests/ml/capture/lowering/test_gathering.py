@@ -70,7 +70,7 @@ def long_run(x: Tensor) -> Tensor:
     return x + (x.repeat(1, 100).cumsum(1) / 100)[:, -WIDTH:]
 
 
-def rests(x: Tensor) -> Tensor:
+def remainders(x: Tensor) -> Tensor:
     """Of numbers of either sign, also by divisors of either."""
     other = x.flip(1).detach().abs() + 0.3
     parts = [x % 0.7, x % -0.45, torch.fmod(x, 0.3), x % other, torch.fmod(x, -other)]
@@ -87,7 +87,7 @@ LAYERS: dict[str, Build] = {
     },
     "masked_scatter": lambda: between(Apply(filled)),
     "long cumulative sums": lambda: between(Apply(long_run)),
-    "remainders": lambda: between(Apply(rests)),
+    "remainders": lambda: between(Apply(remainders)),
 }
 BAGS: dict[str, Build] = {
     "mean of bags": Bags,

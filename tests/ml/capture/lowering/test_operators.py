@@ -15,8 +15,8 @@ from tests.ml.capture.lowering.test_coverage import (
     Apply,
     Build,
     between,
-    on_pictures,
-    pictures,
+    images,
+    on_images,
     vectors,
 )
 
@@ -136,12 +136,12 @@ LAYERS: dict[str, Build] = {
         Apply(lambda x: (x.abs() + 0.1) ** x.tanh() + torch.pow(torch.tensor(0.5), torch.arange(WIDTH).to(x.dtype)))
     ),
 }
-PICTURES: dict[str, Build] = {
-    "unfold and fold": lambda: on_pictures(
+IMAGES: dict[str, Build] = {
+    "unfold and fold": lambda: on_images(
         nn.Conv2d(3, 4, 2), nn.Unfold(3, 1, 1, 2), Apply(lambda x: x.sin()), nn.Fold(8, 3, 1, 1, 2)
     ),
     **{
-        f"{name} resizing": lambda options=options: on_pictures(
+        f"{name} resizing": lambda options=options: on_images(
             nn.Conv2d(3, 4, 2), Apply(lambda x: functional.interpolate(x, **options))
         )
         for name, options in {
@@ -153,24 +153,24 @@ PICTURES: dict[str, Build] = {
             "smooth bilinear": {"size": (3, 5), "mode": "bilinear", "antialias": True},
         }.items()
     },
-    "padding by mirrors and edges": lambda: on_pictures(
+    "padding by mirrors and edges": lambda: on_images(
         nn.Conv2d(3, 4, 2), nn.ReflectionPad2d(2), nn.ReplicationPad2d((1, 2, 0, 1)), nn.CircularPad2d(1)
     ),
-    "resizing of one dimension": lambda: on_pictures(
+    "resizing of one dimension": lambda: on_images(
         nn.Conv2d(3, 4, 6),
         nn.Flatten(2),
         nn.Upsample(11, mode="linear"),
         nn.Upsample(13),
         nn.Upsample(9, mode="nearest-exact"),
     ),
-    "resizing of three dimensions": lambda: on_pictures(
+    "resizing of three dimensions": lambda: on_images(
         nn.Conv2d(3, 2, 4),
         nn.Unflatten(1, (1, 2)),
         nn.Upsample(scale_factor=1.5, mode="trilinear"),
         nn.Upsample((2, 5, 9)),
     ),
-    "pixel shuffle": lambda: on_pictures(nn.Conv2d(3, 8, 2), nn.PixelShuffle(2), nn.PixelUnshuffle(4)),
-    "unfold of apart elements": lambda: on_pictures(nn.Conv2d(3, 4, 2), nn.Unfold((2, 3), (2, 1), 0, (1, 3))),
+    "pixel shuffle": lambda: on_images(nn.Conv2d(3, 8, 2), nn.PixelShuffle(2), nn.PixelUnshuffle(4)),
+    "unfold of apart elements": lambda: on_images(nn.Conv2d(3, 4, 2), nn.Unfold((2, 3), (2, 1), 0, (1, 3))),
 }
 
 
@@ -185,9 +185,9 @@ PICTURES: dict[str, Build] = {
         "unfold and fold",
     ]
 )
-@pytest.mark.parametrize("name", [*LAYERS, *PICTURES])
+@pytest.mark.parametrize("name", [*LAYERS, *IMAGES])
 def test_operators_of_public_models_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
-    model, data = (LAYERS[name](), vectors()) if name in LAYERS else (PICTURES[name](), pictures())
+    model, data = (LAYERS[name](), vectors()) if name in LAYERS else (IMAGES[name](), images())
     error, where = Double(model, nn.CrossEntropyLoss(), data).train(STEPS).worst
     assert error < BOUND, (where, error)

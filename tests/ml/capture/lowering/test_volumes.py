@@ -9,7 +9,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, STEPS, Apply, Build, on_pictures, pictures
+from tests.ml.capture.lowering.test_coverage import BOUND, STEPS, Apply, Build, images, on_images
 
 VOLUMES: dict[str, nn.Module] = {
     "max pool": nn.MaxPool3d(2),
@@ -62,20 +62,20 @@ SIDE = 8
 
 
 def moved(is_flat: bool = True, **options: object) -> Build:
-    return lambda: on_pictures(nn.Conv2d(3, 4, 2), Moved(is_flat, **options))
+    return lambda: on_images(nn.Conv2d(3, 4, 2), Moved(is_flat, **options))
 
 
 CASES: dict[str, Build] = {
     **{
-        name: lambda layer=layer: on_pictures(nn.Conv2d(3, 8, 4), nn.Unflatten(1, (2, 4)), layer)
+        name: lambda layer=layer: on_images(nn.Conv2d(3, 8, 4), nn.Unflatten(1, (2, 4)), layer)
         for name, layer in VOLUMES.items()
     },
-    "transposed convolutions": lambda: on_pictures(
+    "transposed convolutions": lambda: on_images(
         nn.Conv2d(3, 8, 4),
         nn.Unflatten(1, (2, 4)),
         nn.ConvTranspose3d(2, 4, 3, (1, 2, 2), (1, 0, 1), (0, 1, 0), groups=2, dilation=(1, 1, 2)),
     ),
-    "places of the largest": lambda: on_pictures(nn.Conv2d(3, 8, 4), nn.Unflatten(1, (2, 4)), Chosen()),
+    "places of the largest": lambda: on_images(nn.Conv2d(3, 8, 4), nn.Unflatten(1, (2, 4)), Chosen()),
     "grid_sample": moved(),
     "grid_sample with aligned corners": moved(align_corners=True),
     "grid_sample with edges": moved(padding_mode="border"),
@@ -86,7 +86,7 @@ CASES: dict[str, Build] = {
     "bicubic grid_sample with mirrors": moved(mode="bicubic", padding_mode="reflection"),
     "grid_sample of volumes": moved(False),
     "grid_sample of volumes with edges": moved(False, padding_mode="border", align_corners=True),
-    "a fixed grid": lambda: on_pictures(nn.Conv2d(3, 4, 2), Apply(spots)),
+    "a fixed grid": lambda: on_images(nn.Conv2d(3, 4, 2), Apply(spots)),
 }
 
 
@@ -103,5 +103,5 @@ CASES: dict[str, Build] = {
 @pytest.mark.parametrize("name", CASES)
 def test_volumes_and_grids_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
-    error, where = Double(CASES[name](), nn.CrossEntropyLoss(), pictures()).train(STEPS).worst
+    error, where = Double(CASES[name](), nn.CrossEntropyLoss(), images()).train(STEPS).worst
     assert error < BOUND, (where, error)

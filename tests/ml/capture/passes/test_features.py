@@ -88,7 +88,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("what", "before", "said"),
+    ("what", "before", "message"),
     [
         ('"bakbone"', "", "FEATURES is 'bakbone'; it must be the name of a module: backbone, head"),
         (
@@ -100,6 +100,6 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
         ('"backbone"', "+ x[:, :2]", "cannot run 'backbone' locally"),
     ],
 )
-def test_a_submodule_that_cannot_run_locally_is_refused(tmp_path: Path, what: str, before: str, said: str) -> None:
-    with pytest.raises(TaskFileError, match=said):
+def test_a_submodule_that_cannot_run_locally_is_refused(tmp_path: Path, what: str, before: str, message: str) -> None:
+    with pytest.raises(TaskFileError, match=message):
         capture_file(write(tmp_path, what, before), tmp_path / "out")

@@ -53,14 +53,14 @@ def head(*first: nn.Module) -> tuple[nn.Module, ...]:
     return (*first, nn.Linear(SIZE, 16), nn.ReLU(), nn.Linear(16, 2))
 
 
-def compile_mapped(folder: Path, model: nn.Module, **said: object) -> Bundle:
+def compile_mapped(folder: Path, model: nn.Module, **options: object) -> Bundle:
     x, y = samples()
     optimizer = torch.optim.SGD(model.parameters(), lr=0.3)
     names = {
         "build": lambda: (model, nn.CrossEntropyLoss(), optimizer),
         "DATA": ({"x": x, "y": y}, {"x": x[::2], "y": y[::2]}),
         "MAPPED": True,
-        **said,
+        **options,
     }
     capture_names(names, folder, folder, 150, 20)
     return Bundle.open(folder)
@@ -124,7 +124,7 @@ def test_maps_have_no_preferred_direction() -> None:
 
 
 @pytest.mark.parametrize(
-    ("model", "said", "why"),
+    ("model", "options", "why"),
     [
         (Net(nn.Unflatten(1, (1, SIZE)), nn.Conv1d(1, 2, 3)), {}, r"'layers\.1', a Conv1d, .* spatial"),
         (Net(nn.BatchNorm1d(SIZE), *head()), {}, "a BatchNorm1d, .* normalise in PREPROCESS"),
@@ -141,11 +141,11 @@ def test_maps_have_no_preferred_direction() -> None:
     ],
 )
 def test_a_model_that_cannot_read_mapped_samples_is_refused_with_the_reason(
-    tmp_path: Path, model: Net, said: dict[str, object], why: str
+    tmp_path: Path, model: Net, options: dict[str, object], why: str
 ) -> None:
     before = dict(model.named_modules())
     with pytest.raises(SolventError, match=why):
-        compile_mapped(tmp_path, model, **said)
+        compile_mapped(tmp_path, model, **options)
     assert dict(model.named_modules()) == before
 
 

@@ -65,10 +65,10 @@ class Buyer:
     """Gives a step of the submitter's client its turns, as a worker has them. Mutable: it keeps what was said."""
 
     def __init__(self, session: Session, step: Callable[[], Iterable[object]]) -> None:
-        self.session, self.step, self.said = session, step, list[str]()
+        self.session, self.step, self.messages = session, step, list[str]()
 
     def turn(self) -> bool:
-        self.said += map(str, self.step())
+        self.messages += map(str, self.step())
         self.session.waking.follows_blocks = True
         return False
 
@@ -83,7 +83,7 @@ def watch(market: PalletMarket, task: bytes, secret: bytes | None = None) -> lis
         delivery = Delivery(cast(Client, session.chain), session.seed if secret is None else secret)
         return Buyer(session, lambda: delivery.secure(task))
 
-    return market.enrol(SUBMITTER, "whistleblower", build).said
+    return market.enrol(SUBMITTER, "whistleblower", build).messages
 
 
 @contextmanager
@@ -103,7 +103,7 @@ def withholding(
 )
 def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, version: int, readers: str) -> None:
     with withholding(preset, readers, version, delivers=False) as (market, task):
-        said = watch(market, task)
+        messages = watch(market, task)
         market.run(lambda: phase(market, task) == "void")
         market.step()
         record = market.task(task)
@@ -111,17 +111,17 @@ def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, version: int
         assert gain(market, SOLVER) < -record.estimate.solver_lock
         assert (record.status, record.escrow) == ("pooled", record.estimate.escrow)
         assert -FEES < gain(market, SUBMITTER) < 0 < gain(market, VERIFIER)
-        assert [text.split()[:2] for text in said] == [["The", "state"], ["Demanded", "the"], ["The", "solver"]]
-        assert said[-1].endswith("did not deliver the model, and is not paid.")
+        assert [text.split()[:2] for text in messages] == [["The", "state"], ["Demanded", "the"], ["The", "solver"]]
+        assert messages[-1].endswith("did not deliver the model, and is not paid.")
 
 
 @pytest.mark.parametrize("readers", READERS)
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server(preset: str, readers: str) -> None:
     with withholding(preset, readers) as (market, task):
-        said = watch(market, task)
+        messages = watch(market, task)
         require_paid(market, task)
-        assert said[-1].endswith("has arrived.")
+        assert messages[-1].endswith("has arrived.")
         record = market.task(task)
         price = 5 * TOKEN if preset == "mainnet" else record.estimate.listing_fee
         paid = sum(one.amount for one in record.payments if one.role != "refund")
@@ -135,9 +135,9 @@ def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server
 def test_a_model_that_is_served_costs_nothing_and_is_kept(readers: str) -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskPlan(readers=READERS[readers]))
-        said = watch(market, task)
+        messages = watch(market, task)
         require_paid(market, task)
-        assert (said, system.nonce(market.state, account(SUBMITTER))) == ([], 1)
+        assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], 1)
         market.hosts.blobs.clear()
         assert fetch_final_state(cast(Client, market.connection(SUBMITTER)), task)
 
@@ -147,12 +147,12 @@ def test_a_solver_that_delivers_a_wrong_ciphertext_is_slashed(preset: str, monke
     seal = withheld_checkpoints.seal_tensor
     monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
     with withholding(preset, "private") as (market, task):
-        said = watch(market, task)
+        messages = watch(market, task)
         market.run(lambda: phase(market, task) == "void")
         stake = market.task(task).estimate.solver_lock
         assert market.slashes(task) == {account(SOLVER): stake}
         assert market.payments(task)[account(SUBMITTER), "challenger"] == stake // 2
-        assert any("wrong ciphertext" in text for text in said)
+        assert any("wrong ciphertext" in text for text in messages)
 
 
 def test_holders_that_sign_for_a_withheld_model_do_not_get_its_solver_paid() -> None:
@@ -162,18 +162,18 @@ def test_holders_that_sign_for_a_withheld_model_do_not_get_its_solver_paid() -> 
             market.set_conduct(name, signs_blindly=True)
             market.set_offline(name)
         market.set_offline(SOLVER)
-        said = watch(market, task)
+        messages = watch(market, task)
         market.run(lambda: phase(market, task) == "void")
         assert market.slashes(task) == {account(SOLVER): market.task(task).estimate.solver_lock}
-        assert sum(text.startswith("Demanded") for text in said) == 2
+        assert sum(text.startswith("Demanded") for text in messages) == 2
 
 
 @pytest.mark.parametrize(("version", "secret", "reason"), [(2, None, "runtime version 4"), (4, b"", "--from")])
 def test_a_client_that_cannot_demand_says_why(version: int, secret: bytes | None, reason: str) -> None:
     with withholding("testnet", version=version, delivers=False) as (market, task):
-        said = watch(market, task, secret)
+        messages = watch(market, task, secret)
         require_paid(market, task)
-        assert (len(said), said[1].startswith("Cannot demand"), reason in said[1]) == (2, True, True)
+        assert (len(messages), messages[1].startswith("Cannot demand"), reason in messages[1]) == (2, True, True)
 
 
 def test_a_submitter_that_is_offline_throughout_pays() -> None:
@@ -197,7 +197,7 @@ class Check:
             self.check.demander.grace = 0.0
             return Buyer(session, lambda: () if self.check.result else self.check.step())
 
-        self.said = self.market.enrol(self.who, "whistleblower", build).said
+        self.messages = self.market.enrol(self.who, "whistleblower", build).messages
 
     def finish(self) -> Verified:
         self.market.run(lambda: self.check.result is not None, 3_000)
@@ -325,4 +325,4 @@ def test_of_a_tolerant_task_the_reports_are_checked() -> None:
         check = Check(market, task)
         result = check.finish()
         assert (result.outcome, result.summary.startswith("The reports on segments")) == (Outcome.CONFIRMED, True)
-        assert any("is tolerant" in text for text in check.said)
+        assert any("is tolerant" in text for text in check.messages)

@@ -51,11 +51,11 @@ def store(tmp_path: Path) -> CheckpointStore:
 
 def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_reported(store: CheckpointStore) -> None:
     first, *later = states(4)
-    told: dict[int, tuple[bytes, bytes]] = {}
+    reported: dict[int, tuple[bytes, bytes]] = {}
 
     def saved(step: int, root: bytes, blob: bytes) -> None:
         assert root_of_file(store.path(step, root)) == blob
-        told[step] = root, blob
+        reported[step] = root, blob
 
     with CheckpointWriter(store, FROZEN) as saver:
         saver.begin(first)
@@ -63,10 +63,10 @@ def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_reporte
         for step, state in enumerate(later, 1):
             saver.take(lambda room, state=state: state)  # type: ignore[misc]
             saver.save(step, saved)
-    assert list(told) == [0, 1, 2, 3]
+    assert list(reported) == [0, 1, 2, 3]
     assert store.roots() == {step: compute_state_root(state) for step, state in enumerate((first, *later))}
     for step, state in enumerate((first, *later)):
-        found = store.load(step, told[step][0])
+        found = store.load(step, reported[step][0])
         assert all(np.array_equal(found[name], state[name]) for name in state)
 
 

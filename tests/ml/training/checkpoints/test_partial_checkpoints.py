@@ -39,7 +39,7 @@ LISTED = tuple(
 FIRST, SECOND = LISTED
 
 
-def lean_file(listed: Sequence[Elsewhere]) -> bytes:
+def partial_checkpoint(listed: Sequence[Elsewhere]) -> bytes:
     return encode_tensors(OWN | pack_listing(listed))
 
 
@@ -73,26 +73,28 @@ def never(wanted: Sequence[Elsewhere]) -> Tensors:
 )
 def test_nothing_is_fetched_for_a_file_that_lists_other_tensors(listed: Sequence[Elsewhere], is_result: bool) -> None:
     with pytest.raises(ArtifactError):
-        fetch(lean_file(listed), is_result, never)
+        fetch(partial_checkpoint(listed), is_result, never)
 
 
 @pytest.mark.parametrize("shape", [(0, 2**62, 2**62), (1,) * 70 + (256,)])
 def test_a_shape_that_no_array_can_have_is_refused(shape: tuple[int, ...]) -> None:
     with pytest.raises(ArtifactError, match="invalid dtype or shape"):
-        read_state(lean_file([replace(FIRST, shape=shape)]), ROOT, never, LAYOUT)
+        read_state(partial_checkpoint([replace(FIRST, shape=shape)]), ROOT, never, LAYOUT)
 
 
 def test_a_result_is_fetched_by_its_roots_wherever_its_solver_says_they_are_stored() -> None:
     """Verifiers do not look at that, so that a solver would be paid for a model that its submitter cannot get."""
     astray = [replace(one, blob=bytes(32), size=2**40, offset=7, key=bytes(32)) for one in LISTED]
-    assert compute_state_root({name: one.copy() for name, one in fetch(lean_file(astray)).items()}) == ROOT
+    assert compute_state_root({name: one.copy() for name, one in fetch(partial_checkpoint(astray)).items()}) == ROOT
 
 
 def test_an_unaudited_final_state_must_have_the_tensors_of_its_task() -> None:
     """Its root is whatever its solver says."""
     more = (*LISTED, replace(FIRST, name="third"))
     with pytest.raises(ArtifactError, match="unexpected"):
-        read_hashed(lean_file(more), compute_state_root(OWN | FROZEN | {"third": FROZEN["first"]}), never, LAYOUT)
+        read_hashed(
+            partial_checkpoint(more), compute_state_root(OWN | FROZEN | {"third": FROZEN["first"]}), never, LAYOUT
+        )
 
 
 @pytest.mark.parametrize("is_result", [True, False])
@@ -111,7 +113,7 @@ def test_a_damaged_listing_gives_the_exact_state_or_is_refused(is_result: bool) 
     for number in range(600):
         if number % 2:
             changes = {field: draw.choice(values[field]) for field in draw.sample(sorted(values), draw.randint(1, 2))}
-            data = lean_file([replace(FIRST, **changes), SECOND])
+            data = partial_checkpoint([replace(FIRST, **changes), SECOND])
         else:
             at = draw.randrange(len(whole))
             damaged = whole[:at] + draw.randbytes(draw.randint(0, 2)) + whole[at + draw.randint(0, 2) :]

@@ -77,7 +77,7 @@ def test_sleep_ends_when_a_job_makes_progress(runner: ThreadedJobs) -> None:
     assert runner.heavy == 0
 
 
-def rest_with_a_ring(runner: ThreadedJobs, line: int) -> list[bool]:
+def rest_with_a_wakeup(runner: ThreadedJobs, line: int) -> list[bool]:
     """Rest three times, and ring before the ``line``-th line that `rest` executes, as another thread could.
 
     Return what the rests that ended after the ring have returned.
@@ -113,7 +113,7 @@ def test_no_wakeup_is_lost_wherever_it_interrupts_a_sleep(runner: ThreadedJobs) 
         if draw.random() < 0.3:
             runner.ring()
         line = draw.randint(1, 12)
-        results = rest_with_a_ring(runner, line)
+        results = rest_with_a_wakeup(runner, line)
         assert any(results), f"the ring before line {line} was lost"
         assert not results[-1], "a ring is reported only once"
 

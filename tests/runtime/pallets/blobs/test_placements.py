@@ -14,19 +14,19 @@ from tests.support.chain import account
 
 
 @pytest.fixture
-def keeping() -> HolderMarket:
+def market() -> HolderMarket:
     return HolderMarket()
 
 
-def test_no_solver_is_drawn_before_three_holders_signed_for_the_data(keeping: HolderMarket) -> None:
-    keeping.to_asked()
-    assert len(keeping.asked) == 5
-    keeping.confirm(*keeping.asked[:2])
-    keeping.skip(1)
-    assert (keeping.record.status, keeping.placement.status) == ("pooled", "placing")
-    keeping.confirm(keeping.asked[0])
-    assert keeping.events(Placed) == [Placed(keeping.task)]
-    keeping.until("assigned")
+def test_no_solver_is_drawn_before_three_holders_signed_for_the_data(market: HolderMarket) -> None:
+    market.to_asked()
+    assert len(market.asked) == 5
+    market.confirm(*market.asked[:2])
+    market.skip(1)
+    assert (market.record.status, market.placement.status) == ("pooled", "placing")
+    market.confirm(market.asked[0])
+    assert market.events(Placed) == [Placed(market.task)]
+    market.until("assigned")
 
 
 def test_tasks_proceed_without_a_placement_if_none_is_required() -> None:
@@ -44,67 +44,67 @@ def test_a_committee_shrinks_to_the_available_holders_but_not_below_the_required
 
 
 def test_a_second_committee_is_drawn_from_other_holders_and_receipts_add_up() -> None:
-    keeping = HolderMarket(holders=7)
-    keeping.to_asked()
-    first = keeping.asked
-    keeping.confirm(first[0], first[1])
-    while keeping.placement.committees == 1:
-        keeping.skip(1)
-    assert keeping.signed == first[:2]
-    assert not set(keeping.asked) & set(first[:2])
-    assert all(keeping.holder(suri).seats == 0 for suri in first[2:] if suri not in keeping.asked)
-    keeping.confirm(keeping.asked[0])
-    assert keeping.placement.status == "placed"
+    market = HolderMarket(holders=7)
+    market.to_asked()
+    first = market.asked
+    market.confirm(first[0], first[1])
+    while market.placement.committees == 1:
+        market.skip(1)
+    assert market.signed == first[:2]
+    assert not set(market.asked) & set(first[:2])
+    assert all(market.holder(suri).seats == 0 for suri in first[2:] if suri not in market.asked)
+    market.confirm(market.asked[0])
+    assert market.placement.status == "placed"
 
 
 def test_unavailable_data_cancel_the_task_and_refund_the_escrow_less_the_listing_fee(
-    keeping: HolderMarket,
+    market: HolderMarket,
 ) -> None:
-    before = keeping.owned(SUBMITTER)
-    keeping.to_asked()
-    keeping.confirm(*keeping.asked[:2])
+    before = market.owned(SUBMITTER)
+    market.to_asked()
+    market.confirm(*market.asked[:2])
     for _ in range(40):
-        if keeping.record.status == "cancelled":
+        if market.record.status == "cancelled":
             break
-        keeping.skip(1)
-    fees = before - keeping.owned(SUBMITTER) - keeping.record.estimate.listing_fee
+        market.skip(1)
+    fees = before - market.owned(SUBMITTER) - market.record.estimate.listing_fee
     assert 0 < fees < 10**8, "two extrinsics"
-    assert all((keeping.holder(suri).seats, keeping.holder(suri).bond) == (0, BOND) for suri in keeping.holders)
-    assert blobs.PLACEMENTS.get(keeping.state, keeping.task) is None
+    assert all((market.holder(suri).seats, market.holder(suri).bond) == (0, BOND) for suri in market.holders)
+    assert blobs.PLACEMENTS.get(market.state, market.task) is None
 
 
-def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_deposit_is_refunded(keeping: HolderMarket) -> None:
-    keeping.to_placed()
-    pot, pay, signed = keeping.placement.pot, keeping.placement.pay, keeping.signed
-    assert balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task)) == pot == 10 * pay
-    owned = {suri: keeping.owned(suri) for suri in keeping.holders}
-    keeping.to_settled()
-    for suri in keeping.holders:
-        assert keeping.owned(suri) - owned[suri] == (pay if suri in signed else 0)
-    assert not balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task))
+def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_deposit_is_refunded(market: HolderMarket) -> None:
+    market.to_placed()
+    pot, pay, signed = market.placement.pot, market.placement.pay, market.signed
+    assert balances.held(market.state, account(SUBMITTER), blobs.pot_reason(market.task)) == pot == 10 * pay
+    owned = {suri: market.owned(suri) for suri in market.holders}
+    market.to_settled()
+    for suri in market.holders:
+        assert market.owned(suri) - owned[suri] == (pay if suri in signed else 0)
+    assert not balances.held(market.state, account(SUBMITTER), blobs.pot_reason(market.task))
 
 
 def test_a_holder_that_does_not_sign_in_time_is_released() -> None:
-    keeping = HolderMarket(solvers=0).to_placed()
-    late = keeping.asked
+    market = HolderMarket(solvers=0).to_placed()
+    late = market.asked
     assert len(late) == 2
-    keeping.skip(10)
-    assert (len(keeping.signed), keeping.asked) == (3, [])
-    assert all(keeping.holder(suri).locked == 0 for suri in late)
+    market.skip(10)
+    assert (len(market.signed), market.asked) == (3, [])
+    assert all(market.holder(suri).locked == 0 for suri in late)
 
 
-def test_a_cancelled_task_releases_its_holders(keeping: HolderMarket) -> None:
-    keeping.to_asked()
-    keeping.submit(SUBMITTER, tasks.Cancel(keeping.task))
-    assert all(keeping.holder(suri).locked == 0 for suri in keeping.holders)
+def test_a_cancelled_task_releases_its_holders(market: HolderMarket) -> None:
+    market.to_asked()
+    market.submit(SUBMITTER, tasks.Cancel(market.task))
+    assert all(market.holder(suri).locked == 0 for suri in market.holders)
 
 
-def test_only_the_submitter_places_and_only_once(keeping: HolderMarket) -> None:
-    keeping.to_pooled()
-    keeping.reject("//Solver0", tasks.PlaceData(keeping.task, len(DATA)), "NotTheSubmitter")
-    keeping.reject(SUBMITTER, tasks.PlaceData(keeping.task, 2**50), "PlacementTooLarge")
-    keeping.submit(SUBMITTER, tasks.PlaceData(keeping.task, len(DATA)))
-    keeping.reject(SUBMITTER, tasks.PlaceData(keeping.task, len(DATA)), "AlreadyPlaced")
+def test_only_the_submitter_places_and_only_once(market: HolderMarket) -> None:
+    market.to_pooled()
+    market.reject("//Solver0", tasks.PlaceData(market.task, len(DATA)), "NotTheSubmitter")
+    market.reject(SUBMITTER, tasks.PlaceData(market.task, 2**50), "PlacementTooLarge")
+    market.submit(SUBMITTER, tasks.PlaceData(market.task, len(DATA)))
+    market.reject(SUBMITTER, tasks.PlaceData(market.task, len(DATA)), "AlreadyPlaced")
 
 
 @pytest.mark.parametrize(
@@ -118,77 +118,77 @@ def test_only_the_submitter_places_and_only_once(keeping: HolderMarket) -> None:
     ],
 )
 def test_no_task_is_accepted_whose_states_or_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
-    keeping = HolderMarket(solvers=0, **figures)
-    refused = keeping.reject(SUBMITTER, keeping.submission(), "InvalidSpec")
+    market = HolderMarket(solvers=0, **figures)
+    refused = market.reject(SUBMITTER, market.submission(), "InvalidSpec")
     assert refused.error is not None
     assert refused.error.message.startswith(reason)
     elsewhere = HolderMarket(solvers=0, holders=0, **{**figures, "receipts": 0})
     assert elsewhere.to_pooled().record.status == "pooled"
 
 
-def test_a_receipt_is_accepted_from_a_seat_once_and_in_time(keeping: HolderMarket) -> None:
-    keeping.to_asked()
-    outsider = next(suri for suri in keeping.holders if suri not in keeping.asked)
+def test_a_receipt_is_accepted_from_a_seat_once_and_in_time(market: HolderMarket) -> None:
+    market.to_asked()
+    outsider = next(suri for suri in market.holders if suri not in market.asked)
     for suri in (outsider, SUBMITTER):
-        keeping.reject(suri, blobs.SignReceipt(keeping.task), "NotAsked")
-    first, second = keeping.asked[:2]
-    keeping.confirm(first)
-    keeping.reject(first, blobs.SignReceipt(keeping.task), "NotAsked")
-    keeping.skip(keeping.placement.deadline - keeping.number)
-    keeping.reject(second, blobs.SignReceipt(keeping.task), "NotAsked")
+        market.reject(suri, blobs.SignReceipt(market.task), "NotAsked")
+    first, second = market.asked[:2]
+    market.confirm(first)
+    market.reject(first, blobs.SignReceipt(market.task), "NotAsked")
+    market.skip(market.placement.deadline - market.number)
+    market.reject(second, blobs.SignReceipt(market.task), "NotAsked")
 
 
 def test_the_payer_never_sits_in_its_own_committee() -> None:
-    keeping = HolderMarket(holders=5)
-    keeping.author((SUBMITTER, blobs.RegisterHolder(BOND)))
-    keeping.to_asked()
-    assert SUBMITTER not in keeping.asked
+    market = HolderMarket(holders=5)
+    market.author((SUBMITTER, blobs.RegisterHolder(BOND)))
+    market.to_asked()
+    assert SUBMITTER not in market.asked
 
 
 def test_a_seat_locks_its_share_of_a_bond_and_a_holder_without_free_bond_is_not_drawn() -> None:
-    keeping = HolderMarket(minimum_bond=LOCK, lock=BOND).to_asked()
-    assert all(keeping.holder(suri).locked == BOND for suri in keeping.asked)
-    assert blobs.HOLDERS.get(keeping.state, account(keeping.asked[0])) is not None
-    able = [suri for suri in keeping.holders if suri not in keeping.asked]
+    market = HolderMarket(minimum_bond=LOCK, lock=BOND).to_asked()
+    assert all(market.holder(suri).locked == BOND for suri in market.asked)
+    assert blobs.HOLDERS.get(market.state, account(market.asked[0])) is not None
+    able = [suri for suri in market.holders if suri not in market.asked]
     assert len(able) == 1
 
 
 def test_a_bond_that_is_younger_than_the_randomness_is_not_drawn() -> None:
-    keeping = HolderMarket(holders=4).to_pooled()
-    keeping.author((SUBMITTER, tasks.PlaceData(keeping.task, len(DATA))))
-    keeping.author((HOLDERS[5], blobs.RegisterHolder(BOND)))
-    while keeping.placement.status == "drawing":
-        keeping.skip(1)
-    assert HOLDERS[5] not in keeping.asked
+    market = HolderMarket(holders=4).to_pooled()
+    market.author((SUBMITTER, tasks.PlaceData(market.task, len(DATA))))
+    market.author((HOLDERS[5], blobs.RegisterHolder(BOND)))
+    while market.placement.status == "drawing":
+        market.skip(1)
+    assert HOLDERS[5] not in market.asked
 
 
-def test_a_holder_leaves_at_once_or_with_its_last_seat(keeping: HolderMarket) -> None:
-    keeping.to_asked()
-    idle = next(suri for suri in keeping.holders if suri not in keeping.asked)
-    keeping.submit(idle, blobs.LeaveHolder())
-    assert balances.held(keeping.state, account(idle), blobs.HOLDER_REASON) == 0
-    busy = keeping.asked[0]
-    keeping.submit(busy, blobs.LeaveHolder())
-    assert keeping.holder(busy).bond == BOND
-    keeping.submit(SUBMITTER, tasks.Cancel(keeping.task))
-    assert balances.held(keeping.state, account(busy), blobs.HOLDER_REASON) == 0
-    keeping.reject(busy, blobs.LeaveHolder(), "NotAHolder")
+def test_a_holder_leaves_at_once_or_with_its_last_seat(market: HolderMarket) -> None:
+    market.to_asked()
+    idle = next(suri for suri in market.holders if suri not in market.asked)
+    market.submit(idle, blobs.LeaveHolder())
+    assert balances.held(market.state, account(idle), blobs.HOLDER_REASON) == 0
+    busy = market.asked[0]
+    market.submit(busy, blobs.LeaveHolder())
+    assert market.holder(busy).bond == BOND
+    market.submit(SUBMITTER, tasks.Cancel(market.task))
+    assert balances.held(market.state, account(busy), blobs.HOLDER_REASON) == 0
+    market.reject(busy, blobs.LeaveHolder(), "NotAHolder")
 
 
 def test_bonds_below_the_minimum_and_holders_beyond_the_bound_are_refused() -> None:
-    keeping = HolderMarket(holders=2, maximum_holders=2)
-    keeping.reject(HOLDERS[3], blobs.RegisterHolder(BOND), "HolderRosterFull")
-    keeping.submit(HOLDERS[0], blobs.RegisterHolder(1))
-    assert keeping.holder(HOLDERS[0]).bond == BOND + 1
+    market = HolderMarket(holders=2, maximum_holders=2)
+    market.reject(HOLDERS[3], blobs.RegisterHolder(BOND), "HolderRosterFull")
+    market.submit(HOLDERS[0], blobs.RegisterHolder(1))
+    assert market.holder(HOLDERS[0]).bond == BOND + 1
     other = HolderMarket(holders=0)
     other.reject(HOLDERS[0], blobs.RegisterHolder(BOND - 1), "HolderBondTooSmall")
 
 
 def test_the_first_seat_of_a_committee_follows_the_bond_however_it_is_split() -> None:
-    keeping = HolderMarket(holders=6, solvers=0)
+    market = HolderMarket(holders=6, solvers=0)
     whole = HOLDERS[0]
-    keeping.submit(whole, blobs.RegisterHolder(4 * BOND))  # now as much as the other five together
-    stakes = POOL.committed(keeping.state, keeping.number)
+    market.submit(whole, blobs.RegisterHolder(4 * BOND))  # now as much as the other five together
+    stakes = POOL.committed(market.state, market.number)
     firsts = [next(stakes.order(beacon.to_bytes(32, "big"))).account for beacon in range(400)]
     assert 160 < firsts.count(account(whole)) < 240, "half, within four standard deviations"
 
@@ -196,27 +196,27 @@ def test_the_first_seat_of_a_committee_follows_the_bond_however_it_is_split() ->
 def test_another_beacon_draws_another_committee() -> None:
     drawn: list[Any] = []
     for salt in range(3):
-        keeping = HolderMarket(committee=3)
-        keeping.skip(salt)
-        drawn.append(frozenset(keeping.to_asked().asked))
+        market = HolderMarket(committee=3)
+        market.skip(salt)
+        drawn.append(frozenset(market.to_asked().asked))
         assert len(drawn[-1]) == 3
     assert len(set(drawn)) > 1
 
 
-def test_every_stage_of_a_placement_emits_an_event(keeping: HolderMarket) -> None:
-    keeping.to_asked()
-    [drawn] = keeping.events(CommitteeDrawn)
+def test_every_stage_of_a_placement_emits_an_event(market: HolderMarket) -> None:
+    market.to_asked()
+    [drawn] = market.events(CommitteeDrawn)
     assert len(drawn.committee) == 5
-    while keeping.record.status == "pooled" and not keeping.events(PlacementFailed):
-        keeping.skip(1)
-    assert keeping.events(PlacementFailed)[0].receipts == 0
+    while market.record.status == "pooled" and not market.events(PlacementFailed):
+        market.skip(1)
+    assert market.events(PlacementFailed)[0].receipts == 0
 
 
 def test_a_holder_without_a_seat_is_evicted_for_a_larger_bond() -> None:
-    keeping = HolderMarket(holders=6, maximum_holders=6).to_asked()
-    (idle,) = set(keeping.holders) - set(keeping.asked)
-    before = keeping.owned(idle)
-    keeping.submit(HOLDERS[6], blobs.RegisterHolder(BOND + 1))
-    assert account(idle) not in blobs.ROSTER.get(keeping.state)
-    assert balances.free(keeping.state, account(idle)) == before
-    keeping.reject(idle, blobs.RegisterHolder(BOND + 1), "HolderRosterFull")
+    market = HolderMarket(holders=6, maximum_holders=6).to_asked()
+    (idle,) = set(market.holders) - set(market.asked)
+    before = market.owned(idle)
+    market.submit(HOLDERS[6], blobs.RegisterHolder(BOND + 1))
+    assert account(idle) not in blobs.ROSTER.get(market.state)
+    assert balances.free(market.state, account(idle)) == before
+    market.reject(idle, blobs.RegisterHolder(BOND + 1), "HolderRosterFull")

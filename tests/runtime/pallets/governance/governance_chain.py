@@ -26,10 +26,10 @@ QUICK = {
 LOWER_FEE = democracy.SetParameters("fees", (Change("base", 50_000),))
 
 
-def quicken(chain: TestChain, **figures: int) -> None:
+def shorten_periods(chain: TestChain, **overrides: int) -> None:
     """Let votes take a few blocks."""
     state = chain.state
-    governance.FIGURES.put(state, replace(governance.figures(state), **{**QUICK, **figures}))
+    governance.FIGURES.put(state, replace(governance.figures(state), **{**QUICK, **overrides}))
     democracy.NEXT_LAUNCH.put(state, governance.figures(state).launch_blocks)
     council.TERM_END.put(state, 4)
     chain.backend.apply(state.changes())
@@ -38,9 +38,9 @@ def quicken(chain: TestChain, **figures: int) -> None:
 class GovernanceChain(CountedChain):
     """Everybody in `PEOPLE` has 1,000 tokens."""
 
-    def __init__(self, **figures: int) -> None:
+    def __init__(self, **overrides: int) -> None:
         super().__init__(balances=dict.fromkeys(PEOPLE, 1000 * TOKEN))
-        quicken(self, **figures)
+        shorten_periods(self, **overrides)
 
     @property
     def figures(self) -> GovernanceParameters:

@@ -18,7 +18,7 @@ from solvent.runtime.pallets.blobs import holders
 from solvent.runtime.pallets.tasks.accounting import hold_of_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
-from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain, quicken
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain, shorten_periods
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account, pallet_of
 
@@ -46,7 +46,7 @@ class BondedVoterChain(Network, GovernanceChain):
             "blobs": asdict(LIVE_AVAILABILITY),
         }
         TestChain.__init__(self, {VOTER: AMOUNT + TOKEN}, parameters)
-        quicken(self, voting_blocks=100, term_blocks=100, launch_blocks=2)
+        shorten_periods(self, voting_blocks=100, term_blocks=100, launch_blocks=2)
         self.submit(VOTER, BONDS[role][0])
         self.put_to_vote(LOWER_FEE)
 

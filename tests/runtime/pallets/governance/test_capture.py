@@ -16,7 +16,7 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan, Referendu
 from solvent.runtime.pallets.payments import MAXIMUM_REQUESTS, Ask, Part, Pay, RequestEnded, Withdraw
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.archives import import_sealed
-from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, PEOPLE, GovernanceChain, quicken
+from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, PEOPLE, GovernanceChain, shorten_periods
 from tests.support.chain import GENESIS_FILE, CountedChain, account
 
 COUNCIL = PEOPLE[:3]
@@ -31,7 +31,7 @@ class MainnetGovernanceChain(GovernanceChain):
     def __init__(self) -> None:
         tokens = {MALLORY: 50_000, **dict.fromkeys(MEMBERS + PUPPETS, 5_010)}
         CountedChain.__init__(self, balances={suri: amount * TOKEN for suri, amount in tokens.items()})
-        quicken(self, seats=LIVE.seats, candidacy_lock=LIVE.candidacy_lock, motion_blocks=50)
+        shorten_periods(self, seats=LIVE.seats, candidacy_lock=LIVE.candidacy_lock, motion_blocks=50)
         self.author(*[(one, call) for one in MEMBERS for call in (Stand(), ballot(5_000, one))])
         assert len(self.until(CouncilElected).members) == LIVE.seats
 

@@ -16,7 +16,7 @@ from solvent.runtime.pallets.democracy.storage import ReferendumEnacted
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.governance.governance_chain import PEOPLE, GovernanceChain, quicken
+from tests.runtime.pallets.governance.governance_chain import PEOPLE, GovernanceChain, shorten_periods
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import CountedChain, TestChain, account
 
@@ -93,7 +93,7 @@ class ValidatorGovernanceChain(CountedChain, Network):
 
     def __init__(self, **figures: int) -> None:
         super().__init__()
-        quicken(self, **figures)
+        shorten_periods(self, **figures)
 
 
 @pytest.mark.extended

@@ -13,7 +13,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury, workers
 from tests.runtime.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market
-from tests.runtime.market.test_takeover import take_over
+from tests.runtime.market.test_takeover import upgrade_from_version_1
 from tests.support.chain import account
 
 PUPPET = WHISTLEBLOWERS[0]
@@ -136,6 +136,6 @@ def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays
 
 def test_a_proof_from_before_the_upgrade_costs_its_submitter_nothing_for_verifiers_that_leave() -> None:
     market = UnforcedPassMarket(LIGHT)
-    take_over(market)
+    upgrade_from_version_1(market)
     walk_away(market)
     assert market.pot == market.before[0]

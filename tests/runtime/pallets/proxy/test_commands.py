@@ -25,7 +25,7 @@ from solvent.runtime.crypto import KeyFormatError, to_ss58
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.parameters import TOKEN
 from tests.cli.task.test_local import SOURCE
-from tests.cli.task.test_readers import ask
+from tests.cli.task.test_readers import invoke
 from tests.support.chain import account, seed
 from tests.support.node import running_node
 
@@ -69,30 +69,30 @@ def test_a_proxy_is_added_submits_a_private_task_and_is_removed(
         url = ["--url", client.url]
         adding = ["add", "--kind", "submitter", "--from", "//Alice", "--out", str(mine), *url]
         for cap in ("1", "500"):
-            assert f"It signs for {ALICE} with --from @{mine}" in ask(proxy, *adding, "--cap", cap)
+            assert f"It signs for {ALICE} with --from @{mine}" in invoke(proxy, *adding, "--cap", cap)
         assert mine.stat().st_mode & 0o777 == 0o600
         working = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", *url]
-        assert "holds no proxy of" in ask(proxy, *working, "--out", str(mine))
-        assert "Sent" in ask(proxy, *working, "--out", str(bobs), "--bond", "solver", "900")
+        assert "holds no proxy of" in invoke(proxy, *working, "--out", str(mine))
+        assert "Sent" in invoke(proxy, *working, "--out", str(bobs), "--bond", "solver", "900")
         assert client.read(workers.WORKERS, (account("//Bob"), "solver")).bond == 900 * TOKEN
-        assert "may not sign balances.transfer" in ask(tx, "transfer", "1", "--to", BOB, "--from", f"@{mine}", *url)
+        assert "may not sign balances.transfer" in invoke(tx, "transfer", "1", "--to", BOB, "--from", f"@{mine}", *url)
 
         paying = ["--from", f"@{mine}", "--yes", "--json", "--name", "proxied", *url]
-        name = json.loads(ask(task, "submit", file, "--for", BOB, "--for", DAVE, *paying))["task"]
+        name = json.loads(invoke(task, "submit", file, "--for", BOB, "--for", DAVE, *paying))["task"]
         answer = client.call("tasks_get", name)
         assert (answer["submitter"], answer["readers"]["accounts"]) == (ALICE, [BOB, DAVE])
-        assert "1 workers can read" in ask(task, "keys", name, "--from", f"@{mine}", "--without", DAVE, *url)
+        assert "1 workers can read" in invoke(task, "keys", name, "--from", f"@{mine}", "--without", DAVE, *url)
         for reader in ("//Alice", f"@{mine}", "//Bob", f"@{bobs}"):
             (keys_folder() / name[2:]).unlink()
-            assert "Its keys are in" in ask(task, "keys", name, "--from", reader, *url)
+            assert "Its keys are in" in invoke(task, "keys", name, "--from", reader, *url)
 
-        (listed,) = json.loads(ask(proxy, "list", ALICE, "--json", *url))
+        (listed,) = json.loads(invoke(proxy, "list", ALICE, "--json", *url))
         assert int(listed["spent"]) + int(listed["atRisk"]) + int(listed["left"]) == int(listed["cap"]) == 500 * TOKEN
         assert min(int(listed["spent"]), int(listed["atRisk"])) > 0
-        assert "submitter 500 SOLV" in ask(proxy, "list", ALICE, *url)
-        assert "Sent the removal" in ask(proxy, "remove", listed["key"], "--from", "//Alice", *url)
-        assert "has no proxies" in ask(proxy, "list", ALICE, *url)
-        assert "revoked" in ask(task, "cancel", name, "--from", f"@{mine}", *url)
+        assert "submitter 500 SOLV" in invoke(proxy, "list", ALICE, *url)
+        assert "Sent the removal" in invoke(proxy, "remove", listed["key"], "--from", "//Alice", *url)
+        assert "has no proxies" in invoke(proxy, "list", ALICE, *url)
+        assert "revoked" in invoke(task, "cancel", name, "--from", f"@{mine}", *url)
 
 
 @pytest.mark.extended
@@ -103,9 +103,9 @@ def test_a_chain_of_version_2_says_that_it_has_no_proxies(tmp_path: Path) -> Non
         assert client.submit_and_wait(seed("//Bob"), "system", system.Remark(b"")).ok
         out = tmp_path / "key"
         adding = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", "--out", str(out), "--url", client.url]
-        assert "need runtime version 4" in ask(proxy, *adding)
+        assert "need runtime version 4" in invoke(proxy, *adding)
         assert not out.exists()
-        assert "no cap applies" in ask(proxy, *adding, "--or-own-key")
+        assert "no cap applies" in invoke(proxy, *adding, "--or-own-key")
         assert read_secret(f"@{out}") == seed("//Bob")
         with pytest.raises(BadArgument, match="need runtime version 4"):
             client.submit(ProxySeed(seed("//Key"), account("//Bob")), "system", system.Remark(b""))

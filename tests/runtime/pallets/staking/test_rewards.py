@@ -75,8 +75,8 @@ def test_a_played_task_pays_validators_by_their_blocks_what_the_benchmark_comput
     assert blocks[key_of("//Charlie")] < blocks[key_of("//Bob")]
     before = {suri: balances.free(chain.state, account(suri)) for suri in STAKES}
     kept = balances.spendable(chain.state, treasury.ACCOUNT)
-    purse = reduce(income.count, chain.seen, income.EMPTY)
-    assert (purse.tasks, purse.fees + purse.tasks) == (share - share // 2, kept)
+    treasury_income = reduce(income.count, chain.seen, income.EMPTY)
+    assert (treasury_income.tasks, treasury_income.fees + treasury_income.tasks) == (share - share // 2, kept)
 
     chain.end_session()
     earned = {suri: balances.free(chain.state, account(suri)) - before[suri] for suri in STAKES}
@@ -88,7 +88,7 @@ def test_a_played_task_pays_validators_by_their_blocks_what_the_benchmark_comput
     for level in validator_pay.run(task_fee=fee).figures["levels"]:
         count = validator_pay.DAYS * level["tasks_per_day"]
         assert level["validators_units"] == count * (sum(earned.values()) + remainder)
-        assert level["treasury_units"] == count * purse.tasks
+        assert level["treasury_units"] == count * treasury_income.tasks
 
     for suri in STAKES:
         fees = (one for one in chain.seen if isinstance(one, treasury.FeesDistributed) and one.author == account(suri))

@@ -16,12 +16,12 @@ FINAL = (hash_tagged(b"test:tensor", b"final"),)
 END = tasks.state_root_of(checked(training_program()), FINAL)
 
 
-def stacked_on(before: bytes, number: int = 1, **changes: Any) -> tasks.TaskSpec:
+def continued_from(before: bytes, number: int = 1, **changes: Any) -> tasks.TaskSpec:
     """The spec of a task that starts from where the one ``before`` ended."""
     return with_salt(number, **{"init_program": b"", "base": before, "start": END, **changes})
 
 
-class Stacked(Market):
+class ContinuedMarket(Market):
     """Mutable, as every market: `continue_` lets it look at the successor of the task that it has driven so far."""
 
     __test__ = False
@@ -37,11 +37,11 @@ class Stacked(Market):
         """A submission that continues the task at hand."""
         trained = program or training_program()
         named = {"program": check_program(trained).root, **changes}
-        return tasks.Submit(encode(stacked_on(self.task, **named)), encode(trained), init, tensors)
+        return tasks.Submit(encode(continued_from(self.task, **named)), encode(trained), init, tensors)
 
-    def continue_(self, **changes: Any) -> Stacked:
+    def continue_(self, **changes: Any) -> ContinuedMarket:
         """Turn to a task that continues the one at hand, which has settled."""
-        self.spec = stacked_on(self.task, **changes)
+        self.spec = continued_from(self.task, **changes)
         self.task = tasks.task_id(self.spec)
         return self
 
@@ -50,7 +50,7 @@ class Stacked(Market):
         return tasks.Submit(encode(self.spec), program, b"", FINAL) if self.spec.base else super().submission()
 
 
-def taking_over(program: Program) -> Program:
+def identity_init(program: Program) -> Program:
     """An init program that leaves the state that it reads as it is."""
     inputs = tuple(one for one in program.inputs if one.kind == "state")
     return Program(1, inputs, (), tuple(Named(one.name, value) for value, one in enumerate(inputs)), ())

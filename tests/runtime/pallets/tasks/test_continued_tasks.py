@@ -20,18 +20,18 @@ from tests.runtime.market.market import (
     job_gas,
     training_program,
 )
-from tests.runtime.pallets.tasks.stacked import END, FINAL, Stacked, renamed, stacked_on, taking_over
+from tests.runtime.pallets.tasks.stacked import END, FINAL, ContinuedMarket, continued_from, identity_init, renamed
 from tests.support.chain import account
 
 OTHER = bytes([3]) * 32
 
 
 @pytest.fixture(scope="module")
-def settled() -> Stacked:
+def settled() -> ContinuedMarket:
     """The first task has settled; nothing here changes the state."""
-    market = Stacked().to_window()
+    market = ContinuedMarket().to_window()
     market.until("settled")
-    assert isinstance(market, Stacked)
+    assert isinstance(market, ContinuedMarket)
     return market
 
 
@@ -49,7 +49,7 @@ HOSTILE = {
 
 @pytest.mark.parametrize(("changes", "reason"), HOSTILE.values(), ids=HOSTILE.keys())
 def test_a_base_that_does_not_fit_is_refused_with_the_values(
-    settled: Stacked, changes: dict[str, object], reason: str
+    settled: ContinuedMarket, changes: dict[str, object], reason: str
 ) -> None:
     receipt = settled.reject(SUBMITTER, settled.successor(**changes), "WrongBase")
     assert reason in receipt.error.message
@@ -64,11 +64,11 @@ BAD_SPECS = {
 
 
 @pytest.mark.parametrize("changes", BAD_SPECS.values(), ids=BAD_SPECS.keys())
-def test_an_invalid_spec_of_a_continued_task_is_refused(settled: Stacked, changes: dict[str, object]) -> None:
+def test_an_invalid_spec_of_a_continued_task_is_refused(settled: ContinuedMarket, changes: dict[str, object]) -> None:
     settled.reject(SUBMITTER, settled.successor(**changes), "InvalidSpec")
 
 
-def test_a_task_with_conflicting_start_states_is_refused(settled: Stacked) -> None:
+def test_a_task_with_conflicting_start_states_is_refused(settled: ContinuedMarket) -> None:
     settled.reject(SUBMITTER, settled.successor(init=encode(init_program())), "InvalidProgram")
     fresh = tasks.Submit(encode(replace(SPEC, salt=OTHER)), encode(training_program()), encode(init_program()), FINAL)
     settled.reject(SUBMITTER, fresh, "WrongBase")
@@ -79,9 +79,9 @@ def test_a_task_with_conflicting_start_states_is_refused(settled: Stacked) -> No
 
 
 def test_an_init_program_may_derive_the_first_state_from_the_bases() -> None:
-    first = Stacked().to_settled()
-    assert isinstance(first, Stacked)
-    takes, greedy = taking_over(training_program()), taking_over(training_program(5))
+    first = ContinuedMarket().to_settled()
+    assert isinstance(first, ContinuedMarket)
+    takes, greedy = identity_init(training_program()), identity_init(training_program(5))
     named = {"init": encode(takes), "init_program": checked(takes).root}
     wide = replace(greedy, state=(Named("w", 0),))
     first.reject(SUBMITTER, first.successor(init=encode(wide), init_program=checked(wide).root), "InvalidSpec")
@@ -103,14 +103,14 @@ class UploadedStartMarket(Market):
     __test__ = False
 
     def __init__(self, **changes: object) -> None:
-        self.takes = taking_over(training_program())
+        self.takes = identity_init(training_program())
         super().__init__(spec=replace(SPEC, init_program=checked(self.takes).root, start=END, **changes))
 
     def submission(self) -> tasks.Submit:
         return tasks.Submit(encode(self.spec), encode(training_program()), encode(self.takes), FINAL)
 
 
-def knowing_all(market: Market) -> Market:
+def declare_current_version(market: Market) -> Market:
     """Every worker says that it knows today's rules."""
     market.author(*((who, workers.Declare("solver", system.RULES_VERSION)) for who in SOLVERS[:2]))
     market.author(*((who, workers.Declare("verifier", system.RULES_VERSION)) for who in VERIFIERS[:3]))
@@ -118,7 +118,7 @@ def knowing_all(market: Market) -> Market:
 
 
 def test_a_task_may_start_from_uploaded_tensors() -> None:
-    market = knowing_all(UploadedStartMarket()).to_pooled()
+    market = declare_current_version(UploadedStartMarket()).to_pooled()
     assert market.events(tasks.Continued) == []
     assert [item.root for item in tasks.STARTS.get(market.state, market.task) or ()] == list(FINAL)
     start = (tasks.Location(END, "https://example.org/start.safetensors"),)
@@ -152,21 +152,21 @@ def test_uploaded_tensors_need_workers_and_a_runtime_that_support_them() -> None
 
 
 def test_only_a_settled_task_can_be_continued() -> None:
-    market = Stacked().to_pooled()
-    assert isinstance(market, Stacked)
+    market = ContinuedMarket().to_pooled()
+    assert isinstance(market, ContinuedMarket)
     market.reject(SUBMITTER, market.successor(), "WrongBase")
     market.to_window()
     receipt = market.reject(SUBMITTER, market.successor(), "WrongBase")
     assert "is auditing; only a settled one" in receipt.error.message
     market.until("settled")
     market.submit(SUBMITTER, market.successor())
-    market.reject(SUBMITTER, market.successor(base=tasks.task_id(stacked_on(market.task)), number=2), "WrongBase")
+    market.reject(SUBMITTER, market.successor(base=tasks.task_id(continued_from(market.task)), number=2), "WrongBase")
 
 
-def to_second(market: Market | None = None, **changes: object) -> Stacked:
+def to_second(market: Market | None = None, **changes: object) -> ContinuedMarket:
     """A second task continues the first."""
-    first = (market or Stacked()).to_settled()
-    assert isinstance(first, Stacked)
+    first = (market or ContinuedMarket()).to_settled()
+    assert isinstance(first, ContinuedMarket)
     return first.continue_(**changes)
 
 
@@ -220,7 +220,7 @@ def test_nobody_audits_or_disputes_the_start_of_a_continued_task() -> None:
 
 
 def test_a_later_part_of_a_schedule_reads_its_own_steps() -> None:
-    part = stacked_on(OTHER, first_step=1000, scalar_rows=2000)
+    part = continued_from(OTHER, first_step=1000, scalar_rows=2000)
     checkpoints = tuple(bytes([number]) * 32 for number in range(5))
     jobs = [tasks.segment_job(part, checkpoints, segment) for segment in range(1, tasks.segment_count(part))]
     assert [(job.first_step, job.steps) for job in jobs] == [(1000, 300), (1300, 300), (1600, 300), (1900, 100)]

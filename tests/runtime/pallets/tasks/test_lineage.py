@@ -26,7 +26,7 @@ from tests.runtime.market.market import (
     training_program,
     with_salt,
 )
-from tests.runtime.pallets.tasks.stacked import END, FINAL, Stacked, stacked_on
+from tests.runtime.pallets.tasks.stacked import END, FINAL, ContinuedMarket, continued_from
 from tests.support.chain import account
 
 KIND = ("f32", (4,))
@@ -51,7 +51,7 @@ def trace(base: bytes, number: int, **changes: Any) -> proofs.TraceStart:
     return proofs.TraceStart(MERGE, base, f"{number}/", 2, 1, (replace(shared, **changes),))
 
 
-class MergeMarket(Stacked):
+class MergeMarket(ContinuedMarket):
     """Two tasks have ended in states that a third one starts from: the first has settled, the second may yet fall."""
 
     __test__ = False
@@ -99,15 +99,15 @@ def test_a_footing_is_inherited_through_tasks_for_which_none_is_stored() -> None
     """As on chains of earlier runtimes, and where a task settles before its base."""
     market = MergeMarket()
     market.submit(SUBMITTER, trace(market.second, 1))
-    state, heirs = market.state, [bytes([number]) * 32 for number in range(3)]
+    state, descendants = market.state, [bytes([number]) * 32 for number in range(3)]
     settled = replace(tasks.require_task(state, MERGE), status="settled", final_root=END)
     tasks.TASKS.put(state, MERGE, settled)
-    for base, heir in pairwise([MERGE, *heirs]):
-        tasks.TASKS.put(state, heir, replace(settled, spec=stacked_on(base)))
+    for base, heir in pairwise([MERGE, *descendants]):
+        tasks.TASKS.put(state, heir, replace(settled, spec=continued_from(base)))
     for status, footing in (("auditing", "open"), ("settled", "proven"), ("expired", "fallen")):
         root = END if status == "settled" else b""
         tasks.TASKS.put(state, market.second, replace(market.record, status=status, final_root=root))
-        assert proofs.find_footing(state, heirs[-1]) == footing
+        assert proofs.find_footing(state, descendants[-1]) == footing
 
 
 def test_an_origin_is_recorded_only_for_tensors_in_both_states() -> None:
@@ -143,7 +143,7 @@ def valued(given: tasks.Submit, value: int) -> tasks.SubmitWithOptions:
     return tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(value))
 
 
-class RoundsMarket(Stacked):
+class RoundsMarket(ContinuedMarket):
     """The first task, which has a ``value``, is in its window, and the others start from its end."""
 
     __test__ = False

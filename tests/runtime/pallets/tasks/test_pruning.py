@@ -14,19 +14,19 @@ from solvent.runtime.state import Map, State
 from tests.runtime.dispute.test_pallet import DisputeMarket
 from tests.runtime.market import referee
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, WHISTLEBLOWERS, Market, submission, with_salt
-from tests.runtime.market.test_takeover import take_over
+from tests.runtime.market.test_takeover import upgrade_from_version_1
 from tests.runtime.market.tolerant import Tolerant
 from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
 from tests.runtime.pallets.proofs.test_outcomes import open_dispute, win
-from tests.runtime.pallets.tasks.stacked import Stacked
-from tests.runtime.pallets.test_magnitudes import ANNA, ClaimedMagnitudesMarket, commitment, revelation
+from tests.runtime.pallets.tasks.stacked import ContinuedMarket
+from tests.runtime.pallets.test_magnitudes import ANNA, ClaimedMagnitudesMarket, commitment, reveal_call
 from tests.support.chain import account
 
 PALLETS = (tasks, proofs, disputes, reports, profiles, jackpot)
 
 
 @pytest.fixture(autouse=True)
-def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_retention(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(storage, "RETENTION", 20)
 
 
@@ -97,7 +97,7 @@ def test_open_tasks_are_listed_without_ended_ones() -> None:
 
 
 def test_a_settled_task_can_be_continued_when_the_rest_of_it_is_pruned() -> None:
-    market = Stacked()
+    market = ContinuedMarket()
     market.to_settled()
     market.skip(30)
     assert not PROGRAMS.contains(market.state, SPEC.program)
@@ -166,7 +166,7 @@ def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None
     market.submit(ANNA, commitment(market, ANNA, segment))
     market.to_exposed()
     before = set(PROGRAMS.keys(market.state))
-    market.submit(ANNA, revelation(segment))
+    market.submit(ANNA, reveal_call(segment))
     assert set(PROGRAMS.keys(market.state)) > before
     market.answer()
     market.until_decided()
@@ -186,7 +186,7 @@ def test_tasks_of_version_1_are_migrated_a_few_in_each_block(monkeypatch: pytest
         for root in list(USES.keys(state)):
             USES.delete(state, root)
 
-    take_over(market, uncount)
+    upgrade_from_version_1(market, uncount)
     assert not list(USES.keys(market.state)), "the block in which the rules change does none of the work"
     market.submit(SUBMITTER, submission(with_salt(6)))  # the sweep may be past its place, or not
     market.skip(4)

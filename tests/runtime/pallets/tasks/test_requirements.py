@@ -71,9 +71,9 @@ class NewOperatorTolerantMarket(tolerant.Tolerant):
         return tasks.Submit(encode(self.spec), encode(self.program), encode(tolerant.init_program()), ())
 
 
-def knowing(*people: str, rules: int = NOW) -> list[tuple[str, Record]]:
+def declarations(*names: str, rules: int = NOW) -> list[tuple[str, Record]]:
     """That these workers say what they know."""
-    return [(who, workers.Declare("solver" if who in SOLVERS else "verifier", rules)) for who in people]
+    return [(who, workers.Declare("solver" if who in SOLVERS else "verifier", rules)) for who in names]
 
 
 def test_a_worker_declares_its_runtime_version_which_is_deleted_with_its_role() -> None:
@@ -93,7 +93,7 @@ def test_a_worker_declares_its_runtime_version_which_is_deleted_with_its_role() 
 def test_a_newer_task_is_drawn_only_among_workers_that_support_it() -> None:
     """Released workers say nothing: they keep their bonds whole, whatever is submitted."""
     market, able = NewOperatorMarket(), ["//Solver3", "//Verifier1", "//Verifier4"]
-    market.author(*knowing(*able))
+    market.author(*declarations(*able))
     market.to_settled()
     assert tasks.needed_rules(market.state, market.task) == NOW
     assert [market.solver, *sorted(market.auditors())] == able
@@ -104,7 +104,7 @@ def test_a_newer_task_is_drawn_only_among_workers_that_support_it() -> None:
 
 def test_a_replacement_verifier_supports_the_task_too() -> None:
     market, able = NewOperatorMarket(), {"//Verifier0", "//Verifier2", "//Verifier5"}
-    market.author(*knowing("//Solver0", *sorted(able)))
+    market.author(*declarations("//Solver0", *sorted(able)))
     market.to_auditing()
     first = market.auditors()
     while len(market.board.audits) == len(first):
@@ -114,27 +114,27 @@ def test_a_replacement_verifier_supports_the_task_too() -> None:
 
 def test_a_newer_task_is_profiled_by_verifiers_that_support_it() -> None:
     market = NewOperatorTolerantMarket()
-    market.author(*knowing("//Verifier2"), *knowing("//Verifier3", rules=NOW - 1))
+    market.author(*declarations("//Verifier2"), *declarations("//Verifier3", rules=NOW - 1))
     market.to_profiling()
     assert market.profiler == "//Verifier2"
 
 
 def test_a_newer_task_waits_for_a_worker_that_supports_it_and_otherwise_expires() -> None:
     market = NewOperatorMarket()
-    market.author(*knowing("//Solver1"))  # and no verifier does
+    market.author(*declarations("//Solver1"))  # and no verifier does
     market.to_pooled()
     market.until("expired")
     assert market.record.escrow == 0
     late = NewOperatorMarket().to_pooled()
     late.skip(3)
-    late.author(*knowing("//Solver1", "//Verifier0", "//Verifier1", rules=NOW + 5))
+    late.author(*declarations("//Solver1", "//Verifier0", "//Verifier1", rules=NOW + 5))
     late.until("assigned")
     assert late.solver == "//Solver1"
 
 
 def test_a_worker_cannot_adapt_its_declared_version_to_randomness_that_it_has_seen() -> None:
     market = Market(solvers=1)
-    market.author(*knowing("//Solver0"))
+    market.author(*declarations("//Solver0"))
 
     def asks(before: int, rules: int) -> int:
         return len(workers.standing_asks(market.state, "solver", 10**9, 0, before, (), rules))
@@ -145,7 +145,7 @@ def test_a_worker_cannot_adapt_its_declared_version_to_randomness_that_it_has_se
 
 def test_draws_for_other_tasks_are_unchanged() -> None:
     market, released = Market(**MANY), import_module("solvent.runtime.releases.v1.pallets.workers")
-    market.author(*knowing("//Solver3", "//Verifier1"))
+    market.author(*declarations("//Solver3", "//Verifier1"))
     market.to_opened()
     assert not tasks.NEEDS.contains(market.state, market.task)
     for role in workers.ROLES:
@@ -162,8 +162,8 @@ def test_draws_for_other_tasks_are_unchanged() -> None:
 
 def test_a_task_that_needs_a_newer_runtime_is_refused_with_an_explanation() -> None:
     market = NewOperatorMarket("sub_next")
-    said = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
-    assert f"sub_next needs runtime version {NOW + 1}, and this network runs version {NOW}" in said
+    message = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
+    assert f"sub_next needs runtime version {NOW + 1}, and this network runs version {NOW}" in message
 
 
 def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from tests.runtime.market.tolerant import Tolerant
 from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
 
 
-def dearest_dispute(market: Market) -> int:
+def maximum_dispute_cost(market: Market) -> int:
     gas = tasks.replayed_gas(market.spec, market.record.estimate, (1,))
     return disputes.compute_bond(market.state, gas * market.spec.price_limit)
 
@@ -24,7 +24,7 @@ def reserve(market: Market, suri: str) -> int:
 def test_verifiers_of_an_exact_task_reserve_a_dispute_until_it_is_settled() -> None:
     market = Market().to_window()
     verifiers = market.auditors()
-    assert [reserve(market, one) for one in (market.solver, *verifiers)] == [0, *2 * [dearest_dispute(market)]]
+    assert [reserve(market, one) for one in (market.solver, *verifiers)] == [0, *2 * [maximum_dispute_cost(market)]]
     market.until("settled")
     assert [market.worker(one).locked for one in verifiers] == [0, 0]
     assert not list(workers.RESERVED.items(market.state))
@@ -34,7 +34,7 @@ def test_in_a_tolerant_task_the_solver_reserves_one_against_each_verifier_and_th
     market = Tolerant()
     market.to_drawn()
     first = disputes.compute_bond(market.state, market.spec.price_limit)  # the initialisation is one unit of gas
-    assert reserve(market, market.solver) == 2 * dearest_dispute(market)
+    assert reserve(market, market.solver) == 2 * maximum_dispute_cost(market)
     assert [reserve(market, one) for one in market.auditors()] == [first, first]
 
 
@@ -49,7 +49,7 @@ def test_where_states_can_be_demanded_the_solver_reserves_the_pay_of_their_holde
 def test_a_task_is_not_trained_if_no_verifier_has_the_stake_and_reserve_for_it(lacking: int, status: str) -> None:
     market = Market(verifiers=0, spec=replace(SPEC, verifiers=1, price_limit=200_000_000))
     market.submit(SUBMITTER, market.submission())
-    bond = market.record.estimate.verifier_lock + dearest_dispute(market) - lacking
+    bond = market.record.estimate.verifier_lock + maximum_dispute_cost(market) - lacking
     market.submit(VERIFIERS[0], workers.Register("verifier", bond, 1, 8))
     market.skip(4)
     assert market.record.status == status

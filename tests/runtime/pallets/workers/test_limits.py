@@ -15,10 +15,10 @@ PROGRAMS = (check_program(training_program()), check_program(init_program()))
 FOOTPRINT = tasks.compute_footprint(SPEC, PROGRAMS)
 
 
-def stating(*people: str, memory: int = 0, disk: int = 0) -> list[tuple[str, Record]]:
+def limit_calls(*names: str, memory: int = 0, disk: int = 0) -> list[tuple[str, Record]]:
     """That these workers have so many bytes more than the task takes in their role."""
     calls: list[tuple[str, Record]] = []
-    for who in people:
+    for who in names:
         role = "solver" if who in SOLVERS else "verifier"
         needed = FOOTPRINT.of(role)
         calls.append((who, workers.SetLimits(role, needed.memory + memory, needed.disk + disk)))
@@ -40,7 +40,7 @@ def test_a_worker_declares_its_limits_and_they_are_deleted_with_its_role() -> No
 def test_a_worker_one_byte_short_is_skipped_and_one_with_enough_or_no_limits_is_drawn(lack: dict[str, int]) -> None:
     market, able = Market(solvers=5, verifiers=6), ["//Solver3", "//Verifier1", "//Verifier4"]
     short = sorted({*SOLVERS[:5], *VERIFIERS} - {*able})
-    market.author(*stating(*short, **lack), *stating("//Solver3", "//Verifier1"))
+    market.author(*limit_calls(*short, **lack), *limit_calls("//Solver3", "//Verifier1"))
     market.to_settled()
     assert tasks.FOOTPRINTS.get(market.state, market.task) == FOOTPRINT
     assert [market.solver, *sorted(market.auditors())] == able
@@ -53,11 +53,11 @@ def test_a_solver_needs_the_disk_for_its_checkpoints_and_a_verifier_does_not() -
 
 def test_a_task_is_not_trained_until_enough_verifiers_have_the_resources_for_it() -> None:
     market = Market(solvers=1, verifiers=2)
-    market.author(*stating("//Verifier0", disk=-1))
+    market.author(*limit_calls("//Verifier0", disk=-1))
     market.to_pooled()
     market.skip(5)
     assert market.record.status == "pooled"
-    market.author(*stating("//Verifier0"))
+    market.author(*limit_calls("//Verifier0"))
     market.until("assigned")
 
 
@@ -72,10 +72,10 @@ def test_a_tolerant_task_is_profiled_by_a_verifier_with_enough_resources() -> No
 
 def test_nobody_gets_into_a_draw_by_raising_its_limits_after_it_began() -> None:
     market = Market(solvers=1)
-    market.author(*stating("//Solver0", disk=-1))
+    market.author(*limit_calls("//Solver0", disk=-1))
     market.to_pooled()
     began = market.record.since
-    market.author(*stating("//Solver0"))
+    market.author(*limit_calls("//Solver0"))
 
     def count(before: int) -> int:
         asks = workers.standing_asks(market.state, "solver", 10**9, 0, before, ())
