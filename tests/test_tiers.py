@@ -23,7 +23,7 @@ TESTED_THROUGH = {
 }
 """Packages that tests reach only through a module that uses them."""
 WHOLE_TASKS = {
-    "test_honest_life.py": "test_an_honest_task_is_trained_audited_rechecked_and_paid",
+    "test_honest_task.py": "test_an_honest_task_is_trained_audited_rechecked_and_paid",
     "test_cheats.py": "test_one_wrong_multiplication_costs_the_solver_its_stake_and_the_task_is_trained_by_another",
 }
 

@@ -26,7 +26,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from tests.cluster.conftest import MEMORY_LIMIT, Dask
 from tests.scenarios.market import BOND, Market
-from tests.scenarios.test_closed import submit_for
+from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import program_bytes, tiny_task, tolerant_task
 from tests.support.chain import account, seed
 from tests.support.node import running_node

@@ -18,11 +18,11 @@ from solvent.client import Client
 from tests.explorer.browser import DESKTOP, MISSING, Browser, is_available
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import HolderAndJackpotChain
+from tests.rpc.market_chains import HolderAndJackpotChain
 
 STEPS = 40
 DEMO_SECONDS = 240.0
-CHAIN_FILES = ("test_amounts.py", "test_live.py", "test_pages.py", "test_reading.py")
+CHAIN_FILES = ("test_amounts.py", "test_live.py", "test_pages.py", "test_accessibility.py")
 """The files whose tests may use the demo's chain, which takes a minute to build."""
 
 

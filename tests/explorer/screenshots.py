@@ -21,7 +21,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.explorer.browser import MISSING, Browser, is_available
 from tests.explorer.conftest import Chain
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import HolderAndJackpotChain, LedgerChain
+from tests.rpc.market_chains import HolderAndJackpotChain, LedgerChain
 from tests.support.network import running_network
 
 DESKTOP_WIDTH = 1280

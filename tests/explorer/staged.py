@@ -1,4 +1,4 @@
-"""The explorer over a chain in this process: what `tests.rpc.story` made happen, asked by a real browser."""
+"""The explorer over a chain in this process: what `tests.rpc.market_chains` made happen, asked by a real browser."""
 
 from __future__ import annotations
 

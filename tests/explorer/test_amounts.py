@@ -20,7 +20,7 @@ from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.conftest import Chain
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task

@@ -17,7 +17,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 from tests.explorer.staged import StagedNode
-from tests.rpc.story import HolderAndJackpotChain, LedgerChain
+from tests.rpc.market_chains import HolderAndJackpotChain, LedgerChain
 from tests.rpc.view import View
 from tests.scenarios.market import BALANCES, SUBMITTER
 from tests.support.chain import account

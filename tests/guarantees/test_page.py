@@ -100,7 +100,7 @@ def test_a_test_that_does_not_run_is_noticed(test: str) -> None:
 
 def test_a_guarantee_with_only_thorough_tests_is_noticed() -> None:
     text = "A true claim wins its dispute."
-    thorough = "runtime/market/test_anything.py::test_whatever_happens_invariants_hold_and_every_task_ends"
+    thorough = "runtime/market/test_any_calls.py::test_whatever_happens_invariants_hold_and_every_task_ends"
     gap = f"no test of the ordinary run tries to break: {text}"
     assert gap in find_gaps(PAGE, ATTACKS | {text: [thorough]})
     assert gap not in find_gaps(PAGE, ATTACKS | {text: [thorough, *ATTACKS[text]]})

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.rpc.story import DisputedTaskChain, HolderAndJackpotChain
+from tests.rpc.market_chains import DisputedTaskChain, HolderAndJackpotChain
 
 
 @pytest.fixture(scope="package")

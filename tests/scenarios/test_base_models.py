@@ -44,8 +44,8 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from tests.node.blobs.test_holder import wait
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_closed import market_with_holders
 from tests.scenarios.test_frozen import FOR_SOME
+from tests.scenarios.test_private_tasks import market_with_holders
 from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account, seed
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub

@@ -41,7 +41,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, groups, proofs, tasks
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_closed import CHOSEN, NodeOperator, market_with_holders
+from tests.scenarios.test_private_tasks import CHOSEN, NodeOperator, market_with_holders
 from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account, seed
 

@@ -21,8 +21,8 @@ from solvent.ml.workers.service.session import Worker, run
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.tasks.storage import LIVE
 from tests.scenarios.market import BALANCES, Market
-from tests.scenarios.test_closed import submit_for
-from tests.scenarios.test_stacking import first_part, last_part
+from tests.scenarios.test_continued_tasks import first_part, last_part
+from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import STEPS, tiny_task, tolerant_task
 
 pytestmark = pytest.mark.extended

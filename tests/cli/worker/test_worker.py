@@ -27,7 +27,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, blobs, disputes, timestamp, workers
 from solvent.runtime.pallets.workers import Worker
 from solvent.runtime.releases.versions import newest_version
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.transport.test_protocol import View, ask
 from tests.scenarios.market import BALANCE, HOLDERS, InlineJobs, Market
 from tests.scenarios.test_withholding import BLOBS

@@ -10,7 +10,7 @@ import pytest
 from solvent.rpc.index.task_fees import fees_key
 from solvent.runtime.pallets import balances, tasks, utility
 from solvent.runtime.releases.versions import newest_version
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import HOLDERS, SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task

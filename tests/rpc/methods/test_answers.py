@@ -16,8 +16,8 @@ from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, tasks
+from tests.rpc.market_chains import DisputedTaskChain
 from tests.rpc.schemas import document, require_answer
-from tests.rpc.story import DisputedTaskChain
 from tests.rpc.view import ask
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE
 from tests.scenarios.market import SUBMITTER

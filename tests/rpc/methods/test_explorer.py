@@ -13,7 +13,7 @@ import pytest
 from solvent.following import follow_loss, follow_task, wait_until_final
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import disputes, system, tasks
-from tests.rpc.story import DisputedTaskChain, LedgerChain
+from tests.rpc.market_chains import DisputedTaskChain, LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task

@@ -17,7 +17,7 @@ from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay, Payment
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.state import State
-from tests.rpc.story import DisputedTaskChain, LedgerChain
+from tests.rpc.market_chains import DisputedTaskChain, LedgerChain
 from tests.rpc.view import View, ask
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.runtime.pallets.governance.referendum_history import GIFT, ReferendumHistory

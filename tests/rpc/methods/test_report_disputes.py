@@ -9,7 +9,7 @@ import pytest
 
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
 from tests.scenarios.test_tolerance import understate_unseen

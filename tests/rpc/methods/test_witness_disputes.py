@@ -7,7 +7,7 @@ from typing import Any
 
 from solvent.runtime.pallets import balances, disputes, treasury
 from solvent.runtime.parameters import TOKEN
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
 from tests.scenarios.tiny import tiny_task

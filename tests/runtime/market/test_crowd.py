@@ -21,9 +21,9 @@ from solvent.runtime.pallets import (
 )
 from solvent.runtime.parameters import PARTS
 from tests.runtime.market import referee
+from tests.runtime.market.actors import due_calls, random_call
+from tests.runtime.market.availability_actors import receipts
 from tests.runtime.market.crowd import LAG, Crowd, heights
-from tests.runtime.market.keepers import receipts
-from tests.runtime.market.people import due_calls, random_call
 from tests.support.finality import finalized_by
 
 QUEUES = (

@@ -35,9 +35,9 @@ from solvent.runtime.state import PREFIX_BYTES, Map, State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.program import Program
 from tests.runtime.market import referee
+from tests.runtime.market.actors import due_calls, random_call
 from tests.runtime.market.crowd import PROGRAMS, READERS, SECRET, SOLVERS, VERIFIERS, Act, Crowd
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN
-from tests.runtime.market.people import due_calls, random_call
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
 from tests.runtime.pallets.test_groups import keys_for

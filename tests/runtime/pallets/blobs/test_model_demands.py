@@ -12,7 +12,7 @@ from solvent.runtime.pallets.disputes.storage import StateDelivered, StateReject
 from solvent.runtime.parameters import MAINNET, TOKEN
 from tests.runtime.market.market import SALT, SUBMITTER
 from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
-from tests.runtime.pallets.blobs.test_sealed_demands import PrivateWithholdingMarket
+from tests.runtime.pallets.blobs.test_encrypted_demands import PrivateWithholdingMarket
 from tests.support.chain import account
 
 FINAL = 5

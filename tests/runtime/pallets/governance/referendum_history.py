@@ -11,7 +11,7 @@ from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.releases.versions import newest_version
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import HOLDERS, RICH, SUBMITTER
 from tests.support.chain import account

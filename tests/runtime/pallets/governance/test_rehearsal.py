@@ -19,7 +19,7 @@ from solvent.runtime.pallets.democracy.storage import BadRules
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import draft_version
 from solvent.runtime.state import State
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.runtime.pallets.staking.network import Network
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import TestChain, account, build_call, seed

@@ -13,7 +13,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury, workers
 from tests.runtime.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market
-from tests.runtime.market.test_takeover import upgrade_from_version_1
+from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
 from tests.support.chain import account
 
 PUPPET = WHISTLEBLOWERS[0]

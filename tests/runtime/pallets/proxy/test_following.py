@@ -16,7 +16,7 @@ from solvent.rpc.views.disputes import recall
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, caps, proxy, system
 from solvent.runtime.releases.versions import newest_version
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import BALANCE, SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task

@@ -21,7 +21,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, session, staking, system, tasks, treasury, workers
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.runtime.market.market import BOND, PEOPLE, SHORT, SOLVERS, SPEC, VERIFIERS, Market
 from tests.runtime.pallets.staking.network import STAKES, Network, key_of

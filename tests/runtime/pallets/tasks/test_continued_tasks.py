@@ -20,7 +20,7 @@ from tests.runtime.market.market import (
     job_gas,
     training_program,
 )
-from tests.runtime.pallets.tasks.stacked import END, FINAL, ContinuedMarket, continued_from, identity_init, renamed
+from tests.runtime.pallets.tasks.continued import END, FINAL, ContinuedMarket, continued_from, identity_init, renamed
 from tests.support.chain import account
 
 OTHER = bytes([3]) * 32

@@ -26,7 +26,7 @@ from tests.runtime.market.market import (
     training_program,
     with_salt,
 )
-from tests.runtime.pallets.tasks.stacked import END, FINAL, ContinuedMarket, continued_from
+from tests.runtime.pallets.tasks.continued import END, FINAL, ContinuedMarket, continued_from
 from tests.support.chain import account
 
 KIND = ("f32", (4,))

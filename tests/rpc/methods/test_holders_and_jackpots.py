@@ -8,7 +8,7 @@ from typing import Any
 from solvent.cli.worker.earnings import collect_earnings
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances
-from tests.rpc.story import HolderAndJackpotChain
+from tests.rpc.market_chains import HolderAndJackpotChain
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
 

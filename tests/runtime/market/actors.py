@@ -10,8 +10,8 @@ from solvent.runtime.pallets import disputes, jackpot, magnitudes, proofs, repor
 from solvent.runtime.pallets.proofs import Audit, Board
 from solvent.runtime.pallets.tasks import Task
 from tests.runtime.market import referee
+from tests.runtime.market.availability_actors import availability_calls
 from tests.runtime.market.crowd import FALSE, HONEST, NAMES, OTHERS, SALT, SUBMITTER, WATCHMAN, Act, Crowd
-from tests.runtime.market.keepers import availability_calls
 from tests.runtime.market.market import TOKEN, checked, forcing_of, secret_of
 from tests.runtime.market.profilers import is_false as is_false_profile
 from tests.runtime.market.profilers import profilers

@@ -32,8 +32,8 @@ from solvent.runtime.pallets.disputes import ClaimKind, DisputeStatus
 from solvent.runtime.pallets.tasks import PaymentRole, TaskStatus
 from solvent.runtime.pallets.tasks.storage import LIVE
 from solvent.runtime.state import Map, State
+from tests.rpc.market_chains import DisputedTaskChain, HolderAndJackpotChain
 from tests.rpc.schemas import document
-from tests.rpc.story import DisputedTaskChain, HolderAndJackpotChain
 from tests.rpc.view import View, ask
 from tests.support.chain import account
 

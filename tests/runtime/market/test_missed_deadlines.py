@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, 
 from solvent.runtime.parameter_migration import renew
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
 from tests.runtime.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
-from tests.runtime.market.test_takeover import upgrade_from_version_1
+from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
 from tests.support.chain import account
 

@@ -13,10 +13,10 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.tasks import storage
 from solvent.runtime.releases.versions import newest_version
-from tests.rpc.story import LedgerChain
+from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_stacking import first_part, last_part
+from tests.scenarios.test_continued_tasks import first_part, last_part
 from tests.scenarios.tiny import tiny_task
 
 SPACE, LONG = 30, 200

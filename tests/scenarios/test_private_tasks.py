@@ -33,7 +33,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed
 from solvent.runtime.pallets import disputes, groups
 from tests.scenarios.market import BOND, HOLDERS, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_stacking import first_part, last_part
+from tests.scenarios.test_continued_tasks import first_part, last_part
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.chain import account, seed

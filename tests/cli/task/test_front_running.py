@@ -14,7 +14,7 @@ from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import task_id
-from tests.cli.task.test_stacking import REQUEST, SOURCE
+from tests.cli.task.test_continued_tasks import REQUEST, SOURCE
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account, seed
 
