@@ -104,6 +104,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "certificates",
         "adversaries",
     ),
+    "ml/workers": ("telemetry", "resources", "service", "inputs", "admission", "solving", "audit", "cluster"),
     "rpc": ("answers", "index", "views", "methods", "transport"),
     "node": ("blobs", "simulation"),
     "cli": ("node", "chain", "client", "task", "worker", "demo"),
@@ -197,9 +198,10 @@ def test_a_subpackage_imports_only_subpackages_before_it(package: str) -> None:
     assert set(order) == {path.parent.name for path in (ROOT / package).glob("*/__init__.py")}
     wrong = []
     for path, tree in sources(package):
-        later = order[order.index(path.split("/")[1]) + 1 :] if path.count("/") > 1 else ()
+        folders = Path(path).relative_to(package).parent.parts
+        later = order[order.index(folders[0]) + 1 :] if folders else ()
         for line, module in imported_names(tree):
-            if f"{module}.".startswith(tuple(f"{package}.{room}." for room in later)):
+            if f"{module}.".startswith(tuple(f"{package.replace('/', '.')}.{room}." for room in later)):
                 wrong.append(f"{path}:{line} imports {module}")
     assert not wrong, "\n".join(wrong)
 
