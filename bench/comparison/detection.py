@@ -55,7 +55,7 @@ CHEATED = (1, 2, 4, 8, 20)
 AUDITS = (1, 3, 5)
 CHANCES = ("measured", "exact", "formula")
 DRAWS = 200
-"""Drawings of audits for each cheat."""
+"""How often audits are drawn for each cheat."""
 COSTLY = (spoofs.matching, spoofs.vanishing, spoofs.reusing)
 """Attacks that take minutes; ``--quick`` leaves them out, and says so."""
 

@@ -14,7 +14,7 @@ GAS = {"PUSH": 3, "MLOAD": 3, "MUL": 5, "SAR": 3, "ADD": 3}
 BARE = ("MUL", "ADD")
 STRAIGHT = ("PUSH", "MLOAD", "PUSH", "MLOAD", "MUL", "PUSH", "SAR", "ADD")
 BLOCK_GAS, BLOCK_SECONDS = 15_000_000, 13.2
-"""What a block aims at, and how long one took, when the litepaper was written (February 2022)."""
+"""The target gas of a block, and the block time, when the litepaper was written (February 2022)."""
 GAS_PRICE, ETHER_PRICE = 50e-9, 3_000.0
 """Ether for a unit of gas and dollars for an ether, at about that time."""
 
@@ -28,12 +28,12 @@ LITEPAPER_PRICES = (
 )
 """Dollars for an hour of work of a V100, as the litepaper has them."""
 CARD_HOUR = 0.28
-"""What an hour of one's own V100 costs by that table: what verified training adds to comes on top."""
+"""The hourly cost of owning a V100 by that table, without the overhead of verified training."""
 
 
 @dataclass(frozen=True)
 class OnEthereum:
-    """A job of so many multiply-adds: gas, seconds if the whole chain did nothing else, and dollars."""
+    """The cost of a job on Ethereum: gas, seconds if the whole chain did nothing else, and dollars."""
 
     gas: float
     seconds: float

@@ -21,7 +21,7 @@ PIXELS, HIDDEN, CLASSES = 784, 32, 10
 SHAPES = ((HIDDEN, PIXELS), (HIDDEN,), (CLASSES, HIDDEN), (CLASSES,))
 FAN_IN = (PIXELS, PIXELS, HIDDEN, HIDDEN)
 SLACK = 3.0
-"""The threshold is so many times the largest error of honest provers."""
+"""The threshold, as a multiple of the largest error of honest provers."""
 KS_LIMIT = 1.95
 """The limit of the Kolmogorov-Smirnov statistic times the root of the sample size, at a level of 0.001."""
 

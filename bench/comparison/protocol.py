@@ -25,12 +25,12 @@ EPOCHS, DIGITS, QUICK_DIGITS = 100, 60_000, 4_000
 SEGMENTS = 100
 MODEL = "MLP 784-128-64-10"
 TURNS, TIMED_STEPS = 10, 20_000
-"""Both baselines run in so many turns, one after the other, so that a busy machine slows both alike; where the job has
-more steps than are timed, it takes so many times as long."""
+"""The baselines alternate `TURNS` times, so that a busy machine slows both alike. The time of a job with more than
+`TIMED_STEPS` steps is extrapolated."""
 REPLICAS = 7
 BLOCK_TIMES = (1, 2, 6, 12)
 LITEPAPER = {"overhead": 0.46, "over_replication": 14.5, "over_ethereum": 25_225.77}
-"""The litepaper's figures: its gains of 1,350 % and 2,522,477 % as multiples. Its replication takes as long as 21
+"""The litepaper's results: its gains of 1,350 % and 2,522,477 % as multiples. Its replication takes as long as 21
 trainings; eight trainings would be 8 / 1.46 = 5.5 times what its protocol takes."""
 
 

@@ -64,7 +64,8 @@ def spent(demo: DemoEnvironment) -> dict[str, float]:
 def run_market(
     folder: Path, steps: int, segments: int, idle_seconds: float, progress: Progress
 ) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
-    """Train one task of so many steps, a short one in each of `MODES`, then catch a cheat. Raises `ScenarioFailed`."""
+    """Train one task of ``steps`` steps, a short one in each of `MODES`, then catch a cheat. Raises
+    `ScenarioFailed`."""
     with ChildProcesses(folder / "logs") as family:
         demo = DemoEnvironment(folder, folder, Printer(quiet=True), family)
         progress("capturing the model, starting a chain and three workers")

@@ -98,8 +98,8 @@ def blindfold(target: Target) -> Proof:
 def forge(
     weights: Tensor, batch: Batch, objective: Callable[[Tensor], Tensor], pace: float, enough: float, goal: float
 ) -> tuple[Batch, float]:
-    """Change a batch's pixels until an ``objective`` of its gradient falls to ``goal``, or patience ends; a batch that
-    is good ``enough`` already stays as it is. ``pace``: pixels that a step changes by, at first.
+    """Change a batch's pixels until an ``objective`` of its gradient falls to ``goal``, or for `FORGING_STEPS` steps; a
+    batch that is good ``enough`` already stays as it is. ``pace``: pixels that a step changes by, at first.
 
     Returns the best batch, and the gradients that it took.
     """
@@ -163,7 +163,7 @@ def _agreeing(weights: Tensor, batch: Batch) -> Batch:
 
 
 def reusing(target: Target) -> Proof:
-    """As `vanishing`, with the batch before where it still does: the weights hardly differ."""
+    """As `vanishing`, but reuse the previous batch while it still passes: the weights hardly differ."""
     return vanishing(target, reuse=True)
 
 

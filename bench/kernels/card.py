@@ -27,7 +27,7 @@ PRODUCTS: tuple[Sizes, ...] = (
     (512, 512, 512), (2048, 2048, 2048), (4096, 4096, 4096),
     (512, 2304, 768), (512, 3072, 768), (512, 768, 3072), (512, 50257, 768),
 )  # fmt: skip
-"""Cubes, and what GPT-2 small multiplies in a batch of 4 x 128 tokens: attention, the two linear layers, the words."""
+"""Square matmuls, and those of GPT-2 small on 4 x 128 tokens: attention, the two MLP layers and the output layer."""
 SAME, DIFFERENT, FAILED, NOT_TRIED = "same", "DIFFERENT", "FAILED", "not tried"
 
 

@@ -33,7 +33,7 @@ from solvent.runtime.vm.operators_int8 import WORD, list_packed_types
 from solvent.runtime.vm.types import TensorType
 
 Sizes = tuple[int, int, int]
-"""Rows, columns and inner dimension of a product."""
+"""Rows, columns and inner dimension of a matmul."""
 OPEN_SECONDS = 120.0
 """The time for the driver to start and the compiler to finish."""
 SHORTEST_SECONDS = 0.3

@@ -49,7 +49,7 @@ class Case:
     """What the reads gave."""
 
     def encode(self) -> bytes:
-        """Return the case as bench/kernels/cross.c reads it; pointers are 1 + a place, code is an index."""
+        """Return the case as bench/kernels/cross.c reads it; pointers are 1 + an offset, code is an index."""
         plan = Plan([*self.placement.once, *self.placement.schedule], [place + 1 for place in self.placement.offset])
         words: list[int] = []
         for record, code in zip(plan.records, plan.codes, strict=False):
@@ -70,7 +70,7 @@ def _padded(data: bytes) -> bytes:
 @dataclass
 class Recorder:
     """A backend that runs on another one and keeps the cases. Mutable. With ``guarded``, values that have buffers
-    of their own get room between them, which a replay under the address sanitizer must not touch."""
+    of their own get gaps between them, which a replay under the address sanitizer must not touch."""
 
     backend: Backend
     title: str = ""

@@ -164,7 +164,7 @@ class Count:
     """The most floats between a result and the nearest one."""
     examples: tuple[str, ...] = ()
     error: float = 0.0
-    """The largest one, of a function that has a unit for it."""
+    """The largest error, if the function has a ``unit``."""
 
     def add(self, other: Count) -> None:
         self.checked += other.checked

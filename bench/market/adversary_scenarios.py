@@ -59,9 +59,9 @@ PRICE = 10**7
 """Units per unit of gas: high, so that a tiny task is worth many transaction fees."""
 POT = 1_000 * TOKEN
 CLOCK = "the clock"
-"""Who detects a missed deadline."""
+"""The ``caught_by`` of a missed deadline."""
 NOBODY = "nobody"
-"""Who detects an error within the tolerance."""
+"""The ``caught_by`` of an error within the tolerance."""
 TOLERANCES = {"fp32": 10_000_000, "tf32": 100_000_000, "bf16": 300_000_000}
 """The defaults, in parts per 10^9 (docs/guides/tolerance.md)."""
 MAX_ATTEMPTS = 5

@@ -33,7 +33,7 @@ from solvent.runtime.pallets import timestamp
 
 ROUND_TRIPS_MS = (0, 100, 200)
 TARGET_SHARE, TARGET_RATE = 0.5, 30.0
-"""Node to node must reach this share of HTTP's rate, or so many MB/s."""
+"""Node to node must reach this share of HTTP's rate, or this rate in MB/s."""
 SLOW = Link(round_trip=0.1, rate=2e6)
 """The link on which finality is measured: a blob fills it."""
 POLL_SECONDS = 0.05
@@ -174,7 +174,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
 
 
 def describe(figures: dict[str, Any]) -> Report:
-    """Build the report of these figures."""
+    """Build the report of these results."""
     rates = Table(
         f"A blob of {figures['blob_bytes'] / 1e6:.0f} MB",
         (">round trip, ms", ">HTTP, MB/s", ">node to node, MB/s", ">ratio", "target met"),

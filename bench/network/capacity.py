@@ -152,7 +152,7 @@ def open_chain(count: int, progress: Progress) -> Iterator[LoadedChain]:
 
 
 def measure(count: int, blocks: int, progress: Progress = silent) -> dict[str, float]:
-    """Overload a chain for so many blocks. The rates are those of the second half."""
+    """Overload a chain for ``blocks`` blocks. The rates are those of the second half."""
     with open_chain(count, progress) as chain:
         registering, chain.import_ms = max(chain.import_ms), []
         state = chain.author.ledger.state
@@ -196,7 +196,7 @@ COLUMNS: dict[str, tuple[str, Callable[[float], str]]] = {
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it takes so many."""
+    """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it admits that many."""
     sizes = (100,) if quick else (1_024, 10_000)
     runs = [measure(count, 260 if quick else 400, progress) for count in sizes]
     rows = tuple(tuple(show(result[name]) for name, (_, show) in COLUMNS.items()) for result in runs)

@@ -36,7 +36,7 @@ class Cluster(Protocol):
         """Return a node's current view; None if it does not respond within a second."""
 
     def stop(self, node: str) -> None:
-        """Tell a node to end, and wait for it."""
+        """Shut a node down, and wait for it."""
 
     def kill(self, node: str) -> None:
         """Kill a node, as a power cut would."""

@@ -35,7 +35,7 @@ PORT, RPC_PORT = 30333, 9944
 START_SECONDS = 60.0
 PLUG_IN = 'ip link set lo up; until ip link show eth0 >/dev/null 2>&1; do sleep 0.05; done; \
 ip address add "$0"/24 dev eth0; ip link set eth0 up; exec "$@"'
-"""Run in a node's own namespace, before the node: wait for the cable, then take the address."""
+"""Run in a node's own namespace, before the node: wait for the link, then assign the address."""
 
 
 def can_isolate() -> bool:
@@ -79,7 +79,7 @@ class ProcessCluster:
         assert tuple(self.members) == NODES
 
     def close(self) -> None:
-        """Close the connections; the family ends the processes."""
+        """Close the connections. `ChildProcesses` stops the nodes."""
         for client in self.clients.values():
             client.close()
 

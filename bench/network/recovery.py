@@ -87,7 +87,7 @@ def heal(cluster: Cluster, fault: Fault) -> None:
 
 @dataclass
 class Observer:
-    """Watches all nodes of a cluster. Mutable: it remembers what each of them called final."""
+    """Watches all nodes of a cluster. Mutable: it remembers the blocks that each has finalized."""
 
     cluster: Cluster
     pool: ThreadPoolExecutor

@@ -33,7 +33,7 @@ METHODS = ("system_health", "chain_getBlock", "state_getStorage", "explorer_sear
 """The measured methods. The last one returns a third of a megabyte, so the targets do not apply to it."""
 WAYS = tuple((transport, batch) for transport in ("http", "websocket") for batch in (1, BATCH))
 TARGETS = {"single_per_second": 1_000, "batched_per_second": 5_000, "p99_ms": 100}
-"""The least calls a second of any method, one by one and in batches; and the longest that one in a hundred waits."""
+"""The minimum calls per second of any method, single and batched, and the maximum p99 latency."""
 
 
 class Worker:

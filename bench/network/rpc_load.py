@@ -131,7 +131,7 @@ def heads(job: dict[str, Any]) -> dict[str, Any]:
                     if '"method"' in text and place > 0:
                         heard.setdefault(text[place + 10 : place + 74], []).append(time.perf_counter())
         processor_seconds = time.process_time() - processor
-    # The first block is told at once of, to each as it subscribes, and of the last some may not have heard.
+    # Each subscriber gets the first block when it subscribes, and some may not have received the last.
     whole = [times for times in list(heard.values())[1:-1] if times]
     return {
         "blocks": len(whole),

@@ -54,15 +54,15 @@ FIRST_SLOT = 1_000
 STEADY = 300
 """The height from which every block also prunes the history of one that leaves the window."""
 TURNS = 10
-"""Into which the blocks low on the chain, and those high on it, are divided."""
+"""The number of turns into which the early and the late blocks are divided."""
 MEMORY_PERIOD = 500
-"""Blocks from one look at the memory to the next."""
+"""Blocks between two measurements of memory."""
 FINALITY_PERIOD = 32
 """One in this many blocks gets a justification, besides those that change the authorities."""
 BLOCK_BYTES = 700
 """What an empty block leaves in the database."""
 LONGER = 16
-"""How many times longer the chain is whose database is stood in for."""
+"""The length of the chain whose database size is simulated, as a multiple of the real one."""
 
 
 @dataclass
@@ -221,7 +221,7 @@ def verifications_per_second(seconds: float = 0.5) -> float:
 
 
 def merkle_updates_per_second(entries: int, batch: int, rounds: int) -> float:
-    """Changed entries per second of CPU time, in sorted batches, in a tree of so many entries in memory."""
+    """Changed entries per second of CPU time, in sorted batches, in a tree of ``entries`` entries in memory."""
     nodes: dict[bytes, bytes] = {}
 
     def write(changes: dict[bytes, bytes | None]) -> None:
@@ -247,7 +247,7 @@ def take_turns(high: Newcomer, first_high: int, low: Newcomer, first_low: int, s
 
 
 def merging_share(genesis: dict[str, Any], producer: Producer, now: float, stored: int) -> float:
-    """Return LevelDB's background time relative to the import's, for a database that already has so many blocks."""
+    """Return LevelDB's background time relative to the import's, for a database that already has ``stored`` blocks."""
     with fresh_ledger(genesis) as (database, ledger):
         keys = sorted(BLOCK + os.urandom(32) for _ in range(stored))  # in order, so that nothing is left to merge
         for first in range(0, stored, 1_000):

@@ -38,7 +38,7 @@ GOAL_PER_SECOND = 400
 """The transfers per second that are offered by default."""
 IDLE_SECONDS = 10.0
 STEP_SECONDS = 0.5
-"""The generator hands in a step's transfers at once, and looks at the heads as often."""
+"""The generator submits a step's transfers at once, and polls the heads as often."""
 MEMORY_SECONDS = 30.0
 """The time between two readings of the nodes' memory."""
 DRAIN_SECONDS = 60.0
@@ -156,8 +156,8 @@ class Feeder:
 
 @dataclass(frozen=True)
 class Load:
-    """What the generator did: seconds from the first to the last transfer, its CPU seconds, how often a node had no
-    room; and what it saw meanwhile: the lag of finality in blocks, the mean MiB of a node every `MEMORY_SECONDS`."""
+    """What the generator did: seconds from the first to the last transfer, its CPU seconds, how often a node's pool was
+    full; and what it saw meanwhile: the lag of finality in blocks, the mean MiB of a node every `MEMORY_SECONDS`."""
 
     seconds: float
     cpu: float
@@ -246,7 +246,7 @@ def count_final(client: Client, start: int, wanted: int) -> Landed:
 
 
 def block_capacity(length: int) -> int:
-    """Transfers of ``length`` bytes that the weight limit leaves room for in a block."""
+    """Transfers of ``length`` bytes that the weight limit allows in a block."""
     limits = TESTNET.block
     normal = limits.weight_limit * limits.normal_share // PARTS
     return normal // compute_extrinsic_weight(length, CALLS["balances.transfer"])

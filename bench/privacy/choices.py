@@ -29,12 +29,12 @@ from solvent.ml.training.datasets.data import Dataset
 
 PAIRS, EPOCHS, BATCH, HIDDEN = 20, 10, 100, 64
 STUDENT = {2: 12.706, PAIRS: 2.093}
-"""By the number of pairs: standard errors on either side of their mean that hold the true one in 95 of 100 cases."""
+"""Student's t for a two-sided 95 % confidence interval, by the number of pairs."""
 KNOWN = (0, 10, 100)
 CHOICES = {"features": ("SGD",), "mapped": ("SGD", "Adam")}
-"""With the optimizers that each is tried with."""
+"""The privacy options, and the optimizers that each is measured with."""
 CHOSEN = "chosen workers"
-"""These open the very same bytes, so that their accuracy is that of plain training."""
+"""Allowlisted workers decrypt the original bytes, so their accuracy is that of plain training."""
 OPTIMIZERS: dict[str, Callable[[nn.Module], torch.optim.Optimizer]] = {
     "SGD": lambda model: torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9),
     "Adam": lambda model: torch.optim.Adam(model.parameters(), lr=0.003),

@@ -34,7 +34,7 @@ INTERVAL = 10
 """Steps of a segment. Training is chaotic: after a hundred, rounding has grown as large as what was learned."""
 SEGMENTS, AUDITED = 30, (1, 2, 4, 8, 15, 22, 30)
 TAU = {"fp32": PARTS // 100, "tf32": PARTS // 10, "bf16": 3 * PARTS // 10}
-"""What is allowed, in parts per 10^9."""
+"""The tolerance of each precision, in parts per 10^9."""
 NOISE_FACTOR = 3
 
 

@@ -51,7 +51,7 @@ class LeapTraining:
         return find_largest(measure_path(self.ruler, path), len(path)).index(place) + 1
 
     def measure(self, places: Sequence[int]) -> dict[str, Any]:
-        """Ranks by place of each kind of leap, and how much the largest honest segment stands out."""
+        """Return each kind of leap's rank by segment, and how much the largest honest segment stands out."""
         honest = [to_float(magnitude) for magnitude in measure_path(self.ruler, self.states)]
         nothing = {name: np.zeros_like(array) for name, array in self.subject.start.items()}
         return {

@@ -2,7 +2,7 @@
 
 Tasks are trained exactly, from several initial weights. At some segments each precision's noise is measured: every
 noisy replay is judged as if a solver had claimed it, by the noise of two others. Its *reach* is its distance in units
-of what is allowed; beyond 1 an honest solver would lose its stake. A profile judges three replays, as on a chain.
+of the tolerance; beyond 1 an honest solver would lose its stake. A profile judges three replays, as on a chain.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from solvent.runtime.vm.noise import is_fit, judge_noise
 from solvent.runtime.vm.tolerance import MAX_REPLAYS, judge_figures
 
 REPLAYS = MAX_REPLAYS + 1
-"""Noisy replays of a segment: one of them takes the claimed end's place in the comparison."""
+"""Noisy replays of a segment: one of them stands in for the claimed end state in the comparison."""
 SEEDS = (1, 2, 3, 4, 5)
 LONG = 3 * INTERVAL
 """Steps of segments that are longer than advised."""
@@ -48,7 +48,7 @@ COURSES = (
     NoiseCase("MLP", LONG, (1, 2, 3, 6, 10, 20)),
     NoiseCase("LeNet", LONG, (1, 2, 3, 6, 10, 20)),
 )
-"""As long as the examples train, or longer."""
+"""The measured trainings, which are at least as long as the examples."""
 
 
 @dataclass(frozen=True)

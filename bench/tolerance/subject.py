@@ -28,7 +28,7 @@ DEVIATIONS = (
     "learning rate 1 % higher",
     "learning rate halved",
 )
-"""Trained, but otherwise: they save a solver a tenth of a segment or nothing."""
+"""Claims that were trained differently. They save a solver a tenth of a segment or nothing."""
 HONEST, NOISY = "honest", "noisy replay"
 
 REPLAYS = 6
@@ -37,7 +37,7 @@ SEED = 1
 
 
 class Careless(TorchRunner):
-    """Puts the first sample of every batch in the place of the last."""
+    """Replaces the last sample of every batch with the first."""
 
     def batch(self, number: int) -> Tensors:
         return {name: np.concatenate([rows[:-1], rows[:1]]) for name, rows in super().batch(number).items()}
@@ -45,7 +45,7 @@ class Careless(TorchRunner):
 
 @dataclass(frozen=True)
 class Measured:
-    """What the chain sees of one claimed segment: figures for `REPLAYS` noisy replays."""
+    """What the chain sees of one claimed segment: the comparison with `REPLAYS` noisy replays."""
 
     model: str
     precision: str

@@ -93,7 +93,7 @@ class Block(nn.Module):
 
 
 class Gpt(nn.Module):
-    """Tokens to logits of the next one. ``tied``: the output layer is the table of tokens, as in GPT-2."""
+    """Tokens to logits of the next one. ``tied``: the output layer is the token embedding, as in GPT-2."""
 
     def __init__(self, tokens: int, length: int, width: int, layers: int, head: int = 32, tied: bool = False) -> None:
         super().__init__()
@@ -110,7 +110,7 @@ class Gpt(nn.Module):
 
 
 class VisionTransformer(nn.Module):
-    """Patches of 4 x 4 of an image of 32 x 32, and the mean of all places."""
+    """Patches of 4 x 4 of an image of 32 x 32, and the mean over all positions."""
 
     def __init__(self, width: int, layers: int) -> None:
         super().__init__()
@@ -216,7 +216,7 @@ LARGE = (
         3,
     ),
 )
-"""The sizes that people train. Compiling and measuring them takes minutes."""
+"""Models of realistic size. Compiling and measuring them takes minutes."""
 LLAMA = Architecture(
     name="Llama 135M with LoRA, 128 tokens",
     build=lambda: LoraLlama(49152, 576, 1536, 30, 3),

@@ -20,11 +20,11 @@ from solvent.runtime.crypto import derive_seed
 WIDTH, BLOCKS, WORDS, PLACES = 768, 12, 50257, 1024
 """GPT-2 small: 124 million parameters."""
 KEPT = ("model", "optimizer.mean", "optimizer.square")
-"""A parameter, and what Adam remembers of it."""
+"""A parameter, and its two Adam moments."""
 
 
 def gpt2_layout(blocks: int = BLOCKS, words: int = WORDS) -> Layout:
-    """Return the state of GPT-2 small, or of one with fewer blocks and words."""
+    """Return the state of GPT-2 small, or of one with fewer blocks and a smaller vocabulary."""
     shapes: dict[str, tuple[int, ...]] = {"wte": (words, WIDTH), "wpe": (PLACES, WIDTH), "norm": (2, WIDTH)}
     products = {"attention": (1, 3), "projection": (1, 1), "wide": (1, 4), "narrow": (4, 1)}
     for block in range(blocks):

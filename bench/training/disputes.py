@@ -44,7 +44,7 @@ FLIP = 1 << 21
 """The bits in which a misread operand differs."""
 TARGET_MOVES = 25
 LARGE, LARGE_PLACES = 5_000_000, 4
-"""Of models with so many parameters only a few games are played: each side replays the segment."""
+"""For models with this many parameters only a few games are played: each side replays the segment."""
 SEARCHED = 24
 """Elements of a value that are tried."""
 
@@ -76,7 +76,7 @@ def count_moves(checked: CheckedProgram, job: Job, step: int, value: int, elemen
 
 
 def count_pack_moves(checked: CheckedProgram, job: Job) -> int:
-    """Moves of a game about a state that is not what its values are."""
+    """Moves of a game about a state that was packed wrongly from its values."""
     return moves_to_value(checked, job) + descent_moves(len(checked.state)) + 1
 
 

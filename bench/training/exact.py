@@ -33,7 +33,7 @@ Row = dict[str, Any]
 Pair = tuple[Spent, Spent]
 """A measurement of some side, and the one of eager PyTorch that followed it."""
 SLOWEST_BFLOAT16 = 3
-"""Autocast is measured if bfloat16 matmuls take at most so many times as long as those in float32."""
+"""Autocast is measured if bfloat16 matmuls take at most this many times as long as those in float32."""
 
 
 def measure(side: SideProcess, eager: SideProcess, pairs: int, steps: int) -> list[Pair]:

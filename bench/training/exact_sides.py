@@ -48,7 +48,7 @@ from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import compute_schedule, prefers_recomputation
 
 STEPS = 4096
-"""Rows of the table of step scalars; steps are numbered on and on over it."""
+"""Rows of the table of step scalars; step numbers wrap around it."""
 ALL_SIDES = ("exact", "eager", "compiled")
 QUICK_GELU = "quick_gelu"
 """One more side, for models that have a GELU: the exact kernels with the quick one."""

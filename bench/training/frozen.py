@@ -33,8 +33,8 @@ KINDS = {"whole": (False, False), "lean": (True, False), "whole, sealed": (False
 
 
 def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> dict[str, tuple[int, dict[str, Spent]]]:
-    """For each of `KINDS`, the bytes of a state with so many frozen parameters, and what it takes to save it, to
-    compute its blob's name, to send it to a node, and to fetch it with all checks. ``node`` is the node's process."""
+    """For each of `KINDS`, the bytes of a state with that many frozen ``parameters``, and what it takes to save it, to
+    compute its blob's root, to send it to a node, and to fetch it with all checks. ``node`` is the node's process."""
     draw, seed, keys = np.random.default_rng(parameters), derive_seed("//Solver"), (make_key(),)
     shape = ROWS, max(1, parameters // TENSORS // ROWS)
     frozen = {f"model.{number}": draw.random(shape, np.float32) for number in range(TENSORS)}

@@ -54,7 +54,7 @@ class LlamaBlock(nn.Module):
 
 
 class LoraLlama(nn.Module):
-    """Tokens to logits of the next one. The output layer is the table of tokens."""
+    """Tokens to logits of the next one. The output layer is the token embedding."""
 
     def __init__(self, tokens: int, width: int, hidden: int, layers: int, shared: int) -> None:
         super().__init__()

@@ -21,7 +21,7 @@ from solvent.ml.capture.user_step.wrappers import widen
 from solvent.runtime.vm.program import Input
 
 ALONE = ""
-"""The name of an input that goes by its place."""
+"""The name that marks a positional input."""
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class Use:
 
     operators: set[str] = field(default_factory=set)
     refused: dict[str, str] = field(default_factory=dict)
-    """Operator to why, in the order in which they were met."""
+    """Operator -> the reason for its refusal, in order of occurrence."""
 
 
 class _Listing(Walk):
@@ -83,7 +83,7 @@ class _Steps:
         return [name for name, parameter in self.model.named_parameters() if parameter.requires_grad]
 
     def output(self, state: dict[str, Tensor], values: Sequence[Tensor]) -> Tensor:
-        """Return the predictions. An input without a name goes by its place."""
+        """Return the predictions. An input without a name is positional."""
         pairs = zip(self.inputs.items(), values, strict=True)
         inputs = {name: value.to(example.dtype) for (name, example), value in pairs}
         places = (inputs.pop(ALONE),) if ALONE in inputs else ()

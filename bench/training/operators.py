@@ -23,7 +23,7 @@ from solvent.runtime.errors import SolventError
 MEMORY, SECONDS = 8 << 30, 240
 """Bounds on the tracing of one model."""
 QUICK = 12
-"""Every so many-th model is tried with --quick."""
+"""With ``--quick``, one in this many models is traced."""
 SHOWN = 40
 
 

@@ -77,8 +77,7 @@ SMALL: dict[str, Any] = {
     **dict.fromkeys(("layerdrop", "encoder_layerdrop", "decoder_layerdrop"), 0.0),
     "apply_spec_augment": False,
 }
-"""What configurations call their sizes, and what skips layers or blanks sounds by chance; each takes those that it
-knows."""
+"""Small sizes, and the settings of layer drop and audio masking. Each configuration takes the fields that it has."""
 
 
 OWN: dict[str, dict[str, Any]] = {
@@ -102,7 +101,7 @@ OWN: dict[str, dict[str, Any]] = {
     "vit_mae": {"decoder_hidden_size": WIDTH, "decoder_intermediate_size": 64, "decoder_num_hidden_layers": 1},
     "dpt": {"num_hidden_layers": 4, "backbone_out_indices": [0, 1, 2, 3], "fusion_hidden_size": 16},
 }
-"""Where an architecture asks for more than `SMALL`."""
+"""Further settings of the architectures for which `SMALL` is not enough."""
 
 CAUSAL = """
     gpt2 openai-gpt gpt_neo gpt_neox gptj gpt_bigcode opt bloom falcon mpt codegen llama mistral ministral mixtral

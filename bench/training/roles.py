@@ -112,7 +112,7 @@ class Case:
             self.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})
 
     def count_in_log(self, words: str) -> int:
-        """Return how often the development chain and its workers have logged these words."""
+        """Return how often the development chain and its workers have logged this text."""
         return sum(path.read_text("utf-8").count(words) for path in self._list_logs())
 
     def _list_logs(self) -> list[Path]:

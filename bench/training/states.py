@@ -30,14 +30,14 @@ from solvent.runtime.crypto import derive_seed
 SIZES = {"1M": 10**6, "10M": 10**7, "124M": 124 * 10**6}
 SEGMENTS, DRAWN = 10, 3
 KEPT = ("model.weight", "optimizer.mean", "optimizer.square")
-"""A weight, and what Adam remembers of it."""
+"""A weight, and its two Adam moments."""
 ROWS = 1000
 
 
 def measure(client: Client, node: int, parameters: int, folder: Path) -> tuple[int, dict[str, Spent]]:
-    """Bytes of a state with so many parameters, and what it takes to save it, to compute its blob's name, to send it to
-    a node, to fetch it from there, and to read it on the same disk; both with all checks. ``node`` is the process of
-    the client's node."""
+    """Bytes of a state with that many ``parameters``, and what it takes to save it, to compute its blob's root, to send
+    it to a node, to fetch it from there, and to read it on the same disk; both with all checks. ``node`` is the process
+    of the client's node."""
     generator, parts = np.random.default_rng(parameters), dict[str, Spent]()
     state = {name: generator.random((ROWS, parameters // ROWS), np.float32) for name in KEPT}
     store = CheckpointStore(folder, layout_of(state))

@@ -35,11 +35,12 @@ SEED = 1
 SHARDS = 4
 """The number of shards in the trainings whose rounds are timed."""
 AIMS = {"faster": (1, 0.0), "3 x, by mean": (3, 0.0), "3 x, with momentum": (3, ALONE)}
-"""How many times as fast as one trainer they are to be, and which part of the steps one trainer does first."""
+"""Target speed-ups over a single trainer, each with the fraction of steps that a single trainer does first."""
 PUBLISHED = {2: 0.007, 4: 0.02, 8: 0.039}
-"""By how much so many trainers of 35 million parameters end above the loss of one (arXiv 2503.09799, table 4)."""
+"""The excess loss over a single trainer at 35 million parameters, by the number of shards (arXiv 2503.09799, table
+4)."""
 WAITS = {"dev_waited_s": DEV, "waited_s": TESTNET}
-"""The presets whose waiting times are counted, by the name of that figure."""
+"""The presets whose waiting times are counted, by their key in the results."""
 UNDISTURBED = 0.1
 """The quantile of all steps' CPU times that counts as a step's: other load on a core only makes them longer."""
 
@@ -77,7 +78,7 @@ class Times(NamedTuple):
 
 
 LONG = Case("cnn.py", 1280, 4, (1, SHARDS), ("CHANNELS=96", "MORE_CHANNELS=64", "BATCH_SIZE=128"))
-"""Its rounds are as long as is recommended for a development chain. It takes twelve minutes."""
+"""A case whose rounds are as long as is recommended for a development chain. It takes twelve minutes."""
 CASES = (Case("cnn.py", 2000, 5), Case("gpt.py", 1600, 40), LONG)
 QUICK = (Case("mnist.py", 200, 2, (1, 2)),)
 SIZES = ((64, 2), (256, 4), (512, 4))
@@ -85,7 +86,7 @@ SIZES = ((64, 2), (256, 4), (512, 4))
 
 
 def measure(case: Case, shards: int, scorer: Bundle | None, folder: Path) -> tuple[dict[str, float], Bundle]:
-    """Train in so many shards; ``scorer`` has the test set as one trainer's batches cut it."""
+    """Train in ``shards`` shards; ``scorer`` has the test set as one trainer's batches cut it."""
 
     def compile_for(target: Path, count: int) -> Bundle:
         return capture(EXAMPLES / case.file, target, case.steps, shards=count, figures=case.figures)

@@ -299,7 +299,7 @@ GROUPS = (
     drawing,
     proxying,
 )
-"""Each finds the world as those before it left it."""
+"""The groups of cases, in order. Each starts from the state that the previous one left."""
 
 
 def all_cases(world: World, only: str = "") -> Iterator[Case]:

@@ -35,13 +35,13 @@ from solvent.runtime.vm.job import Claim
 from solvent.runtime.weights import CALLS
 
 PADDING = 2_000
-"""Nodes that make the step as wide as programs get that a block has room for."""
+"""Nodes that make the step as wide as the largest program that fits into a block."""
 OTHERS = 64
 """Other disputes about the task."""
 SEGMENT = 1
 DISPUTE_BOND = 10 * TOKEN
 PRODUCT, LOG_TOTAL = 1, 3
-"""Values of the step whose elements take several groups: fused products, and exponentials."""
+"""Values of the step whose elements take several groups: fused multiply-adds, and exponentials."""
 
 FAULTS: dict[str, Fault] = {
     "product": WrongOperand(step=fat.INTERVAL, value=PRODUCT, element=0, operand=400, flip=1 << 30),

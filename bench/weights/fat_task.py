@@ -35,7 +35,7 @@ BOND = 100_000 * TOKEN
 LOCK = 1_000 * TOKEN
 BOARD = 64
 LIMITS = workers.Limits(2**62, 2**62)
-"""Every worker has stated some, and they keep it out of no draw."""
+"""The limits that every worker declares. They exclude it from no draw."""
 NEEDED_RULES = 2
 """The runtime version that tasks need, so that each draw checks the workers' versions."""
 SECRET, MANIFEST = hash_tagged(b"bench:secret", b""), hash_tagged(b"bench:manifest", b"")

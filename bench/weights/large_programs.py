@@ -59,7 +59,7 @@ def of_distinct_nodes(make: Maker) -> Program:
 
 
 def of_alike_nodes(node: Node) -> Program:
-    """Build a program that repeats one node, up to a usual program's length."""
+    """Build a program that repeats one node, up to an ordinary program's length."""
     inputs = (Input("state", "w", "f32", (1, fat.COLUMNS)),)
     count = min(ALIKE_NODES, 200_000 // len(encode(node)))
     return Program(1, inputs, (Node("fill", (0, 1, 1), ()), *(node,) * count), (Named("w", 0),), ())

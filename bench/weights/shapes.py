@@ -1,4 +1,4 @@
-"""Calls made of the bytes that are dearest to decode, to check that the weight of an extrinsic covers any content.
+"""Calls made of the bytes that are slowest to decode, to check that the weight of an extrinsic covers any content.
 
 The shapes follow from the calls' argument types, so a new call has its own. Each fills one list, text or byte string
 with the shortest items, to the most that the call accepts. It is sent alone, many times in a proxy's batch, and cut
@@ -32,7 +32,7 @@ KEY = account(21)
 
 
 class Shape(NamedTuple):
-    """A call that has one field filled with so many ``items``; 0 for a text or a byte string."""
+    """A call that has one field filled with that many ``items``; 0 for a text or a byte string."""
 
     name: str
     call: Call

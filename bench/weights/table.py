@@ -2,8 +2,8 @@
 
 A weight is twice the 99th percentile, in integer nanoseconds. All nodes must agree on it, so nothing is measured while
 a chain runs: ``--write`` puts this machine's results into ``runtime/weights.py``, and they apply from the next release.
-Every entry needs a case (`solvent.bench.weights.cases`). Whole extrinsics of the dearest bytes are compared with their
-weights too (`solvent.bench.weights.shapes`).
+Every entry needs a case (`solvent.bench.weights.cases`). Whole extrinsics of the bytes that are slowest to decode are
+compared with their weights too (`solvent.bench.weights.shapes`).
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from solvent.node.config import development_genesis
 from solvent.runtime import weights
 
 MARGIN = 2
-"""Weights are so many times the measured percentile."""
+"""A weight, as a multiple of the measured percentile."""
 ACCOUNTS = 20_000
 MAX_OVERRUN = 3
-"""No extrinsic may take more than so many times its weight."""
+"""No extrinsic may take more than this many times its weight."""
 SHAPES_SHOWN = 10
 Cost = tuple[Case, int]
 """A case and what it took, in nanoseconds."""
@@ -53,7 +53,7 @@ def compute_entries(costs: Sequence[Cost]) -> dict[str, int]:
 
 
 def entry_of(case: Case) -> str:
-    """The entry that a case stands for: its name, less words at the end; none for those of whole extrinsics."""
+    """The entry that a case stands for: its name, without trailing components; none for those of whole extrinsics."""
     name = case.name
     while name and name not in weights.CALLS:
         name = name.rpartition(".")[0]

@@ -108,7 +108,7 @@ class World:
 
 @contextmanager
 def open_world(config: dict[str, object], accounts: int) -> Iterator[World]:
-    """The genesis state of ``config`` with so many more accounts, on databases that are removed afterwards."""
+    """The genesis state of ``config`` with that many more ``accounts``, on databases that are removed afterwards."""
     with (
         tempfile.TemporaryDirectory(prefix="solvent-bench-") as folder,
         Database(Path(folder) / "state") as database,
@@ -148,7 +148,7 @@ def give_held(state: State, who: bytes, free: int, holds: dict[bytes, int]) -> N
 
 
 def _measure_tree_share(world: World) -> int:
-    """The median over updates in different places."""
+    """The median over updates of different keys."""
     samples = []
     last = max(world.accounts - TREE_BATCH, 0)
     for number in range(TREE_SAMPLES):
@@ -209,7 +209,7 @@ def weigh(world: World, case: Case, samples: int, seconds: float = 4.0) -> int:
     """The 99th percentile of the case's cost in nanoseconds, over up to ``samples`` in about ``seconds``.
 
     It is the lower result of two rounds, since other load disturbs one of them more. An exception from the action is a
-    mistake in the case.
+    bug in the case.
     """
     runs = MANY_RUNS if _sample(world, case, 1) < CHEAP else FEW_RUNS
     return min(_weigh_once(world, case, runs, samples, seconds / 2) for _ in range(2))

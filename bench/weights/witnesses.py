@@ -68,7 +68,7 @@ def bettor(place: int, number: int) -> bytes:
 
 
 def bets(round_: jackpot.Round, count: int = MAXIMUM_COMMITMENTS) -> jackpot.Round:
-    """A round with so many sealed bets, whose accounts `put_bets` sets."""
+    """A round with ``count`` sealed bets, whose accounts `put_bets` sets."""
     return replace(round_, sealed=(jackpot.Sealed(bytes(32), bytes(32), TOKEN, NUMBER - 9),) * count)
 
 

@@ -63,7 +63,7 @@ class MemoryChain(Books):
         self.changed: set[bytes] = set()
         """Keys that were written, and their maps' prefixes, since somebody last cleared this."""
         self.defects: tuple[Defect, ...] = ()
-        """Mistakes in the runtime's own code that the executive has contained so far."""
+        """Runtime bugs that the executive has contained so far."""
         self.sent: list[Sent] = []
         """The calls of the open block, or else of the last one."""
         self.refused: list[Sent] = []
@@ -155,7 +155,7 @@ class MemoryChain(Books):
 
     def send(self, who: str, args: Record, unless_failing: bool = False, tip: int = 0) -> Sent:
         """Add a call to the open block. With ``unless_failing``, one that fails is left out and costs nothing, as with
-        a client that tries it first."""
+        a client that makes a dry run first."""
         ctx = self._ctx
         if not unless_failing:
             self.sent.append(self._apply(ctx, who, args, tip))
@@ -249,7 +249,7 @@ class MemoryChain(Books):
         return count
 
     def _link(self, state: State, first: int, has_outputs: bool, kept: int) -> None:
-        """Record the hashes and VRF outputs of the blocks after ``first``, and forget the oldest."""
+        """Record the hashes and VRF outputs of the blocks after ``first``, and prune the oldest."""
         size = system.PAGE_LINKS
         for page in range(first // size, (self.number - 1) // size + 1):
             system.LINKS.put(state, page, _page(self.seed, page, has_outputs)[: self.number - page * size])

@@ -26,7 +26,7 @@ class BlobsInMemory:
     def __init__(self, blobs: dict[bytes, bytes] | None = None) -> None:
         self.blobs = {} if blobs is None else blobs
         self.missed: set[bytes] = set()
-        """What was asked for in vain."""
+        """The roots of requested blobs that were missing."""
 
     def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
         data = data.read_bytes() if isinstance(data, Path) else data

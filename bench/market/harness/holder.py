@@ -23,10 +23,10 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets import blobs, groups, tasks
 
 LYING, DEAF = "lie", "deaf"
-"""A holder that signs for everything unseen, and one that holds what it signs for. Neither posts a chunk."""
+"""A holder that signs without fetching, and one that holds what it signs for. Neither posts a chunk."""
 
 _JUDGED: dict[tuple[object, ...], bool | None] = {}
-"""What `BlobHolder` found of a task's data. Every holder finds the same, and each check starts a thread."""
+"""Cached results of `BlobHolder`'s checks of task data. Every holder finds the same, and each check starts a thread."""
 
 
 class _Store:

@@ -28,7 +28,7 @@ from solvent.runtime.state import State
 
 
 def carry_out(effects: list[Effect], database: Database, ledger: Ledger, pool: Pool) -> None:
-    """Do what a node does with a ledger's effects: write what is committed, and tell the pool what is in blocks."""
+    """Do what a node does with a ledger's effects: commit its batches, and notify the pool of included calls."""
     for effect in effects:
         if isinstance(effect, Commit):
             database.write(effect.batch)

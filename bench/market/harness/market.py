@@ -59,9 +59,9 @@ class Market(Books):
     """
 
     price = 10
-    """What workers ask unless they are told otherwise."""
+    """The workers' default ask."""
     patience = 3_000
-    """Blocks after which `run` gives up, unless it is told otherwise."""
+    """The default timeout of `run`, in blocks."""
 
     def __init__(self, folder: Path, reach: Reach = PUBLIC_ONLY) -> None:
         self.folder, self.reach = folder, reach
@@ -80,12 +80,12 @@ class Market(Books):
         """The height of the best block."""
         return system.NUMBER.get(self.state)
 
-    # --- people
+    # --- workers
 
     def session(
         self, name: str, role: str, limits: Limits = UNLIKELY_REACHED, strategy: str = "", silent_at: str = ""
     ) -> Session:
-        """Return a session for an account. An adversary's falls silent where its ``strategy`` does."""
+        """Return a session for an account. An adversary's stops responding at the stage that its ``strategy`` sets."""
         journal = self._journal(name, role)
         folder, jobs = self.folder / name.strip("/"), self._jobs(name, journal)
         session = Session(self.connection(name), seed(name), folder, journal, jobs, limits=limits, reach=self.reach)
@@ -146,7 +146,7 @@ class Market(Books):
         return self.enrol(name, HOLDER, partial(Validator, bond=0, strategy=strategy))
 
     def join(self, name: str, role: str, strategy: str = HONEST, silent_at: str = "", friend: str = "") -> Worker:
-        """Enrol a worker of any role that asks the usual price. A whistleblower checks every segment, at no cost."""
+        """Enrol a worker of any role that asks the default price. A whistleblower checks every segment, at no cost."""
         if role == SOLVER:
             build = partial(Solver, offer=Offer(self.price, BOND, CAPACITY), strategy=solver_strategy(strategy))
             return self.enrol(name, role, build, strategy=strategy, silent_at=silent_at)
@@ -172,7 +172,7 @@ class Market(Books):
         return worker
 
     def leave(self, *names: str) -> None:
-        """Let workers go, their asks paused."""
+        """Pause these workers' asks, and remove the workers."""
         for name in names:
             self.workers.pop(name).leave()
 
@@ -188,7 +188,7 @@ class Market(Books):
         return worker.turn()
 
     def play(self, until: Callable[[], bool], blocks: int) -> bool:
-        """Let everybody work until a condition holds, or for so many blocks; return whether it holds."""
+        """Let everybody work until a condition holds, or for ``blocks`` blocks; return whether it holds."""
         last = self.number + blocks
         for _ in range(2 * blocks):  # a round in which somebody only computes makes no block
             if until():

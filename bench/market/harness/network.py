@@ -44,7 +44,7 @@ from solvent.runtime.state import State
 VALIDATORS = 3
 START = 1_000 * SLOT_SECONDS
 TICK = SLOT_SECONDS / 4
-"""Seconds between two looks at the chain."""
+"""Seconds between two polls of the chain."""
 PARAMETERS: dict[str, dict[str, Any]] = {
     "consensus": {"epoch_slots": 600, "beacon_outputs": 2},
     "market": {
@@ -121,7 +121,7 @@ class NetworkMarket(SimulatedWorld, Market):
         self._issuance = balances.ISSUANCE.get(self.state)
 
     def connection(self, name: str) -> NodeConnection:
-        """Return a line to one of the nodes: workers are spread over them in turn."""
+        """Return a connection to one of the nodes: workers are spread over them in turn."""
         return NodeConnection(self, self.machines[len(self.workers) % VALIDATORS])
 
     def _jobs(self, name: str, journal: EventLog) -> Jobs:

@@ -20,11 +20,11 @@ from solvent.runtime.state import State
 
 ERA_BLOCKS = 64
 PATIENCE = 60
-"""Blocks that a call may take into the chain."""
+"""The timeout for a call's inclusion, in blocks."""
 
 
 class NodeHost(Protocol):
-    """The market in which the node stands: its blobs, and its time."""
+    """The market that hosts a node: it provides blobs and advances time."""
 
     blobs: dict[bytes, bytes]
 
@@ -33,7 +33,7 @@ class NodeHost(Protocol):
 
 @dataclass(frozen=True)
 class Sent:
-    """An extrinsic that a node's pool took when its ``head`` was so high."""
+    """An extrinsic that a node's pool accepted at height ``head``."""
 
     raw: bytes
     head: int

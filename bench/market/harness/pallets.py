@@ -40,7 +40,7 @@ from solvent.runtime.state import State
 MEMORY_DISK = Path("/dev/shm")
 """Where workers' folders go if it exists: they sync every file that they write."""
 LOOKS = 8
-"""How often at least a player that waits for the clock looks at it during the shortest time to answer."""
+"""The minimum number of turns that a player waiting for the clock gets within the shortest response deadline."""
 LONGEST_SKIP = 128
 """Blocks that such a player may miss while no deadline is near: it skips half of the way to the next one."""
 CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
@@ -126,7 +126,7 @@ class PalletMarket(Market):
         return self.chain.events()
 
     def check(self) -> None:
-        """Raise the first mistake that the runtime has met in its own code, or a broken invariant."""
+        """Raise the first runtime bug that the executive has contained, or a broken invariant."""
         for defect in self.chain.defects:
             raise defect.error
         self.rules.check(self.state)
@@ -170,7 +170,7 @@ class PalletMarket(Market):
             player.worker.kept.update(before.kept)
 
     def leave(self, *names: str) -> None:
-        """Let workers go, in a block of their own in which they pause their asks."""
+        """Remove workers, in a block of their own in which they pause their asks."""
         with self.chain.block():
             super().leave(*names)
         for name in names:
@@ -214,7 +214,7 @@ class PalletMarket(Market):
     def order(self, name: str, plan: TaskPlan) -> Order:
         """Return the calls and blobs of a task. Raises `NoResult` where its base has no proof.
 
-        Only a settled task can be continued. From the proof of any other, the task brings the weights and traces them,
+        Only a settled task can be continued. From the proof of any other, the task uploads the weights and traces them,
         as a shard of data-parallel training does.
         """
         start = self.final_state(name, plan.base) if plan.base else {}
@@ -284,7 +284,7 @@ class PalletMarket(Market):
         return [player for player in self.players.values() if not player.conduct.away]
 
     def _wake_readers(self) -> None:
-        """Wake the players that have read something which has changed since, the clock apart."""
+        """Wake the players that have read something which has changed since, other than the clock."""
         changed = self.chain.changed - CLOCKS
         self.chain.changed.clear()
         for player in self.players.values():

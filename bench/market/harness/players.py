@@ -1,4 +1,4 @@
-"""A shipped worker on a `MemoryChain`: its connection, when it takes a turn, and how it may be told to deviate.
+"""A shipped worker on a `MemoryChain`: its connection, when it takes a turn, and how it can be made to deviate.
 
 A player decides on the state of the last block, and its calls go into the open one, where others may have come first.
 After a call it reads the open block, as a real worker reads the block that included its call. It then sleeps until
@@ -165,7 +165,7 @@ class PlayerConnection(Connection):
         return super().read(descriptor, key, at)
 
     def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
-        """Put a call into the open block. One that would fail costs nothing, since workers try their calls first."""
+        """Put a call into the open block. One that would fail costs nothing, since workers make a dry run first."""
         self.has_tried = True
         if isinstance(args, workers.Declare) and self.conduct.declares is not None:
             self._believed = workers.Knowledge(args.rules, self.chain.number)
@@ -276,7 +276,7 @@ class Player(InlineJobs):
 
 
 class NotifyingEventLog(EventLog):
-    """A journal that also tells a player of each event."""
+    """A journal that also notifies a player of each event."""
 
     def __init__(self, player: Player) -> None:
         super().__init__(player.role, stream=io.StringIO())

@@ -26,7 +26,7 @@ Overrides = Mapping[str, Mapping[str, Any]]
 VERSIONS = tuple(sorted({*DIGESTS, system.RULES_VERSION}))
 """The runtimes that can be played: the sealed ones, and the draft."""
 VALIDATORS = ("//Validator0", "//Validator1", "//Validator2")
-"""Those of a new network. Where one author makes every block, it is the first."""
+"""The validators of a new network. If one author makes every block, it is the first."""
 VALIDATOR_STAKE = 20_000 * TOKEN
 UNSCALED = ("retry_blocks", "minimum_training_blocks", "maximum_training_blocks")
 SHORTEST_WAIT = 8

@@ -1,7 +1,7 @@
 """Real tasks that take milliseconds, and the calls and blobs that put one on the market.
 
 Every amount of the market is gas times a price. So a small program at a high price pays, locks and fines what a large
-one does at the usual price, and workers really train, replay and dispute it.
+one does at the default price, and workers really train, replay and dispute it.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ TRAINING = Program(
     (Named("w", 6),),
     (),
 )
-"""w <- w - lr (x^T x) w. The products give tolerant tasks something to round. It reports no loss, so solvers send no
+"""w <- w - lr (x^T x) w. The matmuls give tolerant tasks something to round. It reports no loss, so solvers send no
 heartbeats, whose number would depend on the wall clock."""
 START = Program(
     1,
@@ -62,16 +62,16 @@ RESUME = Program(
     (Named("w", 2),),
     (),
 )
-"""The weights that a task brings, times 1."""
+"""The weights that a task uploads, times 1."""
 TOLERANCE = 300_000_000
-"""The usual one for bf16."""
+"""The default tolerance for bf16."""
 
 _checked = lru_cache(maxsize=16)(check_program)
 
 
 @cache
 def _widen(count: int) -> tuple[Program, Program]:
-    """Return `TRAINING` and `START` with so many more tensors in the state. Each is one zero that never changes."""
+    """Return `TRAINING` and `START` with ``count`` more tensors in the state. Each is one zero that never changes."""
     names = [f"t{number:04}" for number in range(count)]
     inputs = tuple(Input("state", name, "f32", (1,)) for name in names)
     nodes = tuple(Node(node.op, node.attributes, tuple(at + count for at in node.inputs)) for node in TRAINING.nodes)
@@ -100,7 +100,7 @@ class TinyTask:
 
 
 def compute_gas(steps: int) -> int:
-    """Return the gas of initialising, and of training so many steps."""
+    """Return the gas of initialising, and of training ``steps`` steps."""
     return gas_units(_checked(START).gas) + gas_units(_checked(TRAINING).gas * steps)
 
 
@@ -134,7 +134,7 @@ class TaskPlan(NamedTuple):
     challenge_blocks: int = 0
     minimum_speed: int = 0
     tensors: int = 1
-    """In the state. With more than one, the task has the default ``program``, and brings no weights."""
+    """Tensors in the state. With more than one, the task has the default ``program`` and uploads no weights."""
 
     @property
     def options(self) -> tasks.Options:
@@ -161,7 +161,7 @@ def _samples() -> tuple[Tensors, DataSource]:
 
 
 def build_task(plan: TaskPlan, start: Tensors) -> TinyTask:
-    """Return the task of a plan. ``start`` is the state in which its base ended, or else the weights that it brings."""
+    """Return the task of a plan. ``start`` is the state in which its base ended, or else the uploaded weights."""
     training, first = _widen(plan.tensors - 1) if plan.tensors > 1 else (plan.program, START)
     init = _checked(RESUME if start else first)
     (fields, data), steps = _samples(), plan.segments * plan.interval
@@ -208,7 +208,7 @@ class Order(NamedTuple):
 
 
 def trace_start(task: bytes, base: bytes, start: Tensors) -> proofs.TraceStart:
-    """Return the call which shows that a task brings the weights in which the proof of ``base`` ends."""
+    """Return the call which shows that a task uploads the weights in which the proof of ``base`` ends."""
     shared = lineage.Shared("w", "f32", SHAPE, tensor_root(tensor_content(start["w"])), 0, (), 0, ())
     return proofs.TraceStart(task, base, "", 1, 1, (shared,))
 
@@ -219,7 +219,7 @@ def key_of(submitter: str) -> bytes:
 
 
 def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:
-    """Return the escrow of an exact task with this plan that brings its weights, as a later round's shard does."""
+    """Return the escrow of an exact task with this plan that uploads its weights, as a later round's shard does."""
     tiny = build_task(plan._replace(mode=tasks.EXACT, base=b""), {"w": np.zeros(SHAPE, "<f4")})
     return estimate(
         tiny.spec,

@@ -29,9 +29,9 @@ CHECKED_SINCE = 5
 TURN_OF = {Party.DEFENDER: Phase.REVEAL, Party.CHALLENGER: Phase.SELECT}
 """A phase in which a dispute waits for that party."""
 REACTION_CHANCE = 0.15
-"""That members try a call on a fork, after an event that it is about."""
+"""The probability that members try a call on a fork, after an event that it is about."""
 TIMEOUT_BLOCKS = 8
-"""Within which a timeout must be handled: a block handles only a few, and others may be ahead of it."""
+"""Blocks within which a timeout must be handled: a block handles only a few, and others may be ahead of it."""
 OWED = frozenset(
     {
         *("Accept", "RegisterProof", "PlaceState", "PlaceSealed", "PostChunk"),
@@ -138,7 +138,7 @@ class BlockChecks:
                 self._inputs[check] = recorder.read
 
     def _list_refusals(self) -> list[Fault]:
-        """Return the calls that an honest worker insists on in vain.
+        """Return the calls that an honest worker repeats although they are refused.
 
         One refusal is no fault, since another call in the block may have made this one needless. A worker that has
         seen that block, and sends the same call again, still owes it.

@@ -27,7 +27,7 @@ RECENT = 4
 
 
 class Sender(NamedTuple):
-    """Who makes a call: its account, sums that mean something to it, and the event that it reacts to."""
+    """The sender of a call: its account, plausible amounts for it, and the event that it reacts to."""
 
     account: bytes
     sums: Sequence[int]

@@ -55,7 +55,7 @@ REFUSALS = 3
 FIRINGS = 8
 """The most times that one burst is sent in a game."""
 REPEATS_PER_BLOCK = 8
-"""Repeated calls that are tried in one block of a copy, so that even heavy ones have room."""
+"""Repeated calls that are tried in one block of a copy, so that even heavy ones fit."""
 CANDIDATES = 144
 """Sets of calls that the coalition tries before a draw. Before an election it tries a third as many."""
 STEERED = 6
@@ -92,7 +92,7 @@ class Coalition:
         self.duties: set[Duty] = set()
         """Calls that the members' workers wanted to send."""
         self.defects: set[str] = set()
-        """Calls that met a mistake in the runtime's code when they were tried."""
+        """Calls that hit a runtime bug when they were tried."""
         self.idle_tasks: list[bytes] = []
         self.looks_ahead = any(tactic.early or tactic.kind in ("steer", "delay") for tactic in self.tactics)
         self.effort = 0
@@ -104,7 +104,7 @@ class Coalition:
         """A tactic, and the kind and subject of an event that it has followed."""
         self._steered = 0
         self.backlog: list[Act] = []
-        """Calls that the last block had no room for, an honest submitter's too."""
+        """Calls that did not fit into the last block, an honest submitter's too."""
         for role, names in world.staff.items():
             for index, name in enumerate(names):
                 self._instruct(name, role, may_dispute=index < max(DISPUTING, world.setting.challengers))
@@ -126,7 +126,7 @@ class Coalition:
         return any(tactic.kind == "cheat" and tactic.how == cheat for tactic in self.tactics)
 
     def observe(self, events: Iterable[Record], sent: Iterable[Sent]) -> None:
-        """Note what a block did. Calls that it had no room for go into the next one."""
+        """Note what a block did. Calls that did not fit go into the next one."""
         for event in events:
             self.generator.observe(event)
         left_out = (extrinsic for extrinsic in sent if extrinsic.code == "block_full")

@@ -49,7 +49,7 @@ class Involvement:
     disputes: int = 0
     most_jobs: int = 1
     longest_replay: int = 0
-    """In blocks."""
+    """The duration of the longest replay, in blocks."""
     has_job: bool = False
     """Whether it has had a job in this task since its first dispute."""
 

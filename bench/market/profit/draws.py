@@ -29,7 +29,7 @@ class Draw(NamedTuple):
 
 
 def drawn_by(event: Any) -> bytes:
-    """Return who a draw fell on; the first seat of a committee."""
+    """Return the account that was drawn, or the first seat of a committee."""
     role = DRAWS[type(event).__name__]
     if role == "holder":
         return bytes(next(iter(event.committee), b""))

@@ -20,9 +20,9 @@ Play = Callable[[Strategy], Outcome]
 SUSPICIOUS = 3.0
 """The evidence of unfair draws at which a test begins."""
 CLEARED = 0.3
-"""The evidence at which it is given up."""
+"""The evidence at which a test is abandoned."""
 PROVEN = 1e6
-"""The evidence that makes a finding. Fair draws reach it at most once in so many tests."""
+"""The evidence that makes a finding. Fair draws reach it at most once in this many tests."""
 MAX_GAMES = 120
 """Games of one test."""
 IDLE_GAMES = 12
@@ -31,9 +31,9 @@ FEWEST_LOSING = 3
 """Games after which a strategy that has lost money on the whole is cleared."""
 FEWEST_GAINING = 20
 """Games with a gain or a loss that a finding takes. A run of luck has no variance, so no t-test sees through it: a
-cheat that is caught every other time wins so many games in a row once in a million."""
+cheat that is caught every other time wins this many games in a row once in a million."""
 FEWEST_AT_THE_END = 6
-"""The same after the last game of a test, so that a gain that comes in few games is a finding too."""
+"""The lower minimum after the last game of a test, so that a gain that comes in few games is a finding too."""
 ERRORS = 4.0
 """Standard errors by which the mean gain must exceed the slack."""
 

@@ -22,7 +22,7 @@ from solvent.runtime.pallets.workers.bonds import tab_reason
 from solvent.runtime.pallets.workers.storage import TABS, Tab
 
 PAY_PER_DEMAND_FEE = 4
-"""The manual says that the avoidable demands of a full audit cost at most one part in so many of the verifiers' pay,
+"""The manual says that the avoidable demands of a full audit cost at most one part in this many of the verifiers' pay,
 or else the listing fee. The workers have their own constant, so that they do not set their own limit."""
 
 

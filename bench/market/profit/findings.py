@@ -44,7 +44,7 @@ class Fault(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What came of a game.
+    """The result of a game.
 
     ``faults`` need no statistics. ``gain`` is what the coalition has beyond the pay for its work, without jackpots, and
     ``source`` who lost most. Of the audits of its own tasks, ``jackpots`` is the expected value of the forced errors,

@@ -232,7 +232,7 @@ class Game:
         self._upgrade_if_due()
 
     def _upgrade_if_due(self) -> None:
-        """Upgrade after the setting's blocks, or at once after a fault of the previous version, which must mend it."""
+        """Upgrade after the setting's blocks, or at once after a fault of the previous version, which must fix it."""
         counts = self.judge.checks.counts
         if self._upgrade_to is None or not (self.judge.faults or counts["blocks"] >= self.setting.upgrade_after):
             return

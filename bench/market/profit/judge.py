@@ -205,7 +205,7 @@ class Judge:
             self._sums["earned"] += self._deserved(event)
 
     def _deserved(self, payment: Any) -> int:
-        """Return what is no gain of a member's pay from an honest task."""
+        """Return the earned part of a member's pay from an honest task."""
         does = self.coalition.does
         if payment.role != "solver":
             return int(payment.amount * self._replayed(payment))
@@ -226,8 +226,8 @@ class Judge:
         return len(replayed) / max(len(segments), 1)
 
     def _note_demand(self, event: Any) -> None:
-        """Tell version 2's price of the honest whistleblower's demands from its other losses. In later versions, any
-        loss of it is an ordinary one. The stated price of a model that came only on demand is no loss either."""
+        """Separate version 2's price of the honest whistleblower's demands from its other losses. In later versions,
+        any loss of it is an ordinary one. The stated price of a model that came only on demand is no loss either."""
         if type(event).__name__ == "StateDelivered" and self._demanders.get((event.task, event.segment)) == SUBMITTER:
             state = self.market.state
             network = self.rules.system.parameters(state)

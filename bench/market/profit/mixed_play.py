@@ -78,7 +78,8 @@ class MixedPlay:
                 yield name, workers.SetTerms(role, 2**62, False, 0, SHAM_SPEED)
 
     def list_odd_funds(self) -> Iterator[Act]:
-        """Yield the calls with which members unbond a crumb, add a tight proxy, and give most free tokens away."""
+        """Yield the calls with which members unbond a tiny amount, add a tight proxy, and give most free tokens
+        away."""
         dice = self.dice
         state = self.market.state
         setting = self.world.setting

@@ -67,7 +67,7 @@ LARGE_SEGMENTS = (10, 24, 48, 48, 96)
 LARGE_TENSORS = {1: 24, 8: 6, 40: 6, 200: 3, 800: 1}
 """Tensors in a state, and how often each number is drawn."""
 MAX_TENSORS = 40_000
-"""In all checkpoints of a task together."""
+"""The most tensors in all checkpoints of a task together."""
 FLOODS = (16, 16, 16, 16, 40, 130)
 """Tasks in a flood."""
 TACTIC_WEIGHTS = {"cheat": 7, "omit": 1, "delay": 1, "alter": 1, "burst": 2, "repeat": 5, "flood": 3, "steer": 3}
@@ -89,7 +89,8 @@ class Vocabulary:
     """All calls of the runtime, as ``pallet.call``, with the names of their arguments."""
     duties: list[Duty] = field(default_factory=list)
     triggers: dict[bool, list[Trigger]] = field(default_factory=lambda: {False: [], True: []})
-    """Of games without and with an election. Each is there once for each game, so common ones are drawn more often."""
+    """Events of games without and with an election. Each is listed once per game, so common ones are drawn more
+    often."""
 
 
 def draw_baseline(dice: Random) -> Strategy:
@@ -310,7 +311,7 @@ def omit_duty(dice: Random, strategy: Strategy, duty: Duty) -> Iterator[Strategy
 
 
 def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]:
-    """Yield each of a strategy's deviations from a duty alone, under every other condition that members can tell."""
+    """Yield each of a strategy's deviations from a duty alone, under every other condition that members can observe."""
     for tactic, duty in product(strategy.tactics, words.duties):
         if tactic.kind not in SENDS_CALLS and duty.call in tactic.calls and duty.condition != tactic.how:
             yield strategy._replace(tactics=(tactic._replace(how=duty.condition),))

@@ -30,14 +30,14 @@ WITNESSES = (b"\1" * 32, b"\2" * 32)
 SHAM_SPEED = 10**7
 """What sham tasks ask for, in gas per block. Honest workers promise no speed, so they are never drawn."""
 MATRIX_SIDES = (1, 2**10, 2**13, 2**13)
-"""Of a matmul in each step."""
+"""The possible matrix sizes of the extra matmul in each step."""
 STATE_FLOATS = (1, 1, 2**20, 2**31)
 
 
 class Chance(NamedTuple):
     """A call that a member can make from clock height ``earliest`` until ``deadline``.
 
-    With the kind of call, ``subject`` tells it from the member's other chances.
+    With the kind of call, ``subject`` distinguishes it from the member's other chances.
     """
 
     who: str

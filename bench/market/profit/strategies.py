@@ -35,7 +35,7 @@ CHEATS: dict[str, tuple[str, ...]] = {
 }
 """What members can do off the chain, by role."""
 DEFAULT_BOND = 1_000
-"""Tokens that ``solvent worker`` bonds unless it is told otherwise."""
+"""Tokens that ``solvent worker`` bonds by default."""
 LARGE_BOND = 100_000
 """Tokens with which a worker can take any job of a game."""
 
@@ -107,9 +107,9 @@ class Setting(NamedTuple):
     Otherwise they behave there as in release 0.4.0."""
 
     odd_funds: bool = False
-    """Whether members have little free balance, proxies with tight caps, and crumbs that they unbonded long ago."""
+    """Whether members have little free balance, proxies with tight caps, and dust that they unbonded long ago."""
     upgrade_after: int = 0
-    """If not 0, the game begins on the previous runtime version, and upgrades after so many executed blocks."""
+    """If not 0, the game begins on the previous runtime version, and upgrades after this many executed blocks."""
 
 
 class Tactic(NamedTuple):
@@ -215,7 +215,7 @@ def _require_known(values: Iterable[str], allowed: Sequence[str]) -> None:
 
 
 class Duty(NamedTuple):
-    """A call that a member's worker has sent, and a condition that the member could tell at that time: ``always``,
+    """A call that a member's worker has sent, and a condition that the member could observe at that time: ``always``,
     ``at random``, and ``if forced`` or ``unless forced`` once a verifier knows whether its error is forced."""
 
     call: str

@@ -49,9 +49,9 @@ HONEST_WORKERS = 6
 """Solvers, and holders where the network has them."""
 HONEST_BOND = LARGE_BOND * TOKEN
 USEFUL_BONDS = {"solver": 5_000 * TOKEN, "verifier": 4_000 * TOKEN, "holder": 100 * TOKEN}
-"""With which a member can take a job of the default size."""
+"""The bonds with which a member can take a job of the default size."""
 MAX_MEMBER_SOLVERS = 4
-"""Among the members."""
+"""The most solvers among the members."""
 MAX_TOLERANT_TENSORS = 40
 """With many more, the chain refuses the harness's tiny program in tolerant mode."""
 MAJORITY = 60
@@ -64,7 +64,7 @@ POT = 200_000 * TOKEN
 TREASURY = 100_000 * TOKEN
 CAPACITY = 16
 STRONGEST = 6
-"""Conviction."""
+"""The highest conviction of a vote."""
 MEMBER_SPEED = 10**9
 """What members promise if their tasks ask for a speed, in operations per second. Honest workers promise none."""
 TERM = 1_200
@@ -86,7 +86,7 @@ class Promise(NamedTuple):
     deterred: int
     """Tampering that is worth up to this loses on average."""
     pool_stake: int
-    """The stake of the verifiers that could be drawn. The figures above hold for that pool."""
+    """The stake of the verifiers that could be drawn. The values above hold for that pool."""
     least_stake: int
     """The stake to which the pool may shrink before the draw."""
     least_detection: float
@@ -94,7 +94,7 @@ class Promise(NamedTuple):
 
 
 def numbered(stem: str, count: int) -> list[str]:
-    """Return so many account names."""
+    """Return ``count`` account names."""
     return [f"//{stem}{number}" for number in range(count)]
 
 
@@ -164,7 +164,7 @@ class World:
         return min(USEFUL_BONDS[role], self._honest_bond(role))
 
     def _count_staff(self, role: str) -> int:
-        """Return the members in a role. Where bonds are small, there are only as many as the stake has room for."""
+        """Return the members in a role. Where bonds are small, there are only as many as the stake can fund."""
         setting = self.setting
         if role == "whistleblower":
             return setting.challengers
@@ -185,7 +185,7 @@ class World:
             yield name, 0
 
     def _fund(self, bonds: dict[str, int]) -> dict[str, int]:
-        """Return everybody's first balance, the voters' apart."""
+        """Return the initial balance of every account except the voters."""
         balances = {name: bonds.get(name, 0) + SMALL_BALANCE for name in (*self.roles, *self.members)}
         for name in (*self.honest["solver"], *self.honest["verifier"]):
             balances[name] = bonds[name] + round(self.setting.balance * TOKEN)
