@@ -1,4 +1,4 @@
-"""Attacks on challengers: copying, joining and outrunning them, never revealing, and losing to friends."""
+"""Attacks on challengers: copying, joining and outrunning them, never revealing, and losing to accomplices."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finality may stand still for long and then go on with a leap. Nobody may lose by what he had no time to do."""
+"""Finality may stall and then jump. Nobody may lose by a deadline that passed in the jump."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every benchmark gives figures, in a mode so small that the figures mean nothing. Nothing here asserts a time."""
+"""Every benchmark gives results, in a mode so small that their values mean nothing. Nothing here asserts a time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blocks are executed by the rules that their parent's state names, and an upgrade changes them between two blocks."""
+"""Blocks are executed by the runtime that their parent's state names, and an upgrade changes it between two blocks."""
 
 from __future__ import annotations
 

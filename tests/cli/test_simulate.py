@@ -1,4 +1,4 @@
-"""``solvent simulate``: how a seed that fails is told, and that harmless ones pass."""
+"""``solvent simulate``: how a seed that fails is reported, and that harmless ones pass."""
 
 from __future__ import annotations
 

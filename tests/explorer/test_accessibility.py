@@ -1,4 +1,4 @@
-"""The page for different readers: on a phone, in the dark, without a mouse, without motion, without sight."""
+"""The explorer on a phone, in dark mode, by keyboard, with reduced motion and for screen readers."""
 
 from __future__ import annotations
 

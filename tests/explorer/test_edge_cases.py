@@ -1,4 +1,4 @@
-"""States that are rare on a real chain, and chains that want to harm whoever looks at them."""
+"""The explorer on rare chain states and on hostile data."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pages about what people keep from each other: holders, withheld states, and verifiers that had to err."""
+"""The explorer's pages about holders, withheld states and forced errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Submitters and their friends try to break what docs/design/guarantees.md promises a worker."""
+"""Submitters and their accomplices try to break what docs/design/guarantees.md promises a worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A mistake in the runtime's own code costs the chain nothing, and the node tells its operator where it is."""
+"""A runtime bug does not stop the chain, and the node logs its location."""
 
 from __future__ import annotations
 

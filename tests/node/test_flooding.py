@@ -1,4 +1,4 @@
-"""A whole network of processes while one of its validators is under attack: it goes on, and no node grows."""
+"""A network of processes keeps finalizing while one validator is flooded, and no node's memory grows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk that fills up under a real node: it stops and says so, and goes on with everything final once there is room.
+"""A real node stops with an error when its disk is full, and later resumes with all finalized blocks.
 
 Where this user may not mount a small file system, a limit on the size of files stands in for one: LevelDB sees the same
 failed write.

@@ -1,4 +1,4 @@
-"""What operators are told of changes of the rules: when, who is ready, and what to do while there is time."""
+"""What a node logs about runtime upgrades: when, who is ready, and what to do while there is time."""
 
 from __future__ import annotations
 

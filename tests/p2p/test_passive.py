@@ -1,4 +1,4 @@
-"""Scores, addresses, places and the inbox: the parts of p2p that wait for nothing."""
+"""Scores, addresses, connection slots and the inbox: the parts of p2p without I/O."""
 
 from __future__ import annotations
 

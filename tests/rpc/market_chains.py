@@ -1,4 +1,4 @@
-"""A whole market on a real ledger, block by block, for tests of what a node tells about it."""
+"""A whole market on a real ledger, block by block, for tests of a node's responses about it."""
 
 from __future__ import annotations
 

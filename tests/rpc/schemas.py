@@ -1,4 +1,4 @@
-"""Answers checked against what ``rpc.discover`` says of them."""
+"""Validation of responses against the schemas of ``rpc.discover``."""
 
 from __future__ import annotations
 

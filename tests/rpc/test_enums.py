@@ -1,4 +1,4 @@
-"""Whoever repeats the runtime's words knows all of them: statuses, phases, kinds of claims and roles.
+"""Code that repeats the runtime's enums covers all their members: statuses, phases, kinds of claims and roles.
 
 The enums are found by looking through the runtime, so that none is forgotten: a new one fails here until it is in the
 answers, in the explorer's `lib/labels.js` and, where records hold its members, in `enum_uses`.

@@ -1,4 +1,4 @@
-"""The known answers can be made again from their description, and tell a library that judges otherwise."""
+"""The known answers can be regenerated from their description, and detect a library that verifies differently."""
 
 from __future__ import annotations
 

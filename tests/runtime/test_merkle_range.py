@@ -1,4 +1,4 @@
-"""Ranges of the state tree: what is between two places is shown to be all there is."""
+"""Range proofs of the state tree show all leaves between two key hashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nonces of closed accounts are forgotten, and nothing can be played again after that."""
+"""Nonces of closed accounts are pruned, and no extrinsic can be replayed after that."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tasks that go on from where a settled one ended, with the real workers."""
+"""Tasks that continue where a settled one ended, with the real workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The life of a task among honest people, and what survives a crash."""
+"""The lifecycle of a task among honest workers, and what survives a crash."""
 
 from __future__ import annotations
 

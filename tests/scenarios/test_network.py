@@ -1,4 +1,4 @@
-"""The market on a network of four validators: workers as processes, blocks drawn by lot and finalized by votes."""
+"""The market on a network of four validators: workers as processes, a slot lottery, and finality by votes."""
 
 from __future__ import annotations
 

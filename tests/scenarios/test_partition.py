@@ -1,4 +1,4 @@
-"""A network that falls apart in the middle of a dispute: moves are made on a fork that is left, and nothing is lost."""
+"""A network partition in the middle of a dispute: moves are made on a fork that is abandoned, and nothing is lost."""
 
 from __future__ import annotations
 

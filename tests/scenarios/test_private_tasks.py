@@ -1,4 +1,4 @@
-"""Tasks that only chosen workers can read: trained, audited and disputed as others, and secret to all others."""
+"""Private tasks are trained, audited and disputed like public ones, and only their readers can decrypt them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cheat with friends: they know without a replay what is wrong, and still cannot keep the reward from others."""
+"""A cheat with accomplices: they know without a replay what is wrong, and still cannot keep the reward from others."""
 
 from __future__ import annotations
 

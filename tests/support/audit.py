@@ -1,4 +1,4 @@
-"""What must hold after every block of a story that real processes have told, looked at when they have ended."""
+"""Check the invariants after every block of an end-to-end test, once its processes have exited."""
 
 from __future__ import annotations
 

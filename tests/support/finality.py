@@ -1,4 +1,4 @@
-"""Finality that lags behind the head of a `TestChain`, stands still, and goes on with a leap, as among strangers."""
+"""Finality that lags behind the head of a `TestChain`, stalls and then jumps, as on a public network."""
 
 from __future__ import annotations
 

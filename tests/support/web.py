@@ -1,4 +1,4 @@
-"""A real HTTP server on this machine whose answers a test writes, for what a stranger's server may do."""
+"""A real HTTP server on this machine whose answers a test writes, for what an untrusted server may do."""
 
 from __future__ import annotations
 

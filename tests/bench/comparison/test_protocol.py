@@ -1,4 +1,4 @@
-"""The protocol benchmark: how its figures follow from what was measured; and, slowly, all of it on real processes."""
+"""The protocol benchmark: how its results follow from what was measured; and, slowly, all of it on real processes."""
 
 from __future__ import annotations
 

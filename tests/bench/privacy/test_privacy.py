@@ -1,4 +1,4 @@
-"""What strangers recover of samples is measured, on made-up ones that are quickly read."""
+"""The privacy benchmark measures what an attacker recovers, here on small synthetic samples."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a checkpoint takes is measured on the state that people train."""
+"""The checkpoint benchmark measures a realistic state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finality in a node: what is recorded before it is said, what is relayed, and what malformed proofs cost."""
+"""Finality in a node: what is recorded before it is sent, what is relayed, and what malformed proofs cost."""
 
 from __future__ import annotations
 

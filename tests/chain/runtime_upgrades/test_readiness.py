@@ -1,4 +1,5 @@
-"""Validators of a version-1 chain tell each other who has the next rules, while an upgrade is to come and only then."""
+"""Validators of a version-1 chain exchange their readiness for the next runtime, but only while an upgrade is
+pending."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What leaves the windows is forgotten: the database stops growing, and what newcomers need stays."""
+"""Data outside the retention windows is pruned: the database stops growing, and new nodes can still sync."""
 
 from __future__ import annotations
 

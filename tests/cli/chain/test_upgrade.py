@@ -1,4 +1,4 @@
-"""``solvent upgrade``: the next rules are tried on a copy, and what they would change is shown."""
+"""``solvent upgrade``: a dry run of the next runtime on a copy shows what it would change."""
 
 from __future__ import annotations
 

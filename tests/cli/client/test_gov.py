@@ -1,4 +1,4 @@
-"""``solvent gov`` on a running development chain: everything in words, and what is wrong in one line."""
+"""``solvent gov`` on a running development chain: readable output, and one-line errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The demo's stories, and its end: it may leave its chain to a visitor."""
+"""The demo's scenarios, and the option to keep its chain running afterwards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The demo's story about governance, on a chain whose blocks come faster still."""
+"""The demo's governance scenario, on a chain whose blocks come faster still."""
 
 from __future__ import annotations
 

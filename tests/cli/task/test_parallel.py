@@ -1,4 +1,4 @@
-"""What ``solvent task train --parallel`` says and does, on a market in this process."""
+"""What ``solvent task train --parallel`` prints and does, on a market in this process."""
 
 from __future__ import annotations
 

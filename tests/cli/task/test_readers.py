@@ -1,4 +1,4 @@
-"""Tasks for chosen workers on the command line: who will read what is said before anything is paid."""
+"""Private tasks on the command line: the readers are printed before anything is paid."""
 
 from __future__ import annotations
 

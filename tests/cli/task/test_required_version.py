@@ -1,4 +1,4 @@
-"""What a submitter is told of a task that only newer workers know: before it pays, and while it waits."""
+"""What a submitter sees of a task that only newer workers support: before it pays, and while it waits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Weights that a file brings: uploaded once, trained from, gone on from, and told of."""
+"""A task file's own weights are uploaded once and reported; tasks train and continue from them."""
 
 from __future__ import annotations
 

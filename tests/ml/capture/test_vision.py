@@ -1,4 +1,4 @@
-"""Networks for pictures, captured whole, train as PyTorch trains them."""
+"""Image models, captured whole, train as PyTorch trains them."""
 
 from __future__ import annotations
 

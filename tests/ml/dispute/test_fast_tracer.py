@@ -1,4 +1,4 @@
-"""The fast tracer plays whole games: it tells the interpreter's truth, and its one broken product is found."""
+"""The fast tracer plays whole games: it matches the interpreter, and one wrong multiplication is found."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The general kernels (maps, views, batched products, rows and indices) against the interpreter, on any values."""
+"""The general kernels (maps, views, batched matmuls, rows and indices) against the interpreter, on any values."""
 
 from __future__ import annotations
 

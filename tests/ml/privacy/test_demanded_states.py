@@ -1,4 +1,4 @@
-"""States that holders keep sealed: readers open them, and can show the chain whatever is something else."""
+"""Encrypted states at holders: readers decrypt them, and can prove on chain that one is wrong."""
 
 from __future__ import annotations
 

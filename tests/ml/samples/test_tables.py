@@ -1,4 +1,4 @@
-"""Tables in every form that people and spreadsheets give them: the same numbers, or the cell that is in the way."""
+"""Every table format gives the same numbers, or an error that names the offending cell."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A solver at a real node that is slow or away: it trains on, and says what hinders it and why it was fined."""
+"""A solver at a real node that is slow or down: it keeps training, and reports obstacles and the reasons for fines."""
 
 from __future__ import annotations
 

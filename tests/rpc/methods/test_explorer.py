@@ -1,4 +1,4 @@
-"""What the explorer's methods tell of a market in which one solver cheated, was caught, and another one trained."""
+"""The explorer's methods on a market in which one solver cheated, was caught, and another one trained."""
 
 from __future__ import annotations
 

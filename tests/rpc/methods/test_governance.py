@@ -1,4 +1,4 @@
-"""``governance_*``: every answer has the shape that the documents say, and says in words what a vote does."""
+"""``governance_*``: every response matches its schema, and describes what a vote does."""
 
 from __future__ import annotations
 

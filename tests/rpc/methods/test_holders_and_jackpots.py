@@ -1,4 +1,4 @@
-"""What a node tells of holders, of states that are withheld, and of verifiers that had to err."""
+"""RPC responses about holders, withheld states and forced errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node tells of tasks that continue each other."""
+"""RPC responses about tasks that continue each other."""
 
 from __future__ import annotations
 

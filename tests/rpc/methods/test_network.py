@@ -1,4 +1,4 @@
-"""What only a node among others can tell: peers, the vote on finality, its proofs, and blocks that are final later."""
+"""RPC responses that need a network: peers, the vote on finality, its proofs, and blocks that are final later."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A dispute about a verifier's profile of a task that no solver has been given yet, as a node tells it."""
+"""A dispute about a verifier's profile of a task that no solver has been given yet, as a node reports it."""
 
 from __future__ import annotations
 

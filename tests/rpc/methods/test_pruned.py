@@ -1,4 +1,4 @@
-"""What a node tells of tasks that have ended long ago, and what people still do with them."""
+"""RPC responses about pruned tasks, and fetching and continuing their models."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node tells about a tolerant task: verifiers' reports, and a dispute about one after the game is over."""
+"""RPC responses about a tolerant task: verifiers' reports, and a dispute about one after the game is over."""
 
 from __future__ import annotations
 

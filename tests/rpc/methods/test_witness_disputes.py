@@ -1,4 +1,4 @@
-"""A dispute about a verifier's witness, as a node tells it after the game is over."""
+"""A dispute about a verifier's witness, as a node reports it after the game is over."""
 
 from __future__ import annotations
 

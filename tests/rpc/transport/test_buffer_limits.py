@@ -1,4 +1,4 @@
-"""What callers together may make a node hold: whoever holds more than an equal share is cut off, the others are not."""
+"""The limit on a node's request buffers: only callers that hold more than an equal share are disconnected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A running node under nonsense, over HTTP and WebSocket: always JSON-RPC, never a trace, and blocks go on."""
+"""A running node under invalid HTTP and WebSocket input answers in JSON-RPC, leaks no traceback and keeps authoring."""
 
 from __future__ import annotations
 

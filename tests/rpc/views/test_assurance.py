@@ -1,4 +1,4 @@
-"""A task's assurance in the RPC keeps its released figures, and says what collusion leaves of them."""
+"""A task's assurance in the RPC keeps its released values, and reports what collusion leaves of them."""
 
 from __future__ import annotations
 

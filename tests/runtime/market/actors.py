@@ -1,4 +1,4 @@
-"""What the people of a `Crowd` do: generators of (who, call), by what the state asks of everybody."""
+"""The actors of a `Crowd`: generators of (account, call) for the calls that the state makes due."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the people of a `Crowd` do about blobs and states: submitters place data, holders sign, verifiers demand states,
+"""What the actors of a `Crowd` do about blobs and states: submitters place data, holders sign, verifiers demand states,
 and solvers place them."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A market full of people, honest ones and others, who meet on several tasks at once.
+"""A random market of honest and dishonest actors, with several tasks at once.
 
 Nobody computes. What is true is known from the start: which segments a solver has wrong, which verifiers made up what
 they say. Whoever is honest does in the next block what is asked of it, by what is true. The others do it when they feel

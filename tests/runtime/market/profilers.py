@@ -1,5 +1,5 @@
-"""What the people of a `Crowd` do before a tolerant task goes to the pool: a verifier measures its noise, and others
-look whether that is true. Every task is fit; who says otherwise has made it up."""
+"""What the actors of a `Crowd` do before a tolerant task is pooled: a verifier profiles its noise, and others check the
+profile. Every task is fit, so a profile that calls one unfit is false."""
 
 from __future__ import annotations
 

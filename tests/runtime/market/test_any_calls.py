@@ -1,4 +1,4 @@
-"""Whatever people do in whatever order: no block fails, every invariant holds, no unit is lost, and every task ends."""
+"""Any calls in any order: no block fails, every invariant holds, no unit is lost, and every task ends."""
 
 from __future__ import annotations
 

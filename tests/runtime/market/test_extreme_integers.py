@@ -1,4 +1,4 @@
-"""Extreme integers in valid calls: each is refused with a typed error, or the chain goes on with it.
+"""Extreme integers in valid calls: each is refused with a typed error, or handled.
 
 Going on means that no call or hook meets a bug, every stored key, value and event decodes, and the invariants hold.
 """

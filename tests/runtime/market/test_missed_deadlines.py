@@ -1,4 +1,4 @@
-"""Who is away for a while: what that costs at each moment, and that the table in the documents says so."""
+"""What a missed deadline costs at each stage, and that the manual's table agrees."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reserved share of every block: whoever loses a stake with the time finds room there, whatever others pay."""
+"""The reserved share of every block: a call whose deadline puts a stake at risk fits, whatever others tip."""
 
 from __future__ import annotations
 

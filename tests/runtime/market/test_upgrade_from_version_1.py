@@ -1,4 +1,4 @@
-"""Version 2 of the rules takes over a chain whose tasks are at any point of their lives: all of them end well."""
+"""Tasks in any stage settle after an upgrade from runtime version 1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Groups of workers, and tasks that only chosen ones can read: who is drawn, who may challenge, who may go on."""
+"""Groups of workers, and private tasks: who is drawn, who may challenge, and who may continue one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How far segments moved the state of a tolerant task: what a solver says of that decides what is always audited."""
+"""Magnitudes of a tolerant task's segments: the solver's claims decide which segments are always audited."""
 
 from __future__ import annotations
 

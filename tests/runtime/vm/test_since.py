@@ -1,4 +1,4 @@
-"""Whatever came after the first version of the rules says so: else released workers would be drawn for it."""
+"""Every feature added after runtime version 1 declares its version, or released workers would be drawn for it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tolerant mode on chain: rounded programs, the comparison of states, and the judgement of its figures."""
+"""Tolerant mode on chain: rounded programs, the comparison of states, and the judgement of its results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In a model card, a stranger's text stays text, as a YAML parser and a Markdown renderer read it."""
+"""In a model card, untrusted text stays text, as a YAML parser and a Markdown renderer read it."""
 
 from __future__ import annotations
 

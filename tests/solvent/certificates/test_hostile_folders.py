@@ -1,4 +1,4 @@
-"""A stranger's folder is refused within limits of time and memory, and its text stays text."""
+"""A hostile folder is refused within limits of time and memory, and its text stays text."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A program goes on when its node has restarted, and hears what it missed."""
+"""A client resumes after its node has restarted, and reports what it missed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which URLs of strangers a worker follows, as far as their text tells."""
+"""Which untrusted URLs a worker follows, judged by their text alone."""
 
 from __future__ import annotations
 

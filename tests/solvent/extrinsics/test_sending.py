@@ -1,4 +1,4 @@
-"""A call that would fail is not sent, also where the node is a stranger's; and what that may cost the node."""
+"""A call that would fail is not sent, even to a third party's node; and what dry runs may cost the node."""
 
 from __future__ import annotations
 

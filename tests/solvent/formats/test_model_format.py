@@ -1,4 +1,4 @@
-"""A model's format survives in an init program, and one from a stranger is read safely."""
+"""A model's format survives in an init program, and an untrusted one is read safely."""
 
 from __future__ import annotations
 

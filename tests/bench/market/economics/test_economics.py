@@ -1,5 +1,4 @@
-"""The economics benchmark: what the chain's defaults promise holds, the same seed tells the same story, and too little
-to lose is found out."""
+"""The economics benchmark: the default incentives hold, a seed is reproducible, and too small a stake is detected."""
 
 from __future__ import annotations
 

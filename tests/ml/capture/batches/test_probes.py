@@ -1,4 +1,4 @@
-"""What padding and filler rows change is found away from the start too, and is said with its cause and size."""
+"""What padding and filler rows change is found away from the start too, and is reported with its cause and size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Other figures for a task file, which stays as it is."""
+"""Overriding a task file's hyperparameters without editing it."""
 
 from __future__ import annotations
 

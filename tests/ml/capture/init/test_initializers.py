@@ -1,4 +1,4 @@
-"""Weights that are one random draw are drawn anew; all others start as the submitter's `build` leaves them."""
+"""Weights that are one random draw are redrawn; all others start as the submitter's `build` leaves them."""
 
 from __future__ import annotations
 

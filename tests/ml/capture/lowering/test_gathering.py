@@ -1,4 +1,4 @@
-"""Elements brought together by index, by mask and in bags, compared with PyTorch in float64 as in `test_coverage`."""
+"""Elements gathered by index, by mask and in bags, compared with PyTorch in float64 as in `test_coverage`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pools of three dimensions, and pictures read between their pixels, compared with PyTorch in float64 as in
+"""3D pooling and image resampling, compared with PyTorch in float64 as in
 `test_coverage`."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The first layers of a model at home: what the network is given, and the whole model that comes back."""
+"""The first layers of a model run locally: what the network is given, and the whole model that comes back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people hand over by oversight is mended where its meaning is sure, else refused or told."""
+"""Unambiguous mismatches in a user's input are fixed; others are refused or reported."""
 
 from __future__ import annotations
 

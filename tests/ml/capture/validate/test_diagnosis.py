@@ -1,4 +1,4 @@
-"""Python's state is found wherever it is kept, also where it tells only long after the steps that are compared."""
+"""Python's state is found wherever it is kept, even if it matters only long after the steps that are compared."""
 
 from __future__ import annotations
 

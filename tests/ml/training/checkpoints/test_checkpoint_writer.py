@@ -1,4 +1,4 @@
-"""Checkpoints reach the disk while training goes on, whole and in order."""
+"""Checkpoints reach the disk while training continues, whole and in order."""
 
 from __future__ import annotations
 

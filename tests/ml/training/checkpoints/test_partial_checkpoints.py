@@ -1,4 +1,4 @@
-"""Lean files come from strangers: whatever they list, little is fetched, and only the right state comes out."""
+"""Partial checkpoints are untrusted: whatever they list, little is fetched, and only the right state comes out."""
 
 from __future__ import annotations
 

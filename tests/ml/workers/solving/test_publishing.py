@@ -1,4 +1,4 @@
-"""Checkpoints reach the node while training goes on."""
+"""Checkpoints reach the node while training continues."""
 
 from __future__ import annotations
 

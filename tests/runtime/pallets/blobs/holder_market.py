@@ -1,4 +1,4 @@
-"""A market whose network asks for availability, and people who hold blobs for others."""
+"""A market whose network asks for availability, and its holders."""
 
 from __future__ import annotations
 

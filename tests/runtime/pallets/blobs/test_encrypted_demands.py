@@ -1,4 +1,4 @@
-"""States of tasks for chosen accounts: demanded by readers, kept sealed by holders, and rejected if they are others."""
+"""States of private tasks: demanded by readers, stored encrypted by holders, and rejected if they are wrong."""
 
 from __future__ import annotations
 

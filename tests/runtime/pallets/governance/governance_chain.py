@@ -1,4 +1,4 @@
-"""A chain whose people decide within a few blocks, with all money counted."""
+"""A chain whose votes end within a few blocks, with all money counted."""
 
 from __future__ import annotations
 

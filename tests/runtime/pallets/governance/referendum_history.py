@@ -1,4 +1,4 @@
-"""A ledger on which people govern: votes at every station of their way, a council, and a treasury that pays."""
+"""A ledger with referenda in every stage, a council, and a treasury that pays."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was decided and paid can be read for a year, and then the chain forgets it."""
+"""Ended referenda and payments can be read for a year, and are then pruned."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever people vote for, the chain goes on: random calls of governance between transfers and tasks' parameters.
+"""No vote halts the chain: random calls of governance between transfers and tasks' parameters.
 
 After every block all pallets' checks hold, an importer reaches the same state, and no money came or went.
 """

@@ -1,4 +1,4 @@
-"""A vote changes the rules: a version that changes nothing lets people rehearse that on development and test chains."""
+"""Development and test chains can rehearse a runtime upgrade by referendum, with a version that changes nothing."""
 
 from __future__ import annotations
 

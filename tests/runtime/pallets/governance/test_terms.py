@@ -1,4 +1,4 @@
-"""A task keeps the market's figures of its first day, whatever people vote for while it runs."""
+"""A task keeps the market parameters of its submission, whatever referenda change while it runs."""
 
 from __future__ import annotations
 

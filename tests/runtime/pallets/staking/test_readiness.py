@@ -1,4 +1,4 @@
-"""A decided change of the rules waits until validators with two thirds of the stake have a release that knows them."""
+"""An approved runtime upgrade waits until validators with two thirds of the stake support it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A task's assurance: its figures agree with the real draws, and its options size the solver's stake."""
+"""A task's assurance: its values agree with the real draws, and its options size the solver's stake."""
 
 from __future__ import annotations
 

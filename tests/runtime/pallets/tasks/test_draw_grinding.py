@@ -1,4 +1,4 @@
-"""Among several validators a lot can be read before it is final: no submitter may use that to choose its solver."""
+"""Among several validators a draw can be read before it is final: no submitter may use that to choose its solver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tasks that use what only newer releases know are drawn among workers who have said that they know it."""
+"""A task that needs a newer runtime version is drawn among the workers that have declared it."""
 
 from __future__ import annotations
 

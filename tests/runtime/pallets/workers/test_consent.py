@@ -1,4 +1,4 @@
-"""Nobody is put at a risk that it has not agreed to: terms, paused asks, and what a stranger can make of an outage."""
+"""Nobody is put at a risk that it has not agreed to: terms, paused asks, and what an attacker can make of an outage."""
 
 from __future__ import annotations
 
