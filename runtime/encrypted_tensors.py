@@ -58,7 +58,8 @@ def hash_part(size: int, part: int, data: bytes) -> bytes:
     (level, place), counts = locate(size, part), part_counts(size)
     if not level:
         return chunk_leaf(data[: size - place * CHUNK_BYTES])
-    width, lowest = min(NAMED, counts[level - 1] - place * NAMED), NAMED_LEVELS * (level - 1)
+    width = min(NAMED, counts[level - 1] - place * NAMED)
+    lowest = NAMED_LEVELS * (level - 1)
     nodes = [data[start : start + HASH_BYTES] for start in range(0, width * HASH_BYTES, HASH_BYTES)]
     for height in range(lowest, lowest + (NAMED_LEVELS if counts[level] > 1 else depth_of(width))):
         if len(nodes) % 2:

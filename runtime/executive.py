@@ -116,7 +116,8 @@ def upgrade(state: State) -> None:
 
     On a state of this version that is a rehearsal: it only ends the scheduled upgrade.
     """
-    before, version = system.RUNTIME_VERSION.get(state), system.newest_known(state)
+    before = system.RUNTIME_VERSION.get(state)
+    version = system.newest_known(state)
     if before > version:
         raise InvalidBlock(f"runtime version {version} cannot migrate a state of version {before}")
     migrations = [migration for pallet in registry.PALLETS for migration in pallet.upgraders]
@@ -404,7 +405,8 @@ def _require_inherents(ctx: Context) -> None:
 
 def _validate_header(state: State, parent: Header, block: Block) -> None:
     """Raise `InvalidBlock` unless the block follows ``parent``, and its body fits its header and the length limit."""
-    header, limit = block.header, system.parameters(state).block.length_limit
+    header = block.header
+    limit = system.parameters(state).block.length_limit
     if header.parent != header_hash(parent) or header.number != parent.number + 1:
         raise InvalidBlock(f"block {header.number} is not a child of block {parent.number}, on which it is executed")
     if sum(len(raw) for raw in block.body) > limit:

@@ -140,7 +140,8 @@ class Context:
     @contextmanager
     def transaction(self) -> Iterator[None]:
         """Undo writes, events and additions to the digest when an exception leaves it."""
-        event_count, log_count = len(self.events), len(self.logs)
+        event_count = len(self.events)
+        log_count = len(self.logs)
         try:
             with self.state.transaction():
                 yield

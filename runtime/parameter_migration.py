@@ -26,7 +26,9 @@ def renew(parameters: Parameters) -> Parameters:
     With instant sealing, challenge windows get enough blocks that a burst of extrinsics cannot cut them short. The
     author does not wait long between those blocks (`solvent.node`).
     """
-    blobs, disputes, clock = parameters.blobs, parameters.disputes, parameters.disputes.clock_blocks
+    blobs = parameters.blobs
+    disputes = parameters.disputes
+    clock = parameters.disputes.clock_blocks
     if blobs.answer_blocks in (NO_AVAILABILITY.answer_blocks, LIVE_AVAILABILITY.answer_blocks):
         blobs = replace(blobs, answer_blocks=max(blobs.answer_blocks, clock))
     if blobs.challenge_blocks in (NO_AVAILABILITY.challenge_blocks, LIVE_AVAILABILITY.challenge_blocks):

@@ -126,7 +126,9 @@ def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
         name, value, kind = checked.state[index]
         computed = state_leaf(name, kind.dtype, kind.shape, tensor)
     else:
-        name, value, computed = "", 0, EMPTY_STATE_ROOT
+        name = ""
+        value = 0
+        computed = EMPTY_STATE_ROOT
     agrees = computed == game.cursor.node
     evidence = Evidence(
         step=global_step(game),
@@ -148,7 +150,8 @@ def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
 
 def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
     """Return the tree and leaf at which an address of the disputed step can be opened."""
-    job, tensor = game.claim.job, address.tensor
+    job = game.claim.job
+    tensor = address.tensor
     if address.space == "value":
         return Source("value", f"{tensor}", game.step_root, checked.step_width, tensor, checked.values[tensor])
     if address.space == "state":

@@ -237,7 +237,8 @@ def transfer_all(ctx: Context, origin: AccountId, args: TransferAll) -> None:
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
     """Create the genesis accounts from a map of SS58 address to decimal units."""
-    minimum, total = existential_deposit(state), 0
+    minimum = existential_deposit(state)
+    total = 0
     for address, amount in config["balances"].items():
         if not isinstance(amount, str) or not amount.isdecimal():
             raise ValueError(f"{address} starts with {amount!r}, which is not a decimal string of units")
@@ -484,7 +485,9 @@ def _note_loss(ctx: Context, who: bytes) -> None:
 def check(state: State) -> None:
     """Check that holds add up to their accounts, accounts to the issuance, and that each has the existential
     deposit."""
-    minimum, total, sums = existential_deposit(state), 0, dict[bytes, int]()
+    minimum = existential_deposit(state)
+    total = 0
+    sums = dict[bytes, int]()
     for (who, reason), amount in HOLDS.items(state):
         if amount == 0:
             raise InvariantBroken(f"an empty hold is stored for {who.hex()} under {reason!r}")

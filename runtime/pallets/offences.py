@@ -163,7 +163,8 @@ def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
 
 def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
     """Validate a report, slash the session's offenders, and chill and disable the new one."""
-    accused, member = validate_report(ctx.state, args), args.ownership.member
+    accused = validate_report(ctx.state, args)
+    member = args.ownership.member
     kind = "header" if isinstance(args.evidence, HeaderEquivocation) else "vote"
     everyone = (
         *(OFFENDERS.get(ctx.state, accused.index) or ()),
@@ -187,7 +188,8 @@ def _punish(
     for offender in everyone:
         forfeit = compute_forfeit(offender.weight, offending, accused.total)
         slashed, rewarded = staking.slash(ctx, offender.account, forfeit - offender.forfeit, reporter)
-        taken, reward = taken + slashed, reward + rewarded
+        taken = taken + slashed
+        reward = reward + rewarded
         updated.append(Offender(account=offender.account, weight=offender.weight, forfeit=forfeit))
     OFFENDERS.put(ctx.state, accused.index, tuple(updated))
     return taken, reward
@@ -274,7 +276,8 @@ def build_inherent(report: ReportEquivocation) -> bytes:
 def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes:
     """Return the key that sealed both headers. Raises `NoEquivocation` or `BadSignature`."""
     try:
-        first, second = slot_of(evidence.first.digest), slot_of(evidence.second.digest)
+        first = slot_of(evidence.first.digest)
+        second = slot_of(evidence.second.digest)
     except InvalidBlock as error:
         raise NoEquivocation(str(error)) from None
     messages = [seal_message(header, genesis_hash) for header in (evidence.first, evidence.second)]
@@ -289,7 +292,8 @@ def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes
 
 def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
     """Return the key that signed both votes. Raises `NoEquivocation` or `BadSignature`."""
-    first, second = evidence.first.vote, evidence.second.vote
+    first = evidence.first.vote
+    second = evidence.second.vote
     same_duty = (first.stage, first.set_id, first.round) == (second.stage, second.set_id, second.round)
     if evidence.first.voter != evidence.second.voter or not same_duty or first == second:
         raise NoEquivocation("the votes differ in voter, set, round or stage, or are the same vote")

@@ -273,7 +273,8 @@ class Withdraw(Record):
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
     """Request a treasury payment. The bond is slashed if the council rejects it."""
     require_payable(ctx.state, args.payment)
-    number, amount = _take_number(ctx.state), total(args.payment)
+    number = _take_number(ctx.state)
+    amount = total(args.payment)
     bond = compute_bond(ctx.state, amount)
     if len(WAITING.get(ctx.state)) >= MAXIMUM_REQUESTS:
         _displace_smallest(ctx, bond)
@@ -296,7 +297,8 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 
 def _displace_smallest(ctx: Context, bond: int) -> None:
     """End the request with the smallest bond, the newest of equals, if ``bond`` is larger. Raises `TooManyRequests`."""
-    waiting, pinned = WAITING.get(ctx.state), PINNED.get(ctx.state)
+    waiting = WAITING.get(ctx.state)
+    pinned = PINNED.get(ctx.state)
     requests = ((number, require_request(ctx.state, number)) for number in waiting if number not in pinned)
     number, smallest = min(requests, key=lambda one: (one[1].bond, -one[0]))
     if smallest.bond >= bond:
@@ -381,7 +383,8 @@ def require_budget(ctx: Context, payment: Pay) -> None:
 
 def approve_request(ctx: Context, number: int) -> None:
     """Approve a request out of the council's budget. Raises `OverBudget`."""
-    request, spent = require_request(ctx.state, number), spending_at(ctx.state, ctx.clock)
+    request = require_request(ctx.state, number)
+    spent = spending_at(ctx.state, ctx.clock)
     require_budget(ctx, request.payment)
     SPENDING.put(ctx.state, replace(spent, amount=spent.amount + total(request.payment)))
     _end_request(ctx, number, request, "approved")
@@ -444,7 +447,8 @@ def pay_dues(ctx: Context) -> None:
         owed = PAYMENTS.get(ctx.state, due.payment)
         if owed is None:
             continue
-        amount, to = owed.payment.parts[due.part].amount, owed.payment.to
+        amount = owed.payment.parts[due.part].amount
+        to = owed.payment.to
         if balances.spendable(ctx.state, treasury.ACCOUNT) >= amount:
             balances.pay(ctx, treasury.ACCOUNT, to, amount)
             _put(ctx, due.payment, replace(owed, paid=owed.paid + amount))

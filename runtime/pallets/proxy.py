@@ -149,7 +149,8 @@ def add_proxy(ctx: Context, origin: AccountId, args: AddProxy) -> None:
 
     Its weight pays for the removal in advance.
     """
-    proxies, known = PROXIES.get(ctx.state, origin) or (), find_key(ctx.state, origin, args.key)
+    proxies = PROXIES.get(ctx.state, origin) or ()
+    known = find_key(ctx.state, origin, args.key)
     others = tuple(one for one in proxies if one != known)
     if args.kind not in KINDS or args.key == origin:
         raise BadProxy(f"a proxy is another key than the account's, of kind {' or '.join(KINDS)}")
@@ -295,7 +296,8 @@ def count_contested(state: State) -> None:
 @PALLET.check
 def check(state: State) -> None:
     """Check that no cap is exceeded, that budgets add up to their holds, and that each proxy has its deposit."""
-    sums, uses = Counter[tuple[bytes, bytes]](), Counter[bytes]()
+    sums = Counter[tuple[bytes, bytes]]()
+    uses = Counter[bytes]()
     for (who, reason), budget in caps.BUDGETS.items(state):
         if not (amount := balances.held(state, who, reason)):
             raise InvariantBroken(f"{who.hex()} has a budget for {reason!r}, under which nothing is held")

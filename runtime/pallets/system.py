@@ -321,7 +321,8 @@ def is_crowded(ctx: Context) -> bool:
     """Return whether operational work has used more of the block than the share that is reserved for it."""
     limits = PARAMETERS.get(ctx.state).block
     reserved = PARTS - limits.normal_share
-    weight, length = ctx.weight - ctx.normal_weight, ctx.length - ctx.normal_length
+    weight = ctx.weight - ctx.normal_weight
+    length = ctx.length - ctx.normal_length
     return weight * PARTS > limits.weight_limit * reserved or length * PARTS > limits.length_limit * reserved
 
 

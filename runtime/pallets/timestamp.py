@@ -65,7 +65,8 @@ def set(ctx: Context, args: Set) -> None:
     earliest = earliest_next(ctx.state)
     if args.now < earliest:
         raise TooEarly(f"timestamp {args.now} ms is too early; the earliest for this block is {earliest} ms")
-    before, start = NOW.get(ctx.state), slot_start(ctx.state, ctx.slot)
+    before = NOW.get(ctx.state)
+    start = slot_start(ctx.state, ctx.slot)
     if not system.has_one_author(ctx.state) and args.now != start:
         raise NotTheSlot(f"timestamp {args.now} ms is not the start of slot {ctx.slot}, which is {start} ms")
     NOW.put(ctx.state, args.now)
@@ -94,7 +95,8 @@ def slot_start(state: State, slot: int) -> int:
 @PALLET.check
 def check(state: State) -> None:
     """Check the invariants: every block after genesis has a time; outside `dev` it is the start of a slot."""
-    time, number = NOW.get(state), system.NUMBER.get(state)
+    time = NOW.get(state)
+    number = system.NUMBER.get(state)
     if number > 0 and time == 0:
         raise InvariantBroken(f"block {number} has no time")
     if not system.has_one_author(state) and time % system.parameters(state).block.slot_milliseconds:

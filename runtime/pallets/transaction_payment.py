@@ -141,6 +141,7 @@ def compute_next_multiplier(prices: FeeParameters, multiplier: int, fullness: in
 @PALLET.check
 def check(state: State) -> None:
     """Check the invariants: the multiplier stays within its bounds."""
-    prices, multiplier = system.parameters(state).fees, MULTIPLIER.get(state)
+    prices = system.parameters(state).fees
+    multiplier = MULTIPLIER.get(state)
     if not prices.minimum_multiplier <= multiplier <= prices.maximum_multiplier:
         raise InvariantBroken(f"the fee multiplier is {multiplier} parts")

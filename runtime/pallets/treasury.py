@@ -53,7 +53,8 @@ def distribute_fees(ctx: Context) -> None:
     share = compute_share(ctx.state, ctx.fees)
     rest = ctx.fees - share
     if balances.free(ctx.state, ctx.author) + rest < balances.existential_deposit(ctx.state):
-        share, rest = ctx.fees, 0
+        share = ctx.fees
+        rest = 0
     staking.count_block(ctx, rest)
     if ctx.fees == 0:
         return

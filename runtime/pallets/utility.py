@@ -21,7 +21,8 @@ PALLET = Pallet("utility")
 MAXIMUM_CALLS = 64
 GROWTH = 1_000_000
 """Nanoseconds that a batch pays in advance, because its earlier calls can make the later ones heavier."""
-BATCH, PROXY = ("utility", "batch_all"), ("proxy", "proxy")
+BATCH = ("utility", "batch_all")
+PROXY = ("proxy", "proxy")
 FINDERS: list[Callable[[str, str], CallDefinition | None]] = []
 """Functions that look a call up by pallet and name. The registry, which imports this module, adds its own."""
 

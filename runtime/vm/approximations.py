@@ -21,9 +21,13 @@ from solvent.runtime.vm.softfloat import F32, F64
 _add, _sub, _mul, _div = (partial(operation, F64) for operation in (sf.add, sf.subtract, sf.multiply, sf.divide))
 _sqrt = partial(sf.square_root, F64)
 
-_ONE, _TWO, _HALF, _FOUR = 0x3FF0000000000000, 0x4000000000000000, 0x3FE0000000000000, 0x4010000000000000
+_ONE = 0x3FF0000000000000
+_TWO = 0x4000000000000000
+_HALF = 0x3FE0000000000000
+_FOUR = 0x4010000000000000
 _LOG2_E = 0x3FF71547652B82FE
-_LN2_HIGH, _LN2_LOW = 0x3FE62E42FEFA3800, 0x3D2EF35793C76730
+_LN2_HIGH = 0x3FE62E42FEFA3800
+_LN2_LOW = 0x3D2EF35793C76730
 _MAGIC = 0x4338000000000000
 """1.5 * 2^52: adding it to a small number rounds that to an integer, which then stands in the low bits."""
 _SQRT_2, _DENSITY = 0x3FF6A09E667F3BCD, 0x3FD9884533D43651
@@ -47,7 +51,8 @@ ERF = (
 )  # fmt: skip
 """erf(a) / a in a^2, for a in [0, 1]; highest power first."""
 
-_TWO_OVER_PI, _BEYOND = 0x3FE45F306DC9C883, 0x41E0000000000000
+_TWO_OVER_PI = 0x3FE45F306DC9C883
+_BEYOND = 0x41E0000000000000
 HALF_PI = 0x3FF921FB00000000, 0x3E95110B00000000, 0x3D318469898CC517
 """pi/2 in three parts, the first two of 22 bits: up to 2^31 their products with a count of quarter turns are exact."""
 SINE = (
@@ -138,7 +143,8 @@ def _turned(fmt: sf.Format, a: int, quarters: int) -> int:
     r = x
     for part in HALF_PI:
         r = _sub(r, _mul(k, part))
-    square, quadrant = _mul(r, r), shifted + quarters & 3
+    square = _mul(r, r)
+    quadrant = shifted + quarters & 3
     result = _horner(COSINE, square) if quadrant & 1 else _mul(r, _horner(SINE, square))
     return _rounded(sf.negate(F64, result) if quadrant & 2 else result)
 

@@ -46,7 +46,8 @@ def describe_matmul(checked: CheckedProgram, node: int) -> Matmul:
         return Matmul(given[:5], (given[5:10], given[10:15]), bool(given[15]))
     rows, columns = checked.values[checked.node_starts[node]].shape
     inner = checked.values[record.inputs[0]].shape[0 if given[0] else 1]
-    left, right = (1, rows) if given[0] else (inner, 1), (1, inner) if given[1] else (columns, 1)
+    left = (1, rows) if given[0] else (inner, 1)
+    right = (1, inner) if given[1] else (columns, 1)
     return Matmul((1, 1, rows, columns, inner), ((0, 0, 0, *left), (0, 0, 0, *right)), False)
 
 
@@ -85,7 +86,8 @@ def find_blocked(checked: CheckedProgram, block_elements: int) -> set[int]:
     leaving = {entry.value for entry in (*checked.program.state, *checked.program.metrics)}
     blocked: set[int] = set()
     for node in sorted(region):
-        outputs, rows = checked.outputs(node), get_rows_shape(checked, node)[:-1]
+        outputs = checked.outputs(node)
+        rows = get_rows_shape(checked, node)[:-1]
         read = [value for value in outputs if readers[value]]
         if not read or not leaving.isdisjoint(outputs):
             continue
@@ -107,11 +109,14 @@ def _is_large(shape: Shape, block_elements: int) -> bool:
 def _spread(checked: CheckedProgram, seeds: Sequence[int], readers: Sequence[Sequence[int]]) -> set[int]:
     """Return the nodes that share their rows with the seeds: up to the matmuls that make them, and down to those that
     read them."""
-    nodes, region, pending = checked.program.nodes, set(seeds), list(seeds)
+    nodes = checked.program.nodes
+    region = set(seeds)
+    pending = list(seeds)
     most = count_visits(checked)
     while pending and len(region) <= most:
         node = pending.pop()
-        shape, near = get_rows_shape(checked, node), []
+        shape = get_rows_shape(checked, node)
+        near = []
         if nodes[node].op not in MATMULS:
             near = [checked.producer(v)[0] for v in nodes[node].inputs if checked.values[v].shape[-2:] == shape[-2:]]
         near += [one for value in checked.outputs(node) for one in readers[value] if nodes[one].op in BY_ROWS]
@@ -134,7 +139,8 @@ def _makes_rows(checked: CheckedProgram, node: int, rows: int) -> bool:
 
 def _takes_blocks(checked: CheckedProgram, node: int, value: int, region: set[int]) -> bool:
     """Return whether a node can read a value block by block."""
-    record, shape = checked.program.nodes[node], checked.values[value].shape
+    record = checked.program.nodes[node]
+    shape = checked.values[value].shape
     if record.op in MATMULS:
         position = record.inputs.index(value)
         if record.inputs[0] == record.inputs[1] or (position and checked.producer(record.inputs[0])[0] in region):
@@ -173,7 +179,8 @@ def _reads_inner_rows(checked: CheckedProgram, node: int, position: int) -> bool
 
 def _is_whole(checked: CheckedProgram, node: int, position: int, matmul: Matmul, matrix: Shape, steps: Shape) -> bool:
     """Return whether a matmul reads all of an operand in order, as matrices of that shape with those strides."""
-    kind, size = checked.values[checked.program.nodes[node].inputs[position]], matrix[0] * matrix[1]
+    kind = checked.values[checked.program.nodes[node].inputs[position]]
+    size = matrix[0] * matrix[1]
     (first, second), (offset, outer, batch) = matmul.sizes[:2], matmul.views[position][:3]
     in_order = offset == 0 and (first == 1 or outer == second * size) and (second == 1 or batch == size)
     return in_order and steps == (matrix[1], 1) and kind.shape[-2:] == matrix and kind.elements == first * second * size

@@ -134,7 +134,8 @@ class CheckedProgram:
         """Return a node with its types resolved, at a global step."""
         record = self.program.nodes[node]
         start = self.node_starts[node]
-        types, outputs = tuple(self.values[value] for value in record.inputs), self.values[start : self._end(node)]
+        types = tuple(self.values[value] for value in record.inputs)
+        outputs = self.values[start : self._end(node)]
         return Application(node, step, record.attributes, types, outputs, record.inputs, start)
 
     def _end(self, node: int) -> int:
@@ -176,7 +177,8 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
         except ProgramError as error:
             raise ProgramError(f"input {index} ({source.kind[:16]!r}, {source.name[:MAX_NAME]!r}): {error}") from None
     _check_inputs_agree(program.inputs)
-    starts, effects = [], []
+    starts = []
+    effects = []
     for index, node in enumerate(program.nodes):
         starts.append(len(tally.types))
         try:
@@ -184,7 +186,8 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
         except ProgramError as error:
             raise ProgramError(f"node {index} ({node.op[:MAX_NAME]!r}): {error}") from None
     root = hash_tagged(b"solvent:program", data)
-    gas, alike = tuple([effect.gas for effect in effects]), tuple([effect.node for effect in effects])
+    gas = tuple([effect.gas for effect in effects])
+    alike = tuple([effect.node for effect in effects])
     checked = CheckedProgram(program, root, tuple(tally.types), tuple(starts), gas, alike, tally.bytes)
     _check_outputs(checked)
     return checked

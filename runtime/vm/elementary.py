@@ -57,7 +57,8 @@ def _round_by_ziv(fmt: Format, evaluate: Callable[[int], tuple[int, int]]) -> in
     precision = _FIRST_PRECISION
     while True:
         middle, exponent = evaluate(precision)
-        low, high = round_to(fmt, middle - 1, exponent), round_to(fmt, middle + 2, exponent)
+        low = round_to(fmt, middle - 1, exponent)
+        high = round_to(fmt, middle + 2, exponent)
         if low == high:
             return low
         precision *= 2

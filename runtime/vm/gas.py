@@ -53,8 +53,10 @@ def gas_entries(checked: CheckedProgram) -> tuple[GasEntry, ...]:
     """Return the leaves of the tree, in program order. Nodes that are alike share one."""
     entries: dict[int, GasEntry] = {}
     for index in dict.fromkeys(checked.alike):
-        node, application = checked.program.nodes[index], checked.application(index)
-        inputs, outputs = tuple(map(str, application.inputs)), tuple(map(str, application.outputs))
+        node = checked.program.nodes[index]
+        application = checked.application(index)
+        inputs = tuple(map(str, application.inputs))
+        outputs = tuple(map(str, application.outputs))
         entries[index] = GasEntry(node.op, node.attributes, inputs, outputs, checked.node_gas[index])
     return tuple([entries[index] for index in checked.alike])
 

@@ -152,7 +152,8 @@ def lane_sum(
 
     term(k) gives the instructions that prepare term k (the same number for each k) and the source to add to its lane.
     """
-    tail, tail_gas = (*_LANE_TREE, *last), _LANE_TREE_GAS + _gas(last)
+    tail = (*_LANE_TREE, *last)
+    tail_gas = _LANE_TREE_GAS + _gas(last)
     preparation = term(0)[0]
     size = len(preparation) + 1
 

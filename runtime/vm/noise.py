@@ -18,7 +18,8 @@ def judge_noise(figures: bytes, tensors: int, replays: int, tau_max: int) -> Jud
     Returns what `judge_figures` says of the replay that comes closest to failing, or fails most. Raises `ProgramError`
     unless there are as many figures as ``tensors`` and ``replays`` take.
     """
-    worst, columns = judge_figures(figures, tensors, replays, tau_max), 2 + replays
+    worst = judge_figures(figures, tensors, replays, tau_max)
+    columns = 2 + replays
     for claimed in range(2, columns):
         others = (column for column in range(1, columns) if column != claimed)
         chosen = choose_columns(figures, columns, (0, claimed, *others))

@@ -139,7 +139,10 @@ def _comparison(function: Callable[[sf.Format, int, int], bool], fmt: sf.Format)
     return _float_operation(lambda f, a, b: int(function(f, a, b)), fmt, 2, result=Kind.I32)
 
 
-_F32, _F64, _I32, _U32 = Kind.F32, Kind.F64, Kind.I32, Kind.U32
+_F32 = Kind.F32
+_F64 = Kind.F64
+_I32 = Kind.I32
+_U32 = Kind.U32
 _MASK = 0xFFFFFFFF
 
 

@@ -157,7 +157,8 @@ def broadcast_shape(left: tuple[int, ...], right: tuple[int, ...]) -> tuple[int,
 
 def broadcast_element(element: int, output: tuple[int, ...], source: tuple[int, ...]) -> int:
     """Which element of a broadcast ``source`` stands at an element of ``output``, both C-ordered."""
-    position, stride = 0, 1
+    position = 0
+    stride = 1
     padded = (1,) * (len(output) - len(source)) + source
     for size, wanted in zip(reversed(output), reversed(padded), strict=True):
         element, index = divmod(element, size)

@@ -41,7 +41,10 @@ class Window(NamedTuple):
 
 
 def _windows(attributes: tuple[int, ...]) -> tuple[Window, Window]:
-    stride, before, spread, apart = attributes[0:2], attributes[2:6:2], attributes[6:8], attributes[8:10]
+    stride = attributes[0:2]
+    before = attributes[2:6:2]
+    spread = attributes[6:8]
+    apart = attributes[8:10]
     vertical, horizontal = zip(stride, before, spread, apart, strict=True)
     return Window(*vertical), Window(*horizontal)
 
@@ -86,7 +89,8 @@ def _conv2d_recipe(node: Application, output: int, element: int) -> Recipe:
     def term(k: int, destination: int, accumulator: Register) -> Instruction:
         channel, tap = divmod(k, rows * columns)
         i, j = divmod(tap, columns)
-        row, column = vertical.pixel(y, i, height), horizontal.pixel(x, j, width)
+        row = vertical.pixel(y, i, height)
+        column = horizontal.pixel(x, j, width)
         weight = node.load(1, unit * taps + k)
         if row is None or column is None:
             return Instruction(Opcode.FMA_F32, destination, (Register(3), weight, accumulator))
@@ -124,7 +128,8 @@ class Pool(NamedTuple):
 
 
 def _pools(attributes: tuple[int, ...]) -> tuple[Pool, Pool]:
-    vertical, horizontal = attributes[0:10:2], attributes[1:10:2]
+    vertical = attributes[0:10:2]
+    horizontal = attributes[1:10:2]
     return Pool(*vertical), Pool(*horizontal)
 
 
@@ -164,7 +169,8 @@ def _max_pool_recipe(node: Application, output: int, element: int) -> Recipe:
         row, column = divmod(tap, columns)
         return (top + row * down) * width + left + column * across
 
-    start, taps = plane * height * width, rows * columns
+    start = plane * height * width
+    taps = rows * columns
     if output == 0:
 
         def largest(i: int) -> Instruction:
@@ -219,7 +225,8 @@ def _max_pool_backward_recipe(node: Application, output: int, element: int) -> R
     height, width = node.attributes[10:]
     vertical, horizontal = _pools(node.attributes)
     plane, pixel = divmod(element, height * width)
-    rows, columns = vertical.readers(pixel // width), horizontal.readers(pixel % width)
+    rows = vertical.readers(pixel // width)
+    columns = horizontal.readers(pixel % width)
     count = len(rows) * len(columns)
     if count == 0:
         return straight([Instruction(Opcode.CANONICAL_F32, 0, (Register(1),))], {1: f32(0)})

@@ -36,7 +36,10 @@ from solvent.runtime.vm.operator_base import (
 from solvent.runtime.vm.types import ZERO, TensorType, f32, i32, u32
 
 Types = tuple[TensorType, ...]
-ROTATION, GROUP, PANEL, WORD = 64, 128, 16, 4
+ROTATION = 64
+GROUP = 128
+PANEL = 16
+WORD = 4
 SIGNS = tuple(-1 if (i & i >> 1).bit_count() & 1 else 1 for i in range(ROTATION))
 """The Rudin-Shapiro sequence. Its transform is flat, so a constant run does not become one outlier."""
 NORM = 0x3E000000
@@ -45,7 +48,8 @@ TO_SCALE = 0x3A810204
 """Bits of 1 / (8 * 127), rounded."""
 SMALLEST_SCALE = 0x00800000
 """Bits of 2^-126."""
-QUANTIZE, MULTIPLY = "quantize_int8", "matmul_int8"
+QUANTIZE = "quantize_int8"
+MULTIPLY = "matmul_int8"
 INT8_SINCE = Opcode.MULTIPLY_ADD_I8.operation.since
 
 PRODUCT_GAS = 5, 8
@@ -59,7 +63,8 @@ _SUM, _ROTATED, _ZERO, _FIRST, _SECOND, _FLAG = (Register(number) for number in 
 
 def list_packed_types(rows: int, inner: int) -> Types:
     """Return the types of the scales and the bytes of an operand."""
-    panels, padded = -(-rows // PANEL), -(-inner // ROTATION) * ROTATION
+    panels = -(-rows // PANEL)
+    padded = -(-inner // ROTATION) * ROTATION
     scales = TensorType("f32", (panels, -(-padded // GROUP), PANEL))
     return scales, TensorType("u8", (panels, padded // WORD, PANEL, WORD))
 
@@ -130,7 +135,8 @@ def _scale_recipe(node: Application, element: int) -> Recipe:
     rest, lane = divmod(element, PANEL)
     panel, group = divmod(rest, node.outputs[0].shape[1])
     count = min(GROUP, node.outputs[1].shape[1] * WORD - group * GROUP)
-    rotate, additions = _rotation(node, panel * PANEL + lane), ROTATION - 1
+    rotate = _rotation(node, panel * PANEL + lane)
+    additions = ROTATION - 1
     size = additions + len(_TO_MAXIMUM)
 
     def instruction(i: int) -> Instruction:
@@ -147,7 +153,8 @@ def _byte_recipe(node: Application, element: int) -> Recipe:
     rest, byte = divmod(element, WORD)
     rest, lane = divmod(rest, PANEL)
     panel, word = divmod(rest, node.outputs[1].shape[1])
-    k, rotate = word * WORD + byte, _rotation(node, panel * PANEL + lane)
+    k = word * WORD + byte
+    rotate = _rotation(node, panel * PANEL + lane)
     scale = node.load_output(0, (panel * node.outputs[0].shape[1] + k // GROUP) * PANEL + lane)
     return straight(
         [
@@ -171,7 +178,8 @@ _PADDING = [
 
 def _quantize_recipe(node: Application, output: int, element: int) -> Recipe:
     shape = node.outputs[output].shape
-    panel, lane = element // (node.outputs[output].elements // shape[0]), element // (WORD if output else 1) % PANEL
+    panel = element // (node.outputs[output].elements // shape[0])
+    lane = element // (WORD if output else 1) % PANEL
     if panel * PANEL + lane >= node.inputs[0].shape[node.attributes[0]]:
         return _PADDING[output]
     return _byte_recipe(node, element) if output else _scale_recipe(node, element)
@@ -196,7 +204,8 @@ def _matmul_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     return (TensorType("f32", attributes),)
 
 
-_DOT, _NO_DOT = Register(1), Register(2)
+_DOT = Register(1)
+_NO_DOT = Register(2)
 _MATMUL_CONSTANTS = Registers.of({_SUM.number: ZERO, _NO_DOT.number: i32(0)})
 _PER_GROUP = 3
 """The float operations that follow a group's multiply-adds."""
@@ -237,7 +246,8 @@ def _matmul_price(node: Application, output: int) -> int:
 
 def estimate_int8_gas(rows: int, columns: int, inner: int) -> int:
     """Return the gas of a matmul in int8, with the quantization of both operands."""
-    left, right = list_packed_types(rows, inner), list_packed_types(columns, inner)
+    left = list_packed_types(rows, inner)
+    right = list_packed_types(columns, inner)
     return _price_product(left[1], right[1]) + QUANTIZE_GAS * sum([kind.elements for kind in (*left, *right)])
 
 

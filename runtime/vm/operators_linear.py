@@ -44,7 +44,8 @@ def _matmul_recipe(node: Application, output: int, element: int) -> Recipe:
     start_b, stride_b = (column * inner, 1) if transposed_b else (column, columns)
 
     def term(k: int, destination: int, accumulator: Register) -> Instruction:
-        a, b = node.load(0, start_a + stride_a * k), node.load(1, start_b + stride_b * k)
+        a = node.load(0, start_a + stride_a * k)
+        b = node.load(1, start_b + stride_b * k)
         return Instruction(Opcode.FMA_F32, destination, (a, b, accumulator))
 
     return blocked_sum(inner, term)
@@ -103,7 +104,8 @@ def _batch_matmul_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     negative, 0 repeating; and a flag. Gives [B1,B2,M,N], or with the flag [B1,M,B2,N], as attention joins its heads.
     """
     require_arity(attributes, inputs, 16, ("f32", "f32"))
-    sizes, flag = attributes[:5], attributes[15]
+    sizes = attributes[:5]
+    flag = attributes[15]
     require_flag(flag)
     require_shape(sizes)
     first, second, rows, columns, inner = sizes
@@ -134,7 +136,8 @@ def _batch_matmul_recipe(node: Application, output: int, element: int) -> Recipe
     start_b = b_start + outer * b_outer + batch * b_batch + column * b_column
 
     def term(k: int, destination: int, accumulator: Register) -> Instruction:
-        a, b = node.load(0, start_a + a_inner * k), node.load(1, start_b + b_inner * k)
+        a = node.load(0, start_a + a_inner * k)
+        b = node.load(1, start_b + b_inner * k)
         return Instruction(Opcode.FMA_F32, destination, (a, b, accumulator))
 
     return blocked_sum(inner, term)

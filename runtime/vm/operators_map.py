@@ -60,7 +60,8 @@ class Line(NamedTuple):
     def needed(self, inputs: int, output: int) -> list[int]:
         """Return the steps that an output needs, in order."""
         first = inputs + len(self.constants)
-        wanted, found = {self.outputs[output]}, []
+        wanted = {self.outputs[output]}
+        found = []
         for step in range(len(self.steps) - 1, -1, -1):
             if first + step in wanted:
                 wanted.update(self.steps[step][1])
@@ -77,7 +78,9 @@ def decode_line(attributes: tuple[int, ...], inputs: Types) -> Line:
     for bits in constants:
         require_bits(bits)
     kinds = [Kind.F32 if tensor.dtype == "f32" else Kind.I32 for tensor in inputs] + [Kind.F32] * len(constants)
-    first, steps, at = len(kinds), [], cursor.at
+    first = len(kinds)
+    steps = []
+    at = cursor.at
     while at < len(attributes):
         if not 0 <= attributes[at] < len(CODES):
             raise ProgramError(f"code {attributes[at]} is outside 0..{len(CODES) - 1}")
@@ -133,7 +136,8 @@ def _map_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
 
 def _map_recipe(node: Application, output: int, element: int) -> Recipe:
     line = decode_line(node.attributes, node.inputs)
-    inputs, shape = len(node.inputs), node.outputs[output].shape
+    inputs = len(node.inputs)
+    shape = node.outputs[output].shape
     sources: dict[int, Source] = {
         number: node.load(number, broadcast_element(element, shape, tensor.shape))
         for number, tensor in enumerate(node.inputs)

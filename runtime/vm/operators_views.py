@@ -34,14 +34,17 @@ def _strided_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     require(len(inputs) == 1, f"takes 1 input, not {len(inputs)}")
     require(len(attributes) % 2 == 1, "takes an offset, a shape, and as many strides")
     rank = len(attributes) // 2
-    offset, shape, strides = attributes[0], attributes[1 : 1 + rank], attributes[1 + rank :]
+    offset = attributes[0]
+    shape = attributes[1 : 1 + rank]
+    strides = attributes[1 + rank :]
     require_shape(shape)
     lowest = highest = offset
     require_range("offset", offset, 0, MAX_OFFSET)
     for size, stride in zip(shape, strides, strict=True):
         require_range("stride", stride, -MAX_OFFSET, MAX_OFFSET)
         reach = (size - 1) * stride
-        lowest, highest = lowest + min(0, reach), highest + max(0, reach)
+        lowest = lowest + min(0, reach)
+        highest = highest + max(0, reach)
     require(
         lowest >= 0 and highest < inputs[0].elements,
         f"the view reads elements {lowest}..{highest}, outside {inputs[0]}",
@@ -74,13 +77,17 @@ def _pad_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
 
 
 def _pad_recipe(node: Application, output: int, element: int) -> Recipe:
-    place, step, inside = 0, 1, True
-    shape, wide = node.inputs[0].shape, node.outputs[0].shape
+    place = 0
+    step = 1
+    inside = True
+    shape = node.inputs[0].shape
+    wide = node.outputs[0].shape
     for axis in reversed(range(len(shape))):
         element, index = divmod(element, wide[axis])
         index, between = divmod(index - node.attributes[1 + 3 * axis], node.attributes[3 + 3 * axis] + 1)
         inside = inside and between == 0 and 0 <= index < shape[axis]
-        place, step = place + index * step, step * shape[axis]
+        place = place + index * step
+        step = step * shape[axis]
     if inside:
         return copy_element(node, 0, place)
     if node.outputs[0].dtype == "i32":
@@ -92,7 +99,8 @@ def _concat_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     """Two to eight tensors joined along one axis."""
     require_range("number of inputs", len(inputs), 2, MAX_JOINED)
     require(len(attributes) == 1, f"takes an axis, not {len(attributes)} attributes")
-    axis, first = attributes[0], inputs[0]
+    axis = attributes[0]
+    first = inputs[0]
     require(first.dtype in ("f32", "i32"), f"concatenates f32 or i32, not {first}")
     require(0 <= axis < len(first.shape), f"axis {axis} is out of range for {first}")
     for tensor in inputs[1:]:

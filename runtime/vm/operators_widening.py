@@ -49,7 +49,10 @@ def _take_rows_recipe(opcode: Opcode, node: Application, output: int, element: i
         LoadAt(Address("value", node.input_values[0], 2 * column + byte), "u8", 2 * columns, register=1, bound=rows)
         for byte in (0, 1)
     )
-    index, nan, zero, last = Register(1), Register(2), Register(3), Register(4)
+    index = Register(1)
+    nan = Register(2)
+    zero = Register(3)
+    last = Register(4)
     return straight(
         [
             Instruction(Opcode.MOVE, 1, (node.load(1, place),)),

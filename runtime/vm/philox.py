@@ -17,9 +17,14 @@ def philox4x32(counter: Words4, key: tuple[int, int]) -> Words4:
     c0, c1, c2, c3 = counter
     k0, k1 = key
     for _ in range(ROUNDS):
-        product0, product1 = MULTIPLIERS[0] * c0, MULTIPLIERS[1] * c2
-        c0, c1, c2, c3 = product1 >> 32 ^ c1 ^ k0, product1 & _MASK, product0 >> 32 ^ c3 ^ k1, product0 & _MASK
-        k0, k1 = k0 + WEYL[0] & _MASK, k1 + WEYL[1] & _MASK
+        product0 = MULTIPLIERS[0] * c0
+        product1 = MULTIPLIERS[1] * c2
+        c0 = product1 >> 32 ^ c1 ^ k0
+        c1 = product1 & _MASK
+        c2 = product0 >> 32 ^ c3 ^ k1
+        c3 = product0 & _MASK
+        k0 = k0 + WEYL[0] & _MASK
+        k1 = k1 + WEYL[1] & _MASK
     return c0, c1, c2, c3
 
 

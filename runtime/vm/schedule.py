@@ -194,10 +194,12 @@ class Arena:
 
     def _join(self, start: int, end: int) -> None:
         if end in self._ends:
-            middle, end = end, self._ends[end]
+            middle = end
+            end = self._ends[end]
             self._close(middle, end)
         if start in self._starts:
-            middle, start = start, self._starts[start]
+            middle = start
+            start = self._starts[start]
             self._close(start, middle)
         self._open(start, end)
 
@@ -213,7 +215,8 @@ class _Builder:
     """Mutable: the units of a program, and the calls so far."""
 
     def __init__(self, checked: CheckedProgram, block_elements: int) -> None:
-        self.checked, self.block_elements = checked, block_elements
+        self.checked = checked
+        self.block_elements = block_elements
         self.inputs = len(checked.program.inputs)
         self.blocked = find_blocked(checked, block_elements)
         self.setup = find_setup(checked, find_read_only(checked))
@@ -237,8 +240,12 @@ class _Builder:
 
     def build_units(self) -> bool:
         """Turn the nodes into units. Return False if the loops exceed `VISITS_PER_SOFTMAX`."""
-        checked, source, units, blocked = self.checked, self.source, self.units, self.blocked
-        visits, setup = count_visits(checked), set(self.setup.nodes)
+        checked = self.checked
+        source = self.source
+        units = self.units
+        blocked = self.blocked
+        visits = count_visits(checked)
+        setup = set(self.setup.nodes)
         loops: list[tuple[int, tuple[int, int], dict[int, None]]] = []
         all_outputs = map(range, checked.node_starts, (*checked.node_starts[1:], len(source)))
         for index, (node, outputs) in enumerate(zip(checked.program.nodes, all_outputs, strict=True)):
@@ -255,7 +262,8 @@ class _Builder:
                 source[outputs[0]] = source[node.inputs[0]]
                 continue
             else:
-                reads, sizes = [source[value] for value in node.inputs], self.bytes[outputs.start : outputs.stop]
+                reads = [source[value] for value in node.inputs]
+                sizes = self.bytes[outputs.start : outputs.stop]
                 unit = Unit((index,), reads, outputs, sizes, checked.node_gas[index])
                 if index in setup:
                     self.setup_units.append(unit)
@@ -273,7 +281,8 @@ class _Builder:
 
     def _find_members(self, sink: int) -> dict[int, None]:
         """Return a sink and the blocked nodes that it needs."""
-        members, pending = {sink: None}, [sink]
+        members = {sink: None}
+        pending = [sink]
         while pending:
             for value in self.checked.program.nodes[pending.pop()].inputs:
                 if value in self.blocked and (node := self.checked.producer(value)[0]) not in members:
@@ -283,7 +292,8 @@ class _Builder:
 
     def _count_rows(self, node: int) -> tuple[int, int]:
         """Return the number of matrices that a member of a loop goes through, and the rows of each."""
-        record, shape = self.checked.program.nodes[node], get_rows_shape(self.checked, node)
+        record = self.checked.program.nodes[node]
+        shape = get_rows_shape(self.checked, node)
         if record.op in MATMULS or record.op == "col_sum":
             shape = next((self.checked.values[value].shape for value in record.inputs if value in self.blocked), shape)
         return element_count(shape[:-2]), shape[-2]
@@ -309,7 +319,8 @@ class _Builder:
         return len(self.units) - 1
 
     def _build_loop(self, nodes: tuple[int, ...], matrices: int, rows: int) -> Unit:
-        checked, extents = self.checked, {node: self._count_rows(node)[0] for node in nodes}
+        checked = self.checked
+        extents = {node: self._count_rows(node)[0] for node in nodes}
         outputs = [(value, node) for node in nodes for value in checked.outputs(node)]
         row_bytes = {v: self.bytes[v] // (extents[node] * rows) for v, node in outputs if v in self.blocked}
         block = min(rows, max(1, 4 * self.block_elements // max(row_bytes.values()) // BLOCK) * BLOCK)
@@ -329,7 +340,8 @@ class _Builder:
     # -- Calls ------------------------------------------------------------------------------------------------------
 
     def build_schedule(self, kept_bytes: int) -> Schedule:
-        program, held = self.checked.program, self.held
+        program = self.checked.program
+        held = self.held
         turn = self._find_turn()
         for unit in self.setup_units:
             self._call(unit)
@@ -352,7 +364,10 @@ class _Builder:
         return self._place(copies, results)
 
     def _call(self, unit: Unit) -> None:
-        held, last, at, first = self.held, self.last, len(self.calls), len(self.sizes)
+        held = self.held
+        last = self.last
+        at = len(self.calls)
+        first = len(self.sizes)
         reads = [held[value] for value in unit.reads]
         for buffer in reads:
             last[buffer] = at
@@ -364,7 +379,8 @@ class _Builder:
 
     def _recompute(self, value: int) -> None:
         """Call the units that lead from what is held to a dropped value."""
-        found, pending = {self.maker[value]}, [self.maker[value]]
+        found = {self.maker[value]}
+        pending = [self.maker[value]]
         while pending:
             for read in self.units[pending.pop()].reads:
                 if self.held[read] < 0 and self.maker[read] not in found:
@@ -385,7 +401,9 @@ class _Builder:
         A span ends once its ``saved`` bytes, which the backward pass reads, and the bytes ``crossing`` its end satisfy
         saved^2 >= total * crossing. So cuts fall where little crosses, and together keep no more than a span saves.
         """
-        size, maker, program = self.bytes, self.maker, self.checked.program
+        size = self.bytes
+        maker = self.maker
+        program = self.checked.program
         needed = {value: None for unit in self.units[turn:] for value in unit.reads if 0 <= maker[value] < turn}
         total = sum([size[value] for value in needed])
         if total <= kept_bytes:
@@ -409,7 +427,10 @@ class _Builder:
                     crossing += size[value]
             if saved and saved * saved >= total * crossing:
                 dropped += [value for value in span if value not in live and value not in leaving]
-                span, live, saved, crossing = [], {}, 0, 0
+                span = []
+                live = {}
+                saved = 0
+                crossing = 0
         return dropped
 
     # -- State and buffers ------------------------------------------------------------------------------------------
@@ -440,8 +461,10 @@ class _Builder:
         return copies
 
     def _place(self, copies: dict[int, list[Call]], results: dict[int, int]) -> Schedule:
-        rooms, offsets = [-(-size // ALIGNMENT) * ALIGNMENT for size in self.sizes], [0] * len(self.sizes)
-        arena, constant = Arena(), find_read_only(self.checked)
+        rooms = [-(-size // ALIGNMENT) * ALIGNMENT for size in self.sizes]
+        offsets = [0] * len(self.sizes)
+        arena = Arena()
+        constant = find_read_only(self.checked)
         for value in dict.fromkeys([*constant, *range(self.inputs)]):
             offsets[value] = arena.take(rooms[value])
         dying: list[list[int]] = [[] for _ in range(len(self.calls) + 1)]
@@ -457,7 +480,8 @@ class _Builder:
                 calls += copies[at]
             for buffer in dying[at]:
                 arena.give(offsets[buffer], rooms[buffer])
-        gas, launches = sum([call[0].gas for call in calls]), sum([call[0].launches for call in calls])
+        gas = sum([call[0].gas for call in calls])
+        launches = sum([call[0].launches for call in calls])
         read_only = sum([rooms[value] for value in constant])
         setup = len(self.setup_units)
         return Schedule(calls, self.sizes, offsets, self.source, results, arena.size, read_only, gas, launches, setup)

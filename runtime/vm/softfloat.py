@@ -101,8 +101,11 @@ def absolute(fmt: Format, a: int) -> int:
 
 
 def add(fmt: Format, a: int, b: int) -> int:
-    sign, infinity, nan = fmt.sign, fmt.infinity, fmt.nan
-    magnitude_a, magnitude_b = a & ~sign, b & ~sign
+    sign = fmt.sign
+    infinity = fmt.infinity
+    nan = fmt.nan
+    magnitude_a = a & ~sign
+    magnitude_b = b & ~sign
     if magnitude_a >= infinity or magnitude_b >= infinity:
         if magnitude_a > infinity or magnitude_b > infinity:
             return nan
@@ -122,9 +125,12 @@ def subtract(fmt: Format, a: int, b: int) -> int:
 
 
 def multiply(fmt: Format, a: int, b: int) -> int:
-    sign, infinity, nan = fmt.sign, fmt.infinity, fmt.nan
+    sign = fmt.sign
+    infinity = fmt.infinity
+    nan = fmt.nan
     result_sign = (a ^ b) & sign
-    magnitude_a, magnitude_b = a & ~sign, b & ~sign
+    magnitude_a = a & ~sign
+    magnitude_b = b & ~sign
     if magnitude_a >= infinity or magnitude_b >= infinity:
         if magnitude_a > infinity or magnitude_b > infinity or magnitude_a == 0 or magnitude_b == 0:
             return nan
@@ -136,8 +142,12 @@ def multiply(fmt: Format, a: int, b: int) -> int:
 
 def fused_multiply_add(fmt: Format, a: int, b: int, c: int) -> int:
     """a * b + c with one rounding."""
-    sign, infinity, nan = fmt.sign, fmt.infinity, fmt.nan
-    magnitude_a, magnitude_b, magnitude_c = a & ~sign, b & ~sign, c & ~sign
+    sign = fmt.sign
+    infinity = fmt.infinity
+    nan = fmt.nan
+    magnitude_a = a & ~sign
+    magnitude_b = b & ~sign
+    magnitude_c = c & ~sign
     product_sign = (a ^ b) & sign
     if magnitude_a >= infinity or magnitude_b >= infinity or magnitude_c >= infinity:
         if max(magnitude_a, magnitude_b, magnitude_c) > infinity:
@@ -150,16 +160,20 @@ def fused_multiply_add(fmt: Format, a: int, b: int, c: int) -> int:
     number_a, exponent_a = unpack(fmt, a)
     number_b, exponent_b = unpack(fmt, b)
     number_c, exponent_c = unpack(fmt, c)
-    product, exponent_p = number_a * number_b, exponent_a + exponent_b
+    product = number_a * number_b
+    exponent_p = exponent_a + exponent_b
     exponent = min(exponent_p, exponent_c)
     total = (product << (exponent_p - exponent)) + (number_c << (exponent_c - exponent))
     return round_to(fmt, total, exponent, product_sign & c)
 
 
 def divide(fmt: Format, a: int, b: int) -> int:
-    sign, infinity, nan = fmt.sign, fmt.infinity, fmt.nan
+    sign = fmt.sign
+    infinity = fmt.infinity
+    nan = fmt.nan
     result_sign = (a ^ b) & sign
-    magnitude_a, magnitude_b = a & ~sign, b & ~sign
+    magnitude_a = a & ~sign
+    magnitude_b = b & ~sign
     if (
         magnitude_a > infinity
         or magnitude_b > infinity
@@ -179,7 +193,9 @@ def divide(fmt: Format, a: int, b: int) -> int:
 
 
 def square_root(fmt: Format, a: int) -> int:
-    sign, infinity, nan = fmt.sign, fmt.infinity, fmt.nan
+    sign = fmt.sign
+    infinity = fmt.infinity
+    nan = fmt.nan
     if a & ~sign == 0 or a == infinity:
         return a
     if a & sign or a > infinity:

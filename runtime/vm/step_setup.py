@@ -31,7 +31,9 @@ def find_setup(checked: CheckedProgram, read_only: Collection[int]) -> Setup:
     program = checked.program
     if all(program.nodes[node].op != QUANTIZE for node in dict.fromkeys(checked.alike)):
         return Setup([], [])
-    frozen, needed, room = set(read_only), set[int](), SETUP_BYTES
+    frozen = set(read_only)
+    needed = set[int]()
+    room = SETUP_BYTES
     for index, node in enumerate(program.nodes):
         if node.op in PREPARING and frozen.issuperset(node.inputs):
             frozen.update(checked.outputs(index))
@@ -39,7 +41,8 @@ def find_setup(checked: CheckedProgram, read_only: Collection[int]) -> Setup:
             room -= sum([checked.values[value].bytes for value in checked.outputs(index)])
             if room >= 0:
                 needed.add(checked.node_starts[index])
-    nodes, read = list[int](), {entry.value for entry in (*program.state, *program.metrics)}
+    nodes = list[int]()
+    read = {entry.value for entry in (*program.state, *program.metrics)}
     for index in reversed(range(len(program.nodes))):
         if checked.node_starts[index] in needed:
             nodes.append(index)

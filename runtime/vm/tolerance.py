@@ -80,7 +80,8 @@ def perturb_program(training: CheckedProgram, precision: str) -> Program:
     """Return the training program with stochastically rounded matmuls, seeded by the job's ``noise``. Raises
     `ProgramError`."""
     require(precision in ROUNDINGS, f"precision {precision!r} is not one of {', '.join(PRECISIONS)}")
-    program, rounding = training.program, ROUNDINGS[precision]
+    program = training.program
+    rounding = ROUNDINGS[precision]
     require(all(source.kind != "noise" for source in program.inputs), "the program already has a noise input")
     require(
         any(node.op in PRODUCTS for node in program.nodes),
@@ -150,7 +151,8 @@ _INFINITY = 0x7F800000
 
 def _square_distance(writer: _Writer, kind: TensorType, one: int, other: int) -> int:
     """Return the sum over (2^32 (a - b))^2, as a tensor of one element."""
-    subtract, multiply = CODES.index(Opcode.SUB_F32), CODES.index(Opcode.MUL_F32)
+    subtract = CODES.index(Opcode.SUB_F32)
+    multiply = CODES.index(Opcode.MUL_F32)
     scaled = writer.add("map", (1, _SCALE, 1, 4, subtract, 0, 1, multiply, 3, 2), (one, other))
     return _total(writer, writer.add("block_square_sum", (), (scaled,)), kind)
 
@@ -159,7 +161,8 @@ def _difference(writer: _Writer, kind: TensorType, one: int, other: int) -> int:
     """Compare integer tensors: 0 if all elements are equal, otherwise infinity."""
     if kind.dtype == "u8":
         one, other = (writer.add("cast", (1,), (value,)) for value in (one, other))
-    equal, select = CODES.index(Opcode.EQUAL_I32), CODES.index(Opcode.SELECT_F32)
+    equal = CODES.index(Opcode.EQUAL_I32)
+    select = CODES.index(Opcode.SELECT_F32)
     differing = writer.add("map", (2, 0, _INFINITY, 1, 5, equal, 0, 1, select, 4, 2, 3), (one, other))
     return _total(writer, writer.add("block_sum", (), (differing,)), kind)
 
@@ -168,7 +171,8 @@ def _total(writer: _Writer, sums: int, kind: TensorType) -> int:
     """Return the sum of the sums over blocks of a tensor."""
     blocks = -(-kind.elements // FLAT_BLOCK)
     while blocks > 1:
-        sums, blocks = writer.add("block_sum", (), (sums,)), -(-blocks // FLAT_BLOCK)
+        sums = writer.add("block_sum", (), (sums,))
+        blocks = -(-blocks // FLAT_BLOCK)
     return sums
 
 
@@ -235,7 +239,8 @@ def magnitude_program(state: Sequence[StateEntry]) -> Program:
     squares = [_square_distance(writer, kind, 2 * at, 2 * at + 1) for at, (_, kind) in enumerate(kinds)]
     joined = _join(writer, squares or [writer.add("fill", (0, 1), ())])
     square = _total(writer, writer.add("block_sum", (), (joined,)), TensorType("f32", (max(len(squares), 1),)))
-    root, multiply = CODES.index(Opcode.SQRT_F32), CODES.index(Opcode.MUL_F32)
+    root = CODES.index(Opcode.SQRT_F32)
+    multiply = CODES.index(Opcode.MUL_F32)
     found = writer.add("map", (1, _SCALED_BACK, 1, 3, root, 0, multiply, 2, 1), (square,))
     return writer.program([Named(MAGNITUDE, found)])
 
@@ -295,7 +300,10 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
         f"figures has {len(figures)} bytes, which does not match {tensors} tensors",
     )
     words = [int.from_bytes(figures[at : at + 4], "little") for at in range(0, len(figures), 4)]
-    worst, ignored, moved, claimed = (0, 0, 1), 0, 0, 0
+    worst = (0, 0, 1)
+    ignored = 0
+    moved = 0
+    claimed = 0
     all_moved, all_claimed = words[tensors * columns : tensors * columns + 2]
     for tensor in range(tensors):
         row = words[tensor * columns : (tensor + 1) * columns]
@@ -304,7 +312,8 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
             ignored += 1
             worst = _closer(worst, (tensor, _distance(row[1], all_moved), factor * PARTS))
             continue
-        moved, claimed = moved + _integer(row[0]), claimed + _integer(row[1])
+        moved = moved + _integer(row[0])
+        claimed = claimed + _integer(row[1])
         worst = _closer(worst, (tensor, distance, factor * tau_max))
     stable = 2 * moved >= _integer(all_moved)
     whole = _relative(claimed, moved) if stable else _distance(all_claimed, all_moved)

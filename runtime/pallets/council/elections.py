@@ -101,7 +101,8 @@ def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
         raise BadBallot(
             f"the ballot has {len(args.names)} names, {len(set(args.names))} of them distinct, and {args.amount} units"
         )
-    before, term_end = BALLOTS.get(ctx.state, origin), TERM_END.get(ctx.state)
+    before = BALLOTS.get(ctx.state, origin)
+    term_end = TERM_END.get(ctx.state)
     if before is not None and was_counted(ctx.state, origin):
         governance.serve(ctx, origin, before.amount, term_end)
     governance.set_lock(ctx, origin, BALLOT, args.amount)
@@ -171,7 +172,8 @@ def hold_election(ctx: Context) -> None:
     state = ctx.state
     if ctx.clock < TERM_END.get(state):
         return
-    figures, candidates = governance.figures(state), CANDIDATES.get(state)
+    figures = governance.figures(state)
+    candidates = CANDIDATES.get(state)
     ctx.consume(CALLS["council.election.candidate"] * len(candidates))
     ranked = tuple(supported(state, candidates))
     members = ranked[: figures.seats]
@@ -188,7 +190,8 @@ def hold_election(ctx: Context) -> None:
 def reduce_ballots(ctx: Context) -> None:
     """Reduce the ballots of accounts that lost pledged tokens: whoever has those now may vote with them."""
     for who in ctx.unbacked:
-        ballot, left = BALLOTS.get(ctx.state, who), governance.backing(ctx.state, who)
+        ballot = BALLOTS.get(ctx.state, who)
+        left = governance.backing(ctx.state, who)
         if ballot is not None and ballot.amount > left:
             _put_ballot(ctx.state, who, Ballot(names=ballot.names, amount=left))
 
@@ -204,7 +207,8 @@ def build(state: State, config: dict[str, Any]) -> None:
 def begin(state: State) -> None:
     """Schedule the first election: after a full term if the genesis names a council, otherwise after a launch
     period."""
-    figures, named = governance.figures(state), len(MEMBERS.get(state))
+    figures = governance.figures(state)
+    named = len(MEMBERS.get(state))
     SEATS.put(state, named or figures.seats)
     first = figures.term_blocks if named else min(figures.launch_blocks, figures.term_blocks)
     TERM_END.put(state, system.CLOCK.get(state) + first)

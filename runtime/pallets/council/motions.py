@@ -65,7 +65,8 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
             payments.require_budget(ctx, request.payment)
         payments.pin_request(ctx.state, args.action.request)
     _make_room(ctx, origin)
-    number, end = MOTION_COUNT.get(ctx.state), ctx.clock + governance.figures(ctx.state).motion_blocks
+    number = MOTION_COUNT.get(ctx.state)
+    end = ctx.clock + governance.figures(ctx.state).motion_blocks
     MOTION_COUNT.put(ctx.state, number + 1)
     motion = Motion(action=args.action, mover=origin, ayes=(origin,), nays=(), end=end)
     MOTIONS.put(ctx.state, number, motion)
@@ -104,7 +105,8 @@ def _make_room(ctx: Context, mover: bytes) -> None:
     A former member's motion gives way, or else one of the member with the most, so that no minority can block the
     council.
     """
-    motions, members = dict(MOTIONS.items(ctx.state)), MEMBERS.get(ctx.state)
+    motions = dict(MOTIONS.items(ctx.state))
+    members = MEMBERS.get(ctx.state)
     movers = [motion.mover for motion in motions.values()]
     own = movers.count(mover)
     if own < MOTIONS_OF_ONE and len(motions) < MAXIMUM_MOTIONS:
@@ -155,7 +157,9 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
 
     A `PutToVote` with a simple majority waits for the remaining votes, because unanimity changes its threshold.
     """
-    members, seats, action = MEMBERS.get(ctx.state), SEATS.get(ctx.state), motion.action
+    members = MEMBERS.get(ctx.state)
+    seats = SEATS.get(ctx.state)
+    action = motion.action
     ayes, nays = (sum(member in side for member in members) for side in (motion.ayes, motion.nays))
     is_carried = ayes >= needed_ayes(action, seats)
     is_urgent = isinstance(action, PutToVote) and action.urgent and 3 * ayes >= 2 * seats
@@ -180,7 +184,8 @@ def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool
         democracy.require_possible(ctx, action.decision)
         threshold = democracy.OBJECT if is_unanimous and not is_urgent else democracy.MAJORITY
         if _widens_power(action.decision):
-            threshold, is_urgent = democracy.APPROVE, False
+            threshold = democracy.APPROVE
+            is_urgent = False
         democracy.begin_referendum(ctx, action.decision, threshold, "council", is_urgent)
     elif isinstance(action, ApprovePayment):
         payments.approve_request(ctx, action.request)

@@ -90,7 +90,8 @@ class Unlock(Record):
 def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
     """Propose a decision for a public referendum. If the queue is full, this replaces a proposal with less backing."""
     require_possible(ctx, args.decision)
-    state, least = ctx.state, governance.figures(ctx.state).proposal_deposit
+    state = ctx.state
+    least = governance.figures(ctx.state).proposal_deposit
     if args.deposit < least:
         raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {least} units")
     if len(WAITING.get(state)) >= MAXIMUM_PROPOSALS:

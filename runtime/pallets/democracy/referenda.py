@@ -29,7 +29,9 @@ from solvent.runtime.state import State
 def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: str, is_urgent: bool = False) -> int:
     """Start a referendum and return its number. Some slots are reserved for public proposals. Raises
     `TooManyReferenda`."""
-    state, figures, running = ctx.state, governance.figures(ctx.state), RUNNING.get(ctx.state)
+    state = ctx.state
+    figures = governance.figures(ctx.state)
+    running = RUNNING.get(ctx.state)
     if len(running) >= (MAXIMUM_OF_COUNCIL if origin == "council" else MAXIMUM_REFERENDA):
         raise TooManyReferenda(f"{len(running)} referenda are running; wait until one of them ends")
     number = REFERENDUM_COUNT.get(state)

@@ -46,7 +46,9 @@ def count(stakes: Sequence[int]) -> int:
 
 def is_carried(threshold: str, ayes: Sequence[int], nays: Sequence[int], electorate: int) -> bool:
     """Return whether a vote is carried as it stands. ``electorate`` is all tokens, in units."""
-    pros, cons, turnout = count(ayes), count(nays), sum(ayes) + sum(nays)
+    pros = count(ayes)
+    cons = count(nays)
+    turnout = sum(ayes) + sum(nays)
     if threshold == MAJORITY:
         return pros > cons
     if threshold == APPROVE:
@@ -58,5 +60,6 @@ def needed_share(threshold: str, turnout: int, electorate: int) -> int:
     """Return the share of ayes needed at a turnout, in parts per 10^9. For display only: `is_carried` decides."""
     if threshold == MAJORITY or not turnout:
         return {MAJORITY: PARTS // 2, APPROVE: PARTS, OBJECT: 0}[threshold]
-    voting, all_ = isqrt(turnout * PARTS * PARTS), isqrt(electorate * PARTS * PARTS)
+    voting = isqrt(turnout * PARTS * PARTS)
+    all_ = isqrt(electorate * PARTS * PARTS)
     return PARTS * (all_ if threshold == APPROVE else voting) // (all_ + voting)

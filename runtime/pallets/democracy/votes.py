@@ -96,7 +96,8 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
 
 def settle(ctx: Context, who: bytes) -> Voter:
     """Remove an account's votes in finished referenda. Winning votes with conviction keep their lock."""
-    voter, left = voter_of(ctx.state, who), []
+    voter = voter_of(ctx.state, who)
+    left = []
     for vote in voter.votes:
         found = REFERENDA.get(ctx.state, vote.referendum)
         if found is None:
@@ -153,7 +154,8 @@ def _count(state: State, voter: Voter, vote: Cast, sign: int = 1) -> None:
 
 def _trust(state: State, to: bytes, stakes: Sequence[int], sign: int = 1) -> None:
     """Change the tokens delegated to an account, and update the referenda in which it has voted."""
-    voter, running = voter_of(state, to), RUNNING.get(state)
+    voter = voter_of(state, to)
+    running = RUNNING.get(state)
     for vote in voter.votes:
         if vote.referendum in running:
             count_stakes(state, vote.referendum, vote.aye, stakes, sign)
@@ -165,7 +167,9 @@ def reduce_votes(ctx: Context) -> None:
     """Reduce the votes and delegations of accounts that lost pledged tokens, which their new owner may use."""
     state = ctx.state
     for who in ctx.unbacked:
-        voter, left, running = voter_of(state, who), governance.backing(state, who), RUNNING.get(state)
+        voter = voter_of(state, who)
+        left = governance.backing(state, who)
+        running = RUNNING.get(state)
         for vote in voter.votes:
             if vote.amount > left and vote.referendum in running:
                 lost = stakes_of(vote.amount - left, vote.conviction)

@@ -14,7 +14,9 @@ from solvent.runtime.governance_parameters import first_figures
 from solvent.runtime.pallets.governance.storage import NoChange, OutOfBounds, UnknownParameter
 from solvent.runtime.parameters import PARTS, TOKEN
 
-FEES, MARKET, GOVERNANCE = "fees", "market", "governance"
+FEES = "fees"
+MARKET = "market"
+GOVERNANCE = "governance"
 AT_ONCE = "for every extrinsic from the block on in which it takes effect"
 LATER_TASKS = "for tasks that are submitted afterwards"
 LATER_VOTES = "for what begins afterwards"

@@ -76,7 +76,8 @@ def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
     """Store an account's locks, and back the largest: with idle bonds first, then with a hold."""
     pledge = min(largest(locks), balances.pledgeable(ctx.state, who))
     balances.set_pledge(ctx.state, who, pledge)
-    needed, held = largest(locks) - pledge, balances.held(ctx.state, who, REASON)
+    needed = largest(locks) - pledge
+    held = balances.held(ctx.state, who, REASON)
     if needed > held:
         balances.hold(ctx, who, REASON, needed - held)
     else:

@@ -52,7 +52,8 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
     if args.key == NO_KEY or KEY_OWNERS.contains(state, args.key):
         raise KeyTaken(f"the session key {args.key.hex()} is already registered")
     known = KEYS.get(state, origin)
-    effective, old = INDEX.get(state) + KEY_DELAY, NO_KEY
+    effective = INDEX.get(state) + KEY_DELAY
+    old = NO_KEY
     if known is not None:
         settled = known.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
         old, dropped = (known.key, known.old) if settled else (known.old, known.key)

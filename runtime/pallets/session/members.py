@@ -91,7 +91,8 @@ def key_at(state: State, account: bytes, index: int) -> bytes | None:
 
 def refresh(state: State, members: Sequence[Member]) -> tuple[Member, ...]:
     """Return the members with their keys for the next session, dropping those without one, unless none would remain."""
-    following, fresh = INDEX.get(state) + 1, []
+    following = INDEX.get(state) + 1
+    fresh = []
     for member in members:
         key = key_at(state, member.account, following)
         if key is not None:

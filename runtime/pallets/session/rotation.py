@@ -70,7 +70,8 @@ def begin_block(ctx: Context) -> None:
 
 def _rotate(ctx: Context) -> None:
     """Start the next session: with the queued members if the set may change, otherwise with the current ones."""
-    state, last = ctx.state, current(ctx.state)
+    state = ctx.state
+    last = current(ctx.state)
     members = upcoming(state)
     elected = may_change(state) and ELECTED.get(state)
     changed = elected or members != MEMBERS.get(state)
@@ -149,7 +150,8 @@ def check(state: State) -> None:
         if SESSIONS.contains(state, 0) or MEMBERS.get(state):
             raise InvariantBroken("a network with one author has sessions")
         return
-    session, members = current(state), MEMBERS.get(state)
+    session = current(state)
+    members = MEMBERS.get(state)
     if (session.count, session.total, session.root) != commit_members(members):
         raise InvariantBroken(f"the members are not those of {session}")
     for group in (members, QUEUED.get(state)):

@@ -91,14 +91,17 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
 @PALLET.call(weight=CALLS["staking.unbond"])
 def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     """Start unbonding stake. Unbonding all of it also chills the account."""
-    state, ledger = ctx.state, require_ledger(ctx.state, origin)
+    state = ctx.state
+    ledger = require_ledger(ctx.state, origin)
     if not 0 < args.amount <= ledger.stake:
         raise NothingToUnbond(f"cannot unbond {args.amount} units from a stake of {ledger.stake} units")
-    left, minimum = ledger.stake - args.amount, parameters(state).minimum_stake
+    left = ledger.stake - args.amount
+    minimum = parameters(state).minimum_stake
     if 0 < left < minimum:
         raise StakeTooSmall(f"{left} units would be left; leave at least {minimum} units, or unbond everything")
     release = session.current(state).era + parameters(state).unbonding_eras
-    chunks, amount = ledger.chunks, args.amount
+    chunks = ledger.chunks
+    amount = args.amount
     if chunks and chunks[-1].release == release:
         chunks, amount = chunks[:-1], amount + chunks[-1].amount
     if len(chunks) >= MAXIMUM_CHUNKS:
@@ -131,8 +134,10 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 @PALLET.call(weight=CALLS["staking.validate"])
 def validate(ctx: Context, origin: AccountId, args: Validate) -> None:
     """Become a validator candidate. If the list is full, this replaces a candidate with a smaller stake."""
-    state, ledger = ctx.state, require_ledger(ctx.state, origin)
-    candidates, limits = CANDIDATES.get(state), parameters(state)
+    state = ctx.state
+    ledger = require_ledger(ctx.state, origin)
+    candidates = CANDIDATES.get(state)
+    limits = parameters(state)
     if origin in candidates:
         raise AlreadyValidating("this account is already a validator candidate")
     if ledger.stake < limits.minimum_stake:

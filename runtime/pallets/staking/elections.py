@@ -18,7 +18,9 @@ def hold_election(ctx: Context) -> None:
     state = ctx.state
     if not session.has_begun(ctx) or not session.is_election_due(state):
         return
-    following, stakes, keys = session.INDEX.get(state) + 1, [], {}
+    following = session.INDEX.get(state) + 1
+    stakes = []
+    keys = {}
     for account, stake in candidate_stakes(state):
         key = session.key_at(state, account, following)
         if key is not None:
@@ -41,7 +43,8 @@ def build(state: State, config: dict[str, Any]) -> None:
     if system.has_one_author(state):
         return
     ctx = Context(state, 0, 0, bytes(32), bytes(32))
-    limits, members = parameters(state), session.MEMBERS.get(state)
+    limits = parameters(state)
+    members = session.MEMBERS.get(state)
     if limits.unbonding_eras < 2 or min(limits.epoch_slots, limits.era_sessions, limits.maximum_validators) < 1:
         raise ValueError(
             "unbonding_eras must be at least 2, and epoch_slots, era_sessions and maximum_validators at least 1"

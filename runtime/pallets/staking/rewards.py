@@ -59,7 +59,8 @@ def reserve_reward(ctx: Context, protocol_share: int) -> None:
 def pending_rewards(state: State) -> dict[bytes, int]:
     """Return what each author would be paid if the session ended now. The remainder stays for the next session."""
     blocks = {account: earnings_of(state, account).unpaid_blocks for account in AUTHORS.get(state)}
-    pool, total = balances.held(state, balances.TREASURY, REWARD_REASON), sum(blocks.values())
+    pool = balances.held(state, balances.TREASURY, REWARD_REASON)
+    total = sum(blocks.values())
     return {account: pool * count // total for account, count in blocks.items()}
 
 

@@ -58,7 +58,8 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
     """
     ledger = LEDGERS.get(ctx.state, account) or Ledger(stake=0, chunks=(), slashed=0)
     from_stake = min(amount, ledger.stake)
-    missing, chunks = amount - from_stake, []
+    missing = amount - from_stake
+    chunks = []
     for chunk in reversed(ledger.chunks):
         part = min(missing, chunk.amount)
         missing -= part
@@ -81,7 +82,8 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
 
 def add_stake(ctx: Context, account: bytes, ledger: Ledger, amount: int) -> None:
     """Bond ``amount`` more units of an account's balance. Raises `StakeTooSmall`, or what `balances.hold` raises."""
-    stake, minimum = ledger.stake + amount, parameters(ctx.state).minimum_stake
+    stake = ledger.stake + amount
+    minimum = parameters(ctx.state).minimum_stake
     if stake < minimum:
         raise StakeTooSmall(f"the stake would be {stake} units; the minimum is {minimum} units")
     balances.hold(ctx, account, REASON, amount)
