@@ -18,9 +18,9 @@ from solvent.runtime.state import Map, State, Value
 T = TypeVar("T", bound=Record)
 
 MAXIMUM_WALK = 4096
-"""Blocks that one call walks over, after a long stop of finality."""
+"""The most blocks that one `take_due` walks over, which matters after a long stall of finality."""
 AHEAD = 32
-"""Blocks that a queue looks ahead where nothing is due, so that few blocks have to write that they found nothing."""
+"""Empty blocks that the cursor skips in advance, so that an idle queue rarely writes to the state."""
 RETRY_BLOCKS = 100
 """Blocks until an item whose handling has failed is due again. Dropping it would freeze its task for ever."""
 
@@ -45,6 +45,7 @@ class DeadlineQueue(Generic[T]):
     def schedule(self, state: State, block: int, item: T) -> None:
         """Schedule ``item`` for ``block``. If that is past, the item comes out with the next ones taken."""
         cursor = self.cursor.get(state)
+        # The cursor may have skipped up to `AHEAD` empty blocks of the future, so it must be able to move back.
         due = max(block, cursor.block - AHEAD)
         if due < cursor.block:
             self.cursor.put(state, Cursor(block=due, index=0))
@@ -88,10 +89,12 @@ class DeadlineQueue(Generic[T]):
         """
         start = ctx.weight
         for number in range(limit):
-            able = number == 0 or ctx.weight - start < weight_limit
-            items = self.take_due(ctx.state, ctx.clock, 1) if able else []
+            if number > 0 and ctx.weight - start >= weight_limit:
+                break
+            items = self.take_due(ctx.state, ctx.clock, 1)
             if not items:
                 break
+            # The item stays taken if its handling fails, so that it cannot block the items behind it.
             ctx.savepoint()
             ctx.retry_deadline = partial(self.schedule, block=ctx.clock + RETRY_BLOCKS, item=items[0])
             yield items[0]

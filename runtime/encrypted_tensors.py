@@ -5,8 +5,8 @@ the hashes over each 128 of those, and so on, up to one part from which the tens
 encrypted with a key of its own, the output of a verifiable random function (`solvent.runtime.vrf`) whose secret the
 tensor's readers share.
 
-So a reader who finds another tensor finds a part that is not what the one above it names, and shows both to the chain
-with the proofs of their keys. Nobody can show that of a true one, and no other part becomes readable.
+If a reader decrypts a wrong tensor, some part does not match the hash in its parent. The reader shows both parts to the
+chain, with the proofs of their keys. A true tensor has no such pair, and no other part becomes readable.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from solvent.runtime.trees import PADDING, depth_of, hash_pair
 
 HASH_BYTES = 32
 NAMED = CHUNK_BYTES // HASH_BYTES
-"""Parts that one part names."""
+"""The most children of one part: the hashes that fit into it."""
 NAMED_LEVELS = depth_of(NAMED)
 
 
@@ -38,7 +38,7 @@ def sealed_tensor_bytes(size: int) -> int:
 
 
 def locate(size: int, part: int) -> tuple[int, int]:
-    """Return the level of a part, and its place there."""
+    """Return a part's level, and its index in that level."""
     for level, count in enumerate(part_counts(size)):
         if part < count:
             return level, part
@@ -47,7 +47,7 @@ def locate(size: int, part: int) -> tuple[int, int]:
 
 
 def find_above(size: int, part: int) -> int | None:
-    """Return the part that names another one; None for the last, which the tensor's root names."""
+    """Return the index of a part's parent, or None for the last part, which hashes to the tensor's root."""
     level, place = locate(size, part)
     counts = part_counts(size)
     return sum(counts[: level + 1]) + place // NAMED if level + 1 < len(counts) else None
@@ -55,7 +55,8 @@ def find_above(size: int, part: int) -> int | None:
 
 def hash_part(size: int, part: int, data: bytes) -> bytes:
     """Return the node of the tensor's tree that a part stands for, given its plain bytes."""
-    (level, place), counts = locate(size, part), part_counts(size)
+    level, place = locate(size, part)
+    counts = part_counts(size)
     if not level:
         return chunk_leaf(data[: size - place * CHUNK_BYTES])
     width = min(NAMED, counts[level - 1] - place * NAMED)
@@ -85,6 +86,6 @@ def cover_part(output: bytes, data: bytes) -> bytes:
 
 
 def open_part(public: bytes, given: bytes, proof: bytes, data: bytes) -> bytes | None:
-    """Return the plain bytes of a part, if the ``proof`` is that of its key."""
+    """Decrypt a part. Return None unless ``proof`` is the VRF proof of the key ``public`` for the input ``given``."""
     output = vrf.verify(public, given, proof)
     return None if output is None else cover_part(output, data)

@@ -137,8 +137,11 @@ def initialize_block(state: State, parent: Header, digest: tuple[DigestItem, ...
     if not system.UNCHANGED_SINCE <= system.RUNTIME_VERSION.get(state) <= system.newest_known(state):
         raise InvalidBlock(f"the chain runs runtime version {system.RUNTIME_VERSION.get(state)}, not this one")
     clock = system.next_clock(state, system.finalized(state, parent.number))
-    ctx = Context(state, parent.number + 1, clock, stated.author, header_hash(parent))
-    ctx.slot, ctx.output = stated.slot, output_of(digest)
+    ctx = Context(
+        state=state, number=parent.number + 1, clock=clock, author=stated.author, parent_hash=header_hash(parent)
+    )
+    ctx.slot = stated.slot
+    ctx.output = output_of(digest)
     for pallet in registry.PALLETS:
         _run_hooks(ctx, pallet.name, pallet.initializers)
     return ctx
@@ -210,7 +213,7 @@ def _run_hook(ctx: Context, pallet: str, hook: Callable[[Context], None]) -> Non
                 hook(ctx)
             return
         except DEFECTS as error:
-            ctx.defects.append(Defect(pallet, hook.__name__, ctx.extrinsic, error))
+            ctx.defects.append(Defect(pallet=pallet, name=hook.__name__, extrinsic=ctx.extrinsic, error=error))
             # Which of its own errors Python raises may differ from version to version, and events are consensus.
             name = type(error).__name__ if isinstance(error, SolventError) else "Defect"
             ctx.deposit(system.HookFailed(pallet=pallet, hook=hook.__name__, error=name))
@@ -291,6 +294,7 @@ def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic,
             if failure is not SUCCESS and checked.is_privileged:
                 raise _PrivilegeLost(failure, ctx.weight - weight_before)
     except _PrivilegeLost as lost:
+        # Charge it as an ordinary call. Failing calls could otherwise fill the reserved share, and pause the clock.
         ctx.extrinsic = -1
         ordinary = as_ordinary(ctx.state, checked)
         _require_room(ctx, ordinary)
@@ -340,7 +344,8 @@ def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
     except VmHalt as error:
         return _fail("system", "Halted", error)
     except DEFECTS as error:
-        ctx.defects.append(Defect(checked.definition.pallet, checked.definition.name, ctx.extrinsic, error))
+        call = checked.definition
+        ctx.defects.append(Defect(pallet=call.pallet, name=call.name, extrinsic=ctx.extrinsic, error=error))
         return _fail("system", "Defect", error)
     finally:
         ctx.is_weighed = False
@@ -363,9 +368,11 @@ def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
         raise InvalidExtrinsic("unknown_call", f"there is no inherent {item.call.pallet}.{item.call.name}"[:200])
     order = [(pallet.name, known) for pallet in registry.PALLETS for known in pallet.inherents]
     in_order = not ctx.inherents or order.index(ctx.inherents[-1]) < order.index(name)
-    if not in_order or len(ctx.inherents) < len(ctx.body):
+    follows_extrinsic = len(ctx.inherents) < len(ctx.body)
+    if not in_order or follows_extrinsic:
         raise InvalidBlock(f"the inherent {definition.pallet}.{definition.name} appears twice or out of order")
-    ctx.extrinsic, first_event = len(ctx.body), len(ctx.events)
+    ctx.extrinsic = len(ctx.body)
+    first_event = len(ctx.events)
     try:
         arguments: Record = decode(item.call.arguments, definition.arguments)
         with ctx.transaction():

@@ -278,7 +278,8 @@ class Pallet:
 
     def error(self, cls: type[E]) -> type[E]:
         """Declare an error; its code is the class name."""
-        cls.pallet, cls.code = self.name, cls.__name__
+        cls.pallet = self.name
+        cls.code = cls.__name__
         _add(self.errors, cls.__name__, cls)
         return cls
 
@@ -305,7 +306,8 @@ class Pallet:
         """
 
         def register(handler: Callable[..., None]) -> Callable[..., None]:
-            definition = replace(self._definition(handler, name, weight, operational, False, load), free=free)
+            definition = self._definition(handler, name, weight, operational, mandatory=False, load=load)
+            definition = replace(definition, free=free)
             if any(other.arguments is definition.arguments for other in self.calls.values()):
                 raise TypeError(f"{self.name}.{definition.name} shares its argument record with another call")
             _add(self.calls, definition.name, definition)
@@ -317,7 +319,7 @@ class Pallet:
         """Declare an inherent ``f(ctx, args)``; every block must hold a ``mandatory`` one."""
 
         def register(handler: Callable[..., None]) -> Callable[..., None]:
-            definition = self._definition(handler, "", weight, False, mandatory)
+            definition = self._definition(handler, name="", weight=weight, operational=False, mandatory=mandatory)
             _add(self.inherents, definition.name, definition)
             return handler
 
@@ -333,11 +335,22 @@ class Pallet:
         load: Load | None = None,
     ) -> CallDefinition:
         arguments = get_type_hints(handler)["args"]
-        called = name or handler.__name__
-        return CallDefinition(self.name, called, arguments, handler, weight, operational, mandatory, load)
+        return CallDefinition(
+            pallet=self.name,
+            name=name or handler.__name__,
+            arguments=arguments,
+            handler=handler,
+            weight=weight,
+            operational=operational,
+            mandatory=mandatory,
+            load=load,
+        )
 
     def on_initialize(self, hook: Callable[[Context], None]) -> Callable[[Context], None]:
-        """Declare a hook that runs before the block's body, in the order of the pallets."""
+        """Declare a hook that runs before the block's body, in the order of the pallets.
+
+        A hook's function name is consensus data: the event `system.HookFailed` has it.
+        """
         self.initializers.append(hook)
         return hook
 

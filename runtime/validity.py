@@ -120,7 +120,9 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
 def _would_succeed(state: State, parent: Header, checked: CheckedExtrinsic) -> bool:
     """Run the call on an overlay of the state, as if it came first in the block after ``parent``."""
     clock = system.next_clock(state, system.finalized(state, parent.number))
-    ctx = Context(State(state), parent.number + 1, clock, bytes(32), header_hash(parent))
+    ctx = Context(
+        state=State(state), number=parent.number + 1, clock=clock, author=bytes(32), parent_hash=header_hash(parent)
+    )
     try:
         pay(ctx, checked)
         checked.definition.handler(ctx, checked.extrinsic.signer, checked.arguments)
@@ -137,7 +139,8 @@ def pay(ctx: Context, checked: CheckedExtrinsic) -> None:
     if checked.tab is not None:
         owe(ctx.state, *checked.tab, ctx.waived)
         ctx.waived = 0
-    transaction_payment.charge(ctx, checked.proxy[0] if checked.proxy else item.signer, checked.fee, item.tip)
+    payer = checked.proxy[0] if checked.proxy else item.signer
+    transaction_payment.charge(ctx, payer, checked.fee, item.tip)
     system.NONCES.put(ctx.state, item.signer, item.nonce + 1)
 
 
@@ -232,7 +235,17 @@ def check_extrinsic(
     death = item.era.death(number)
     longevity = FOREVER if death is None else death - number
     return CheckedExtrinsic(
-        item, definition, arguments, len(raw), weight, fee, operational, is_free, longevity, payer, tab
+        extrinsic=item,
+        definition=definition,
+        arguments=arguments,
+        length=len(raw),
+        weight=weight,
+        fee=fee,
+        operational=operational,
+        is_free=is_free,
+        longevity=longevity,
+        proxy=payer,
+        tab=tab,
     )
 
 

@@ -91,7 +91,9 @@ def _replay_time(checked: CheckedProgram, game: Game, kernel_time: int, recomput
         return step * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:
         return step * game.step + BYTE_OVERHEAD * checked.value_bytes
-    time = INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value) if game.phase is Phase.TRACE_ROOT else 0
+    time = 0
+    if game.phase is Phase.TRACE_ROOT:
+        time = INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value)
     if recomputes and _opens_values(checked, game):
         time += step * (game.step + 1) + BYTE_OVERHEAD * max(kind.bytes for kind in dict.fromkeys(checked.values))
     return time

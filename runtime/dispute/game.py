@@ -123,9 +123,8 @@ def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Gam
     _require_leaf(
         game.segment_root, game.claim.job.steps + 1, game.step - 1, move.before, move.before_path, "the state before"
     )
-    return _enter(
-        replace(game, step_root=move.root, before=move.before), checked, Level.STEP, move.root, checked.step_width
-    )
+    game = replace(game, step_root=move.root, before=move.before)
+    return _enter(game, checked, Level.STEP, move.root, width)
 
 
 def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> Game | Verdict:
@@ -210,7 +209,10 @@ def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game |
         )
     game = replace(game, registers=registers, operands=move.operands)
     after = move.after if groups > 1 else None
-    return judge_group(game, checked, after) or replace(game, phase=Phase.OPERAND)
+    verdict = judge_group(game, checked, after)
+    if verdict is not None:
+        return verdict
+    return replace(game, phase=Phase.OPERAND)
 
 
 def _apply_operand(game: Game, checked: CheckedProgram, move: SelectOperand) -> Game:
@@ -226,7 +228,7 @@ def _apply_opening(game: Game, checked: CheckedProgram, move: OpenOperand) -> Ve
 
 def _apply_pack_opening(game: Game, checked: CheckedProgram, move: OpenValue) -> Verdict:
     """Check the opened value against the step's tree, and compare it with the next state's leaf."""
-    value = checked.state[game.cursor.index][1]
+    _, value, _ = checked.state[game.cursor.index]
     _require_leaf(game.step_root, checked.step_width, value, move.tensor, move.tensor_path, "the packed value")
     return judge_pack(game, checked, move.tensor)
 
@@ -265,7 +267,8 @@ def _arrive(game: Game, checked: CheckedProgram) -> Game | Verdict:
     if cursor.level is Level.SEGMENT:
         return replace(game, phase=Phase.STEP_ROOT, step=cursor.index, after=cursor.node)
     if cursor.level is Level.STEP:
-        if cursor.index == checked.step_width - 1:
+        is_next_state = cursor.index == checked.step_width - 1
+        if is_next_state:
             if not checked.state:
                 return judge_pack(game, checked, NO_HASH)
             return _enter(game, checked, Level.STATE, cursor.node, len(checked.state))

@@ -153,18 +153,28 @@ def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
     job = game.claim.job
     tensor = address.tensor
     if address.space == "value":
-        return Source("value", f"{tensor}", game.step_root, checked.step_width, tensor, checked.values[tensor])
+        return Source(
+            space="value",
+            name=f"{tensor}",
+            root=game.step_root,
+            width=checked.step_width,
+            leaf=tensor,
+            kind=checked.values[tensor],
+        )
     if address.space == "state":
         name, _, kind = checked.start_state[tensor]
-        return Source("state", name, game.before, len(checked.start_state), tensor, kind)
+        return Source(
+            space="state", name=name, root=game.before, width=len(checked.start_state), leaf=tensor, kind=kind
+        )
     if address.space == "data":
         fields = job.data.fields
         sample, number = divmod(tensor, len(fields))
         kind = TensorType(fields[number].dtype, fields[number].shape)
         name = f"{fields[number].name} of sample {sample}"
-        return Source("data", name, job.data.root, job.data.sample_count * len(fields), tensor, kind)
+        width = job.data.sample_count * len(fields)
+        return Source(space="data", name=name, root=job.data.root, width=width, leaf=tensor, kind=kind)
     kind = TensorType("f32", (job.scalar_rows, len(job.scalar_names)))
-    return Source("scalars", ", ".join(job.scalar_names), job.scalars_root, 0, 0, kind)
+    return Source(space="scalars", name=", ".join(job.scalar_names), root=job.scalars_root, width=0, leaf=0, kind=kind)
 
 
 def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:

@@ -175,8 +175,19 @@ def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> Non
     staking.stop_validating(ctx, member.account)
     session.disable(ctx, member.account)
     forfeit = compute_forfeit(member.weight, offending, accused.total)
-    figures = (offending, accused.total, forfeit, taken, reward)
-    ctx.deposit(OffenceReported(accused.index, member.account, kind, reporter, *figures))
+    ctx.deposit(
+        OffenceReported(
+            session=accused.index,
+            offender=member.account,
+            kind=kind,
+            reporter=reporter,
+            offending=offending,
+            total=accused.total,
+            forfeit=forfeit,
+            taken=taken,
+            reward=reward,
+        )
+    )
 
 
 def _punish(

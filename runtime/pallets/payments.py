@@ -454,10 +454,11 @@ def pay_dues(ctx: Context) -> None:
             _put(ctx, due.payment, replace(owed, paid=owed.paid + amount))
             ctx.deposit(PartPaid(payment=due.payment, part=due.part, to=to, amount=amount))
             continue
-        until = day_of_payment(ctx.state, ctx.clock + 1) if due.missed + 1 < PATIENCE else 0
-        if until:
+        if due.missed + 1 < PATIENCE:
+            until = day_of_payment(ctx.state, ctx.clock + 1)
             DUES.schedule(ctx.state, until, replace(due, missed=due.missed + 1))
         else:
+            until = 0
             _put(ctx, due.payment, replace(owed, lapsed=owed.lapsed + amount))
         ctx.deposit(PartPostponed(payment=due.payment, part=due.part, amount=amount, until=until))
 

@@ -31,32 +31,52 @@ from solvent.runtime.weights import CALLS
 SINCE = 4
 """The first runtime version that has proxies."""
 MAXIMUM_PROXIES = 16
-DEPOSIT, REASON = TOKEN // 10, b"proxy"
-"""What is held for each proxy, and under which reason."""
+DEPOSIT = TOKEN // 10
+"""The units held for each proxy."""
+REASON = b"proxy"
+"""The reason under which those deposits are held."""
 ALL = ("*",)
 PERMITTED = {
     WORKER: {
         "workers": ("register", "set_ask", "declare", "set_limits", "set_terms", "bond_more"),
         "tasks": ("accept", "decline", "heartbeat", "attach_losses"),
         "proofs": (
-            "register", "accept_audit", "decline", "submit_verdict", "open_witness", "open_sample", "take_share",
+            "register",
+            "accept_audit",
+            "decline",
+            "submit_verdict",
+            "open_witness",
+            "open_sample",
+            "take_share",
         ),
         "blobs": ("challenge_chunk",),
-        **dict.fromkeys(("disputes", "reports", "magnitudes", "profiles", "jackpot"), ALL),
+        "disputes": ALL,
+        "reports": ALL,
+        "magnitudes": ALL,
+        "profiles": ALL,
+        "jackpot": ALL,
     },
     SUBMITTER: {
         "tasks": (
-            "submit", "submit_counted", "submit_for", "submit_with_options", "submit_with_requirements",
-            "place_data", "locate", "name", "cancel",
+            "submit",
+            "submit_counted",
+            "submit_for",
+            "submit_with_options",
+            "submit_with_requirements",
+            "place_data",
+            "locate",
+            "name",
+            "cancel",
         ),
         "proofs": ("trace_start",),
         "groups": ("change_keys",),
         "disputes": ("demand_state", "reject_state", "commit", "reveal", "play"),
         "jackpot": ("contest_pass",),
-        **dict.fromkeys(("reports", "magnitudes"), ("reveal",)),
+        "reports": ("reveal",),
+        "magnitudes": ("reveal",),
         "blobs": ("challenge_chunk",),
     },
-}  # fmt: skip
+}
 """Kind of proxy -> pallet -> the calls that it may sign."""
 
 # --- events
@@ -195,12 +215,18 @@ def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
         if not balances.ACCOUNTS.contains(ctx.state, args.key):
             nonces.on_closed(ctx, args.key)
     balances.release(ctx, origin, REASON, DEPOSIT)
-    for role in workers.ROLES if removed.kind == WORKER else ():
-        worker = workers.WORKERS.get(ctx.state, (origin, role))
+    if removed.kind == WORKER:
+        _pause_asks(ctx, origin)
+    ctx.deposit(ProxyRemoved(account=origin, key=args.key, kind=removed.kind, lost=removed.lost))
+
+
+def _pause_asks(ctx: Context, account: bytes) -> None:
+    """Set an account's capacity to 0 in each of its roles, so that it is drawn for no new job."""
+    for role in workers.ROLES:
+        worker = workers.WORKERS.get(ctx.state, (account, role))
         if worker is not None and worker.capacity:
             put_worker(ctx.state, replace(worker, capacity=0, since=ctx.number))
-            ctx.deposit(workers.AskChanged(account=origin, role=role, price=worker.price, capacity=0))
-    ctx.deposit(ProxyRemoved(account=origin, key=args.key, kind=removed.kind, lost=removed.lost))
+            ctx.deposit(workers.AskChanged(account=account, role=role, price=worker.price, capacity=0))
 
 
 def _weigh_carried(state: State, args: Proxied) -> int:
@@ -229,6 +255,7 @@ def proxy(ctx: Context, origin: AccountId, args: Proxied) -> None:
         utility.execute_batch(ctx, carried, run)
     else:
         run(definition, carried)
+    # The call may have changed what the proxy has lost, so read it again to check the cap.
     caps.require_headroom(ctx.state, args.real, require_key(ctx.state, args.real, origin), 0)
 
 
@@ -278,7 +305,8 @@ def validate_proxied(state: State, key: bytes, args: Proxied, fee: int) -> Proxy
     """Return the proxy that may sign this call and pay its fee. Raises `NotProxy`, `NotPermitted` or `CapExceeded`."""
     signing = require_key(state, args.real, key)
     _, carried = args.resolved
-    for call in carried.calls if isinstance(carried, utility.BatchAll) else (args.call,):
+    calls = carried.calls if isinstance(carried, utility.BatchAll) else (args.call,)
+    for call in calls:
         if not is_permitted(signing.kind, call.pallet, call.name):
             raise NotPermitted(f"a {signing.kind} proxy may not sign {call.pallet}.{call.name}; use the account's key")
     caps.require_headroom(state, args.real, signing, fee)

@@ -391,6 +391,8 @@ def check(state: State) -> None:
             f"the clock is {CLOCK.get(state)} and block {FINALIZED.get(state)} is final at height {number}"
         )
     oldest = _oldest_page(state, number - 1) * PAGE_LINKS
-    for past, expected in ((number - 1, number > 0), (oldest, number > 0), (oldest - 1, False), (number, False)):
+    has_parent = number > 0
+    is_stored_at = ((number - 1, has_parent), (oldest, has_parent), (oldest - 1, False), (number, False))
+    for past, expected in is_stored_at:
         if past >= 0 and (block_hash(state, past) is not None) != expected:
             raise InvariantBroken(f"the hash of block {past} is {'missing' if expected else 'kept'} at height {number}")

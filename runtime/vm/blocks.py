@@ -31,11 +31,14 @@ VISITS_PER_SOFTMAX = 24
 
 
 class Matmul(NamedTuple):
-    """A matmul in the terms of ``batch_matmul``: sizes (B1, B2, M, N, K), and each operand's offset and strides."""
+    """A matmul in the terms of ``batch_matmul``."""
 
     sizes: Shape
+    """(B1, B2, M, N, K)."""
     views: tuple[Shape, Shape]
+    """Each operand's offset and four strides."""
     joins_heads: bool
+    """The last attribute of ``batch_matmul``: whether the result has its heads joined."""
 
 
 def describe_matmul(checked: CheckedProgram, node: int) -> Matmul:
@@ -101,7 +104,7 @@ def find_blocked(checked: CheckedProgram, block_elements: int) -> set[int]:
 
 
 def _is_large(shape: Shape, block_elements: int) -> bool:
-    """Smaller matrices would make many tiny blocks, and their bytes are linear in the number of rows anyway."""
+    """Return whether a softmax is worth blocking. Smaller matrices would make many tiny blocks."""
     is_matrix = len(shape) >= 2 and shape[-2] >= BLOCK and shape[-2] * shape[-1] >= min(BLOCK * BLOCK, block_elements)
     return is_matrix and element_count(shape) > block_elements
 
@@ -181,6 +184,7 @@ def _is_whole(checked: CheckedProgram, node: int, position: int, matmul: Matmul,
     """Return whether a matmul reads all of an operand in order, as matrices of that shape with those strides."""
     kind = checked.values[checked.program.nodes[node].inputs[position]]
     size = matrix[0] * matrix[1]
-    (first, second), (offset, outer, batch) = matmul.sizes[:2], matmul.views[position][:3]
+    first, second = matmul.sizes[:2]
+    offset, outer, batch = matmul.views[position][:3]
     in_order = offset == 0 and (first == 1 or outer == second * size) and (second == 1 or batch == size)
     return in_order and steps == (matrix[1], 1) and kind.shape[-2:] == matrix and kind.elements == first * second * size

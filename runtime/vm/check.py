@@ -33,7 +33,7 @@ UNBOUNDED_STEP = Part(4, f"a step whose values have more than {MAX_STEP_BYTES >>
 MAX_GAS = (1 << 63) - 1
 """Bound on the scalar operations of a step, and of a whole job."""
 
-_NODE = encode(Node("", (), ()))[1:6]
+_NODE = encode(Node(op="", attributes=(), inputs=()))[1:6]
 """What every encoded node has in it once: its tag."""
 
 StateEntry = tuple[str, int, TensorType]
@@ -42,17 +42,20 @@ StateEntry = tuple[str, int, TensorType]
 
 @dataclass(frozen=True)
 class CheckedProgram:
-    """A program that passed every rule, with what follows from it. Only `check_program` builds one."""
+    """A program that passed every rule, with what follows from it. Only `check_encoded` builds one."""
 
     program: Program
+    """The decoded program."""
     root: bytes
+    """The tagged hash of its encoding, which identifies it."""
     values: tuple[TensorType, ...]
+    """The type of each value, by number."""
     node_starts: tuple[int, ...]
     """Number of the first output value of each node."""
     node_gas: tuple[int, ...]
     """Scalar operations of each node, all outputs together."""
     alike: tuple[int, ...]
-    """For each node the first that is like it, which is itself for a distinct one."""
+    """For each node, the first with the same operator, attributes and input types. That one is *distinct*."""
     value_bytes: int
     """Bytes of all values of a step together."""
 
@@ -162,8 +165,7 @@ def check_program(program: Program) -> CheckedProgram:
 
 
 def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
-    """As `check_program`, from canonical bytes. Stops with a `ProgramError` at one distinct node more than
-    ``most_distinct``."""
+    """Check a program's canonical bytes. Raises `ProgramError`, also at more than ``most_distinct`` distinct nodes."""
     program = decode_program(data)
     require(
         program.version == PROGRAM_VERSION, f"unsupported program version {program.version}; expected {PROGRAM_VERSION}"
@@ -188,14 +190,21 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
     root = hash_tagged(b"solvent:program", data)
     gas = tuple([effect.gas for effect in effects])
     alike = tuple([effect.node for effect in effects])
-    checked = CheckedProgram(program, root, tuple(tally.types), tuple(starts), gas, alike, tally.bytes)
+    checked = CheckedProgram(
+        program=program,
+        root=root,
+        values=tuple(tally.types),
+        node_starts=tuple(starts),
+        node_gas=gas,
+        alike=alike,
+        value_bytes=tally.bytes,
+    )
     _check_outputs(checked)
     return checked
 
 
 def bound_distinct(data: bytes) -> int:
-    """Return a number of distinct nodes that the program behind these bytes cannot exceed, found without
-    decoding them."""
+    """Return an upper bound on the distinct nodes of an encoded program, without decoding it."""
     return data.count(_NODE)
 
 
@@ -231,17 +240,20 @@ def require_distinct(found: int, most: int) -> None:
 
 
 class _Effect(NamedTuple):
-    """What a distinct node leaves, and all that are like it: the outputs' types, their bytes, and the gas."""
+    """The result of checking a distinct node, which holds for all nodes like it."""
 
     node: int
+    """The distinct node's index."""
     outputs: tuple[TensorType, ...]
+    """The types of its outputs."""
     bytes: int
+    """The size of its outputs together."""
     gas: int
+    """Its scalar operations."""
 
 
 class _Tally:
-    """Mutable: the types of the values so far, their bytes, the gas spent, and what every kind of node leaves; refuses
-    what exceeds the bounds."""
+    """Mutable: the value types, bytes and gas of a program so far. Raises `ProgramError` beyond the bounds."""
 
     def __init__(self, most_distinct: int) -> None:
         self.types: list[TensorType] = []
@@ -255,7 +267,7 @@ class _Tally:
         self.types.append(value)
 
     def apply(self, index: int, node: Node) -> _Effect:
-        """Count what a node leaves."""
+        """Check a node, and add its outputs and gas."""
         known = self.types
         for value in node.inputs:
             if not 0 <= value < len(known):

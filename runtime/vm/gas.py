@@ -46,7 +46,7 @@ class GasNode(Record):
     """The scalar operations of all entries below it."""
 
 
-PADDING = GasNode(hash_tagged(b"solvent:gasnone", b""), 0)
+PADDING = GasNode(hash=hash_tagged(b"solvent:gasnone", b""), gas=0)
 
 
 def gas_entries(checked: CheckedProgram) -> tuple[GasEntry, ...]:
@@ -57,12 +57,14 @@ def gas_entries(checked: CheckedProgram) -> tuple[GasEntry, ...]:
         application = checked.application(index)
         inputs = tuple(map(str, application.inputs))
         outputs = tuple(map(str, application.outputs))
-        entries[index] = GasEntry(node.op, node.attributes, inputs, outputs, checked.node_gas[index])
+        entries[index] = GasEntry(
+            op=node.op, attributes=node.attributes, inputs=inputs, outputs=outputs, gas=checked.node_gas[index]
+        )
     return tuple([entries[index] for index in checked.alike])
 
 
 def gas_leaf(entry: GasEntry) -> GasNode:
-    return GasNode(hash_tagged(b"solvent:gasleaf", encode(entry)), entry.gas)
+    return GasNode(hash=hash_tagged(b"solvent:gasleaf", encode(entry)), gas=entry.gas)
 
 
 class GasTree:
@@ -125,4 +127,4 @@ def recomputation_time(checked: CheckedProgram) -> int:
 
 def _join(left: GasNode, right: GasNode) -> GasNode:
     content = left.hash + left.gas.to_bytes(8, "little") + right.hash + right.gas.to_bytes(8, "little")
-    return GasNode(hash_tagged(b"solvent:gasnode", content), left.gas + right.gas)
+    return GasNode(hash=hash_tagged(b"solvent:gasnode", content), gas=left.gas + right.gas)

@@ -19,20 +19,20 @@ GROUP = 64
 MAX_GROUP_OPERANDS = 256
 """Operands that one group may load; more is a `VmHalt`."""
 LANES = 16
+"""The accumulators of a `lane_sum`."""
 BLOCK = 256
+"""The terms in one block of a `blocked_sum`."""
 
 
 class Address(NamedTuple):
-    """One element outside the registers.
-
-    ``space`` is "value" (``tensor`` numbers a value of this step), "state" (an index into the start state, sorted by
-    name), "data" (the leaf sample * fields + field; ``element`` counts inside that sample's field) or "scalars"
-    (tensor 0; ``element`` is row * columns + column).
-    """
+    """One element outside the registers."""
 
     space: str
+    """``value`` (of this step), ``state`` (before it), ``data`` or ``scalars``."""
     tensor: int
+    """By space: the value's number; the index in the state, sorted by name; sample * fields + field; or 0."""
     element: int
+    """The flat index in that tensor. For ``scalars``, row * columns + column."""
 
 
 class Register(NamedTuple):
@@ -74,12 +74,16 @@ class Instruction(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """How one element is computed. ``gas`` is the sum of its opcodes' gas; `instruction` takes 0 <= i < ``length``."""
+    """The scalar operations that compute one element."""
 
     constants: Registers
+    """The registers before the first instruction."""
     length: int
+    """The number of instructions."""
     gas: int
+    """The sum of their opcodes' gas."""
     instruction: Callable[[int], Instruction]
+    """i -> instruction number i, for 0 <= i < ``length``."""
 
     @property
     def groups(self) -> int:
@@ -92,18 +96,18 @@ class Recipe:
 
 
 def missing_element(dtype: str) -> int:
-    """Bits that an out-of-range index reads."""
+    """Return the bits that an out-of-range index reads."""
     return CANONICAL_NAN_F32 if dtype == "f32" else 0
 
 
 def straight(instructions: Sequence[Instruction], constants: dict[int, Scalar] | None = None) -> Recipe:
-    """Return a recipe that is spelled out."""
+    """Return the recipe of an explicit list of instructions."""
     line = tuple(instructions)
     return Recipe(Registers.of(constants or {}), len(line), _gas(line), line.__getitem__)
 
 
 def fold(count: int, first: Instruction, rest: Callable[[int], Instruction]) -> Recipe:
-    """``first``, then rest(1), ..., rest(count - 1): a fold whose accumulator is register 0."""
+    """Return the recipe ``first``, rest(1), ..., rest(count - 1): a fold whose accumulator is register 0."""
     gas = _gas((first,)) + (count - 1) * (_gas((rest(1),)) if count > 1 else 0)
     return Recipe(Registers.of({}), count, gas, lambda i: rest(i) if i else first)
 

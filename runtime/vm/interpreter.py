@@ -29,22 +29,30 @@ Fetch = Callable[[Address, str], object]
 
 
 class Executed(NamedTuple):
-    """One executed operation, for people: a verdict shows it. ``loaded`` of its operands came from outside."""
+    """One executed operation, as a verdict shows it."""
 
     opcode: Opcode
+    """The operation."""
     operands: tuple[Scalar, ...]
+    """What it read."""
     result: Scalar
+    """What it wrote."""
     loaded: int = 0
+    """How many of its operands came from outside the registers."""
 
 
 @dataclass(frozen=True, slots=True)
 class GroupResult:
-    """What a group did. ``addresses[k]`` is the (address, dtype) that ``operands[k]`` was read from."""
+    """The result of executing one group of operations."""
 
     registers_after: Registers
+    """The registers after its last operation."""
     addresses: tuple[tuple[Address, str], ...]
+    """The (address, dtype) of each of ``operands``."""
     operands: tuple[int, ...]
+    """The bit patterns that it loaded, in order."""
     log: tuple[Executed, ...]
+    """Its operations, in order."""
 
 
 def run_group(recipe: Recipe, group: int, registers_before: Registers, operands: Sequence[int]) -> GroupResult:

@@ -23,31 +23,40 @@ ShapeRule = Callable[[tuple[int, ...], tuple[TensorType, ...]], tuple[TensorType
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """One node of a program, resolved: what a recipe needs to know. ``step`` is the global step."""
+    """One node of a program with its types resolved: all that a recipe needs."""
 
     node: int
+    """The node's index in the program."""
     step: int
+    """The step's number in the whole task."""
     attributes: tuple[int, ...]
+    """The node's attributes."""
     inputs: tuple[TensorType, ...]
+    """The types of its inputs."""
     outputs: tuple[TensorType, ...]
+    """The types of its outputs."""
     input_values: tuple[int, ...]
+    """The value numbers of its inputs."""
     first_output: int
+    """The value number of its first output."""
 
     def load(self, number: int, element: int) -> Load:
-        """Source that reads an element of input ``number``."""
+        """Return the source that reads an element of input ``number``."""
         return Load(Address("value", self.input_values[number], element), self.inputs[number].dtype)
 
     def load_output(self, number: int, element: int) -> Load:
-        """Source that reads an element of an earlier output of this same node."""
+        """Return the source that reads an element of an earlier output of this node."""
         return Load(Address("value", self.first_output + number, element), self.outputs[number].dtype)
 
 
 @dataclass(frozen=True, slots=True)
 class Example:
-    """A small application of an operator. Tests bend it and corrupt it; a self-test compares kernels on it."""
+    """A small application of an operator. Tests mutate it, and the kernels' self-test runs it."""
 
     attributes: tuple[int, ...]
+    """Valid attributes."""
     inputs: tuple[TensorType, ...]
+    """The types of valid inputs."""
 
 
 def example(*inputs: str, attributes: tuple[int, ...] = ()) -> Example:
@@ -56,47 +65,53 @@ def example(*inputs: str, attributes: tuple[int, ...] = ()) -> Example:
 
 
 class Part(NamedTuple):
-    """A feature that a task may use, and the first runtime version that has it."""
+    """A feature that a task may use."""
 
     since: int
+    """The first runtime version that has it."""
     name: str
+    """What messages call it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operator:
-    """One operator: its name, its shape rule, the exact scalar recipe of every output element, and an example.
-
-    ``recipe(application, output, element)``; the recipe of element 0 is the longest of its output, unless ``price``
-    says what an output costs: where a kernel does less than all elements' recipes together, or the first is short.
-    """
+    """The definition of one operator."""
 
     name: str
+    """The name by which nodes refer to it."""
     shapes: ShapeRule
+    """(attributes, input types) -> output types. Raises `ProgramError`."""
     recipe: Callable[[Application, int, int], Recipe]
+    """(application, output, element) -> the exact scalar operations of that element."""
     example: Example
+    """A small valid application."""
     price: Callable[[Application, int], int] | None = None
+    """(application, output) -> its scalar operations. By default, each element costs as much as the first."""
     longest: Callable[[Application, int], int] | None = None
-    """Where the first element's recipe is not the longest: how many operations none exceeds."""
+    """(application, output) -> a bound on the length of its recipes. By default, the first element's is the longest."""
     since: int = 1
     """The first runtime version with this operator. Only workers that support it are drawn for its tasks."""
     parts: Callable[[tuple[int, ...]], Iterable[Part]] | None = None
-    """What its attributes name that may be newer than the operator itself."""
+    """attributes -> the features that they use, which may be newer than the operator."""
 
     def groups(self, application: Application, output: int) -> int:
-        """Groups of operations that no element of an output exceeds."""
+        """Return the most groups of operations in the recipe of any element of an output."""
         if self.longest is not None:
             return -(-self.longest(application, output) // GROUP)
         return self.recipe(application, output, 0).groups
 
     def gas(self, application: Application, output: int) -> int:
-        """Scalar operations that one output costs."""
+        """Return the cost of one output, in scalar operations."""
         if self.price is not None:
             return self.price(application, output)
         return application.outputs[output].elements * self.recipe(application, output, 0).gas
 
 
 def require(condition: bool, rule: str) -> None:
-    """Raise `ProgramError` with the broken rule. What runs for every node writes its rule only once that is broken."""
+    """Raise `ProgramError` with ``rule`` unless the condition holds.
+
+    Checks that run for every node raise directly instead, so that they format a message only on failure.
+    """
     if not condition:
         raise ProgramError(rule)
 
@@ -145,7 +160,7 @@ def require_flag(flag: int) -> None:
 
 
 def broadcast_shape(left: tuple[int, ...], right: tuple[int, ...]) -> tuple[int, ...]:
-    """NumPy's broadcasting rule for two shapes."""
+    """Return the shape to which two shapes broadcast, by NumPy's rule. Raises `ProgramError`."""
     rank = max(len(left), len(right))
     sizes = []
     for a, b in zip((1,) * (rank - len(left)) + left, (1,) * (rank - len(right)) + right, strict=True):
@@ -156,7 +171,7 @@ def broadcast_shape(left: tuple[int, ...], right: tuple[int, ...]) -> tuple[int,
 
 
 def broadcast_element(element: int, output: tuple[int, ...], source: tuple[int, ...]) -> int:
-    """Which element of a broadcast ``source`` stands at an element of ``output``, both C-ordered."""
+    """Return the index in ``source`` of the element that is broadcast to ``element`` of ``output``, in C order."""
     position = 0
     stride = 1
     padded = (1,) * (len(output) - len(source)) + source

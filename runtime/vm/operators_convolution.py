@@ -58,7 +58,8 @@ def _conv2d_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     require_arity(attributes, inputs, 11, ("f32", "f32"))
     for tensor in inputs:
         require_rank(tensor, 4)
-    (images, channels, *image), (outputs, inner, *kernel) = inputs[0].shape, inputs[1].shape
+    images, channels, *image = inputs[0].shape
+    outputs, inner, *kernel = inputs[1].shape
     for position, number in enumerate(attributes[:10]):
         require_range("window", number, -MAX_WINDOW if 2 <= position < 6 else 1, MAX_WINDOW)
     groups = attributes[10]
@@ -77,7 +78,8 @@ def _conv2d_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
 
 def _conv2d_recipe(node: Application, output: int, element: int) -> Recipe:
     """K runs over (channel, kernel row, kernel column); a tap outside the image multiplies +0 from register 3."""
-    (_, channels, height, width), (_, inner, rows, columns) = node.inputs[0].shape, node.inputs[1].shape
+    _, channels, height, width = node.inputs[0].shape
+    _, inner, rows, columns = node.inputs[1].shape
     _, outputs, out_height, out_width = node.outputs[0].shape
     rest, x = divmod(element, out_width)
     rest, y = divmod(rest, out_height)

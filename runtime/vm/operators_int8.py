@@ -212,7 +212,8 @@ _PER_GROUP = 3
 
 
 def _matmul_recipe(node: Application, output: int, element: int) -> Recipe:
-    (_, groups, _), (_, words, _, _) = node.inputs[0].shape, node.inputs[1].shape
+    _, groups, _ = node.inputs[0].shape
+    _, words, _, _ = node.inputs[1].shape
     operands = [(2 * side, *divmod(row, PANEL)) for side, row in enumerate(divmod(element, node.attributes[1]))]
 
     def instruction(i: int) -> Instruction:

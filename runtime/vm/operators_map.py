@@ -38,8 +38,10 @@ CODES = tuple(
     if opcode >= Opcode.ADD_F32 and Kind.U32 not in (opcode.operation.result, *(opcode.operation.sources or ()))
 )
 """Operations of a line, by code: the last part of the list of opcodes."""
-MAX_INPUTS, MAX_OUTPUTS, MAX_CELLS = 8, 4, 30
-"""Bounds on inputs and outputs, and on constants and operations together: each has a register."""
+MAX_INPUTS = 8
+MAX_OUTPUTS = 4
+MAX_CELLS = 30
+"""The most constants and operations together, since each has a register."""
 _OPERATIONS = tuple((opcode, opcode.operation.sources or (), opcode.operation.result) for opcode in CODES)
 """Each operation by code: its opcode, the kinds that it reads and the one that it gives."""
 _PARTS = tuple(

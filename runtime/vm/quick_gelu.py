@@ -15,8 +15,9 @@ from solvent.runtime.vm.softfloat import F32
 
 _add, _sub, _mul, _div = (partial(operation, F32) for operation in (sf.add, sf.subtract, sf.multiply, sf.divide))
 
-_ONE, REACH = 0x3F800000, 0x40C80000
-"""1 and 6.25."""
+_ONE = 0x3F800000
+REACH = 0x40C80000
+"""6.25 as f32."""
 TAIL = (
     (0x39D10088, 0xBC0C2D9A, 0x3D8F89A7, 0xBE85179E, 0x3EBD075B),
     (0x3F800000, 0xC0E47C66, 0x4228275F, 0xC3032D3E, 0x43C9D333, 0xC419D9DD, 0x448CD65F),

@@ -41,30 +41,40 @@ MOST_WORK = 4
 
 
 class Loop(NamedTuple):
-    """A loop over ``matrices`` of ``rows`` each, in blocks of ``block`` rows. ``inner`` are its blocked values."""
+    """A loop over matrices, in blocks of rows."""
 
     matrices: int
+    """The number of matrices."""
     rows: int
+    """The rows of each."""
     block: int
+    """The rows of one block."""
     inner: tuple[int, ...]
+    """The blocked values that the loop computes."""
 
 
 @dataclass(slots=True)
 class Unit:
-    """One node, a loop of several, or a copy, which has none. It ``reads`` and ``writes`` stored values.
+    """One item of a schedule: a node, a loop of nodes, or a copy.
 
-    ``sizes`` are the bytes of its buffers: one for each value that it writes, then one for each blocked value, then two
-    for each sink (`measure_scratch`). ``launches`` counts its kernel calls. It never changes, but is not frozen,
-    because that would make it slow to build.
+    It never changes, but is not frozen, because that would make it slow to build.
     """
 
     nodes: tuple[int, ...]
+    """The indices of its nodes; none for a copy."""
     reads: Sequence[int]
+    """The stored values that it reads."""
     writes: Sequence[int]
+    """The stored values that it writes."""
     sizes: Sequence[int]
+    """The bytes of its buffers: one for each of ``writes`` and each blocked value, then two for each sink
+    (`measure_scratch`)."""
     gas: int
+    """Its scalar operations."""
     launches: int = 1
+    """Its kernel calls."""
     loop: Loop | None = None
+    """The loop's extent, if it is one."""
 
 
 Call = tuple[Unit, Sequence[int], int]
@@ -73,24 +83,28 @@ Call = tuple[Unit, Sequence[int], int]
 
 @dataclass(frozen=True)
 class Schedule:
-    """A step as calls on buffers. Buffer i of the first is the program's input i.
-
-    ``source[value]`` is the value whose buffer it shares, or itself. ``results`` has the buffer of each value of the
-    next state and the metrics. The arena has ``size`` bytes, of which the first ``read_only`` hold the state tensors
-    that no call writes. ``gas`` includes what is computed again. The first ``setup`` calls need not run again while the
-    read-only tensors stay the same.
-    """
+    """A step as calls on buffers in one arena. The first buffers are the program's inputs, in order."""
 
     calls: Sequence[Call]
+    """The calls, in the order of execution."""
     sizes: Sequence[int]
+    """The bytes of each buffer."""
     offsets: Sequence[int]
+    """Each buffer's offset in the arena."""
     source: Sequence[int]
+    """For each value, the one whose buffer it shares, or itself."""
     results: dict[int, int]
+    """Value of the next state or the metrics -> its buffer."""
     size: int
+    """The arena's bytes."""
     read_only: int
+    """The bytes at the arena's start, which hold the state tensors that no call writes."""
     gas: int
+    """The scalar operations of all calls, recomputation included."""
     launches: int
+    """The kernel calls of one step."""
     setup: int = 0
+    """How many of the first calls need not run again while the read-only tensors stay the same."""
 
 
 def compute_schedule(
@@ -205,7 +219,8 @@ class Arena:
 
     def _open(self, start: int, end: int) -> None:
         insort(self._holes, (end - start, start))
-        self._ends[start], self._starts[end] = end, start
+        self._ends[start] = end
+        self._starts[end] = start
 
     def _close(self, start: int, end: int) -> None:
         del self._holes[bisect_left(self._holes, (end - start, start))], self._ends[start], self._starts[end]
@@ -303,9 +318,11 @@ class _Builder:
         return [self.source[value] for node in members for value in nodes[node].inputs if value not in self.blocked]
 
     def _join(
-        self, loops: list[tuple[int, tuple[int, int], dict[int, None]]], members: dict[int, None],
+        self,
+        loops: list[tuple[int, tuple[int, int], dict[int, None]]],
+        members: dict[int, None],
         extent: tuple[int, int],
-    ) -> int:  # fmt: skip
+    ) -> int:
         """Add a sink to the last loop if they share a node and its operands are there by then, or else start a loop.
         Return the loop's unit."""
         if loops:
@@ -315,7 +332,7 @@ class _Builder:
                 others.update(members)
                 return place
         loops.append((len(self.units), extent, members))
-        self.units.append(Unit((), (), (), (), 0))
+        self.units.append(Unit(nodes=(), reads=(), writes=(), sizes=(), gas=0))  # `build_units` replaces it
         return len(self.units) - 1
 
     def _build_loop(self, nodes: tuple[int, ...], matrices: int, rows: int) -> Unit:
@@ -357,7 +374,9 @@ class _Builder:
             self._call(unit)
         results = {entry.value: held[self.source[entry.value]] for entry in (*program.state, *program.metrics)}
         copies = self._place_commits(commits)
-        for entry in program.metrics if self.checked.continues else (*program.state, *program.metrics):
+        # A state that continues is copied over the old one, so its buffers need not outlive the step.
+        outliving = program.metrics if self.checked.continues else (*program.state, *program.metrics)
+        for entry in outliving:
             self.last[results[entry.value]] = len(self.calls)
         for value in self.setup.kept:
             self.last[held[self.source[value]]] = len(self.calls)
@@ -461,6 +480,7 @@ class _Builder:
         return copies
 
     def _place(self, copies: dict[int, list[Call]], results: dict[int, int]) -> Schedule:
+        """Give each buffer an offset in the arena, insert the copies, and return the schedule."""
         rooms = [-(-size // ALIGNMENT) * ALIGNMENT for size in self.sizes]
         offsets = [0] * len(self.sizes)
         arena = Arena()
@@ -473,7 +493,8 @@ class _Builder:
                 dying[self.last[buffer]].append(buffer)
         calls = copies.get(-1, [])
         for at, call in enumerate(self.calls):
-            for buffer in range(call[2], call[2] + len(call[0].sizes)):
+            unit, _, first_buffer = call
+            for buffer in range(first_buffer, first_buffer + len(unit.sizes)):
                 offsets[buffer] = arena.take(rooms[buffer]) if rooms[buffer] else arena.size
             calls.append(call)
             if at in copies:
@@ -484,4 +505,15 @@ class _Builder:
         launches = sum([call[0].launches for call in calls])
         read_only = sum([rooms[value] for value in constant])
         setup = len(self.setup_units)
-        return Schedule(calls, self.sizes, offsets, self.source, results, arena.size, read_only, gas, launches, setup)
+        return Schedule(
+            calls=calls,
+            sizes=self.sizes,
+            offsets=offsets,
+            source=self.source,
+            results=results,
+            size=arena.size,
+            read_only=read_only,
+            gas=gas,
+            launches=launches,
+            setup=setup,
+        )

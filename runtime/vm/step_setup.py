@@ -20,10 +20,12 @@ PREPARING = frozenset(("reshape", "transpose", "strided", "concat", *(f"widen_{s
 
 
 class Setup(NamedTuple):
-    """The ``nodes`` of the setup in order, and those of their outputs that the rest of the step needs ``kept``."""
+    """The part of a step that a worker runs only once."""
 
     nodes: list[int]
+    """The indices of its nodes, in order."""
     kept: list[int]
+    """Those of their outputs that the rest of the step reads."""
 
 
 def find_setup(checked: CheckedProgram, read_only: Collection[int]) -> Setup:

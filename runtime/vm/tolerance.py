@@ -65,12 +65,14 @@ class _Writer:
 
     def add(self, op: str, attributes: Sequence[int], inputs: Sequence[int], outputs: int = 1) -> int:
         """Append a node and return the number of its first output."""
-        self.nodes.append(Node(op, tuple(attributes), tuple(inputs)))
+        self.nodes.append(Node(op=op, attributes=tuple(attributes), inputs=tuple(inputs)))
         self.count += outputs
         return self.count - outputs
 
     def program(self, state: Iterable[Named], metrics: Iterable[Named] = ()) -> Program:
-        return Program(1, self.inputs, tuple(self.nodes), tuple(state), tuple(metrics))
+        return Program(
+            version=1, inputs=self.inputs, nodes=tuple(self.nodes), state=tuple(state), metrics=tuple(metrics)
+        )
 
 
 # -- Noisy replays -----------------------------------------------------------------------------------------------------
@@ -87,7 +89,7 @@ def perturb_program(training: CheckedProgram, precision: str) -> Program:
         any(node.op in PRODUCTS for node in program.nodes),
         "the program has no matmul or convolution to round: train it in exact mode",
     )
-    writer = _Writer([*program.inputs, Input("noise", "noise", "u32", (2,))])
+    writer = _Writer([*program.inputs, Input(kind="noise", name="noise", dtype="u32", shape=(2,))])
     noise = writer.count - 1
     moved = list(range(noise))
     """The new number of every value."""
@@ -96,17 +98,19 @@ def perturb_program(training: CheckedProgram, precision: str) -> Program:
     for index, node in enumerate(program.nodes):
         is_product = node.op in PRODUCTS
         inputs = [moved[value] for value in node.inputs]
-        for value in inputs if is_product else ():
-            if value not in rounded:
-                rounded[value] = writer.add("dither", (len(rounded), rounding.operands), (value, noise))
+        if is_product:
+            for value in inputs:
+                if value not in rounded:
+                    rounded[value] = writer.add("dither", (len(rounded), rounding.operands), (value, noise))
+            inputs = [rounded[value] for value in inputs]
         outputs = len(training.application(index).outputs)
-        first = writer.add(node.op, node.attributes, [rounded[v] for v in inputs] if is_product else inputs, outputs)
+        first = writer.add(node.op, node.attributes, inputs, outputs)
         moved += range(first, first + outputs)
         if is_product and rounding.results is not None:
             stream = (1 << 31) + index
             moved[-1] = writer.add("dither", (stream, rounding.results), (first, noise))
-    state = [Named(entry.name, moved[entry.value]) for entry in program.state]
-    return writer.program(state, [Named(entry.name, moved[entry.value]) for entry in program.metrics])
+    state = [Named(name=entry.name, value=moved[entry.value]) for entry in program.state]
+    return writer.program(state, [Named(name=entry.name, value=moved[entry.value]) for entry in program.metrics])
 
 
 # -- Their comparison --------------------------------------------------------------------------------------------------
@@ -127,7 +131,11 @@ def distance_program(state: Sequence[StateEntry], replays: int) -> Program:
     whole state. Columns: ||replayed - start||^2, ||claimed - replayed||^2 and ||noisy_i - replayed||^2, times 2^64.
     """
     names = compared_states(replays)
-    inputs = [Input("state", f"{of}/{name}", *kind) for name, _, kind in state for of in names]
+    inputs = [
+        Input(kind="state", name=f"{of}/{name}", dtype=kind.dtype, shape=kind.shape)
+        for name, _, kind in state
+        for of in names
+    ]
     writer = _Writer(inputs)
     figures = []
     for number, (name, _, kind) in enumerate(state):
@@ -141,7 +149,7 @@ def distance_program(state: Sequence[StateEntry], replays: int) -> Program:
     columns = 2 + replays
     by_tensor = writer.add("reshape", (len(state), columns), (_join(writer, figures),))
     whole = writer.add("reshape", (1, columns), (writer.add("col_sum", (), (by_tensor,)),))
-    return writer.program([Named(FIGURES, writer.add("concat", (0,), (by_tensor, whole)))])
+    return writer.program([Named(name=FIGURES, value=writer.add("concat", (0,), (by_tensor, whole)))])
 
 
 _SCALE = 0x4F800000
@@ -202,7 +210,7 @@ def figures_root(figures: bytes, replays: int) -> bytes:
     return state_tree([(FIGURES, "f32", (len(figures) // (4 * columns), columns), tensor_root(figures))]).root
 
 
-_NO_DATA = DataSource(bytes(32), 0, (), bytes(32), 0)
+_NO_DATA = DataSource(root=bytes(32), sample_count=0, fields=(), order_seed=bytes(32), batch_size=0)
 
 
 def comparison_job(program: bytes, start: bytes) -> Job:
@@ -235,14 +243,18 @@ def magnitude_program(state: Sequence[StateEntry]) -> Program:
     distance of the two states. It does a part of what `distance_program` does, and is always smaller.
     """
     kinds = [(name, kind) for name, _, kind in state if kind.dtype == "f32"]
-    writer = _Writer(Input("state", f"{of}/{name}", *kind) for name, kind in kinds for of in ("end", "start"))
+    writer = _Writer(
+        Input(kind="state", name=f"{of}/{name}", dtype=kind.dtype, shape=kind.shape)
+        for name, kind in kinds
+        for of in ("end", "start")
+    )
     squares = [_square_distance(writer, kind, 2 * at, 2 * at + 1) for at, (_, kind) in enumerate(kinds)]
     joined = _join(writer, squares or [writer.add("fill", (0, 1), ())])
     square = _total(writer, writer.add("block_sum", (), (joined,)), TensorType("f32", (max(len(squares), 1),)))
     root = CODES.index(Opcode.SQRT_F32)
     multiply = CODES.index(Opcode.MUL_F32)
     found = writer.add("map", (1, _SCALED_BACK, 1, 3, root, 0, multiply, 2, 1), (square,))
-    return writer.program([Named(MAGNITUDE, found)])
+    return writer.program([Named(name=MAGNITUDE, value=found)])
 
 
 def magnitude_claim(
@@ -300,7 +312,7 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
         f"figures has {len(figures)} bytes, which does not match {tensors} tensors",
     )
     words = [int.from_bytes(figures[at : at + 4], "little") for at in range(0, len(figures), 4)]
-    worst = (0, 0, 1)
+    worst = (0, 0, 1)  # (tensor, distance, threshold)
     ignored = 0
     moved = 0
     claimed = 0
@@ -317,17 +329,24 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
         worst = _closer(worst, (tensor, distance, factor * tau_max))
     stable = 2 * moved >= _integer(all_moved)
     whole = _relative(claimed, moved) if stable else _distance(all_claimed, all_moved)
-    worst = _closer(worst, (tensors, whole, max(1, tau_max)))
-    return Judgement(worst[1] <= worst[2], stable, *worst, ignored)
+    tensor, distance, threshold = _closer(worst, (tensors, whole, max(1, tau_max)))
+    return Judgement(
+        passed=distance <= threshold,
+        stable=stable,
+        tensor=tensor,
+        distance=distance,
+        threshold=threshold,
+        ignored=ignored,
+    )
 
 
 def _closer(one: tuple[int, int, int], other: tuple[int, int, int]) -> tuple[int, int, int]:
-    """Of two (row, distance, threshold) the one that comes closer to its threshold; the second if both do."""
+    """Return the (row, distance, threshold) whose distance is larger for its threshold; ``other`` if they are equal."""
     return other if other[1] * one[2] >= one[1] * other[2] else one
 
 
 def _distance(square: int, moved: int) -> int:
-    """sqrt(square / moved) of f32 bits. A number that is none is far away."""
+    """Return sqrt(square / moved) in parts, from f32 bit patterns. Infinity and NaN give `MAX_DISTANCE`."""
     if max(square, moved) >= F32.infinity:
         return MAX_DISTANCE
     return _relative(_integer(square), _integer(moved))

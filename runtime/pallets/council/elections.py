@@ -113,9 +113,12 @@ def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
 
 def _put_ballot(state: State, voter: bytes, ballot: Ballot) -> None:
     """Replace an account's ballot and the support that it gives. A ballot without tokens is removed."""
-    for one, sign in ((BALLOTS.get(state, voter) or Ballot(names=(), amount=0), -1), (ballot, 1)):
-        for name in one.names:
-            _support(state, name, sign * weight_per_name(one))
+    previous = BALLOTS.get(state, voter)
+    if previous is not None:
+        for name in previous.names:
+            _support(state, name, -weight_per_name(previous))
+    for name in ballot.names:
+        _support(state, name, weight_per_name(ballot))
     if ballot.amount:
         BALLOTS.put(state, voter, ballot)
     else:
@@ -233,7 +236,9 @@ def check_support(state: State) -> None:
     for voter, ballot in BALLOTS.items(state):
         if ballot.amount > governance.backing(state, voter) or not FIRST_ELECTION.contains(state, voter):
             raise InvariantBroken(f"the ballot of {voter.hex()} has more tokens than are locked, or no first election")
-        for name in ballot.names if weight_per_name(ballot) else ():
+        if not weight_per_name(ballot):
+            continue
+        for name in ballot.names:
             sums[name] = sums.get(name, 0) + weight_per_name(ballot)
     if sums != dict(SUPPORT.items(state)):
         raise InvariantBroken("the stored support does not match the ballots")

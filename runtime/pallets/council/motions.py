@@ -82,8 +82,13 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
     motion = MOTIONS.get(ctx.state, args.motion)
     if motion is None:
         raise UnknownMotion(f"motion {args.motion} is not open")
-    ayes, nays = (tuple(one for one in side if one != origin) for side in (motion.ayes, motion.nays))
-    changed = replace(motion, ayes=(*ayes, origin) if args.aye else ayes, nays=nays if args.aye else (*nays, origin))
+    ayes = tuple(voter for voter in motion.ayes if voter != origin)
+    nays = tuple(voter for voter in motion.nays if voter != origin)
+    if args.aye:
+        ayes = (*ayes, origin)
+    else:
+        nays = (*nays, origin)
+    changed = replace(motion, ayes=ayes, nays=nays)
     MOTIONS.put(ctx.state, args.motion, changed)
     ctx.deposit(Spoken(motion=args.motion, member=origin, aye=args.aye))
     _consider(ctx, args.motion, changed)
@@ -112,6 +117,7 @@ def _make_room(ctx: Context, mover: bytes) -> None:
     if own < MOTIONS_OF_ONE and len(motions) < MAXIMUM_MOTIONS:
         return
     counts = {one: movers.count(one) if one in members else MAXIMUM_MOTIONS for one in movers}
+    # Among the motions of the movers with the most, the one with the fewest ayes gives way, and then the newest.
     number = max(motions, key=lambda one: (counts[motions[one].mover], -len(motions[one].ayes), one))
     if own >= MOTIONS_OF_ONE or counts[motions[number].mover] <= own + 1:
         raise TooManyMotions(
@@ -149,7 +155,9 @@ def close_motions(ctx: Context) -> None:
 
 def needed_ayes(action: Action, seats: int) -> int:
     """Return the ayes that carry a motion: three fifths of the seats for a payment, otherwise more than half."""
-    return max(-(-3 * seats // 5), 1) if isinstance(action, ApprovePayment) else seats // 2 + 1
+    if isinstance(action, ApprovePayment):
+        return max(-(-3 * seats // 5), 1)
+    return seats // 2 + 1
 
 
 def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) -> None:
@@ -160,12 +168,14 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
     members = MEMBERS.get(ctx.state)
     seats = SEATS.get(ctx.state)
     action = motion.action
-    ayes, nays = (sum(member in side for member in members) for side in (motion.ayes, motion.nays))
+    ayes = sum(member in motion.ayes for member in members)
+    nays = sum(member in motion.nays for member in members)
     is_carried = ayes >= needed_ayes(action, seats)
     is_urgent = isinstance(action, PutToVote) and action.urgent and 3 * ayes >= 2 * seats
     is_lost = seats - nays < needed_ayes(action, seats)
     is_certain = is_lost or (is_carried and (is_urgent or not isinstance(action, PutToVote)))
-    if not is_certain and not is_over and not all(member in (*motion.ayes, *motion.nays) for member in members):
+    all_voted = all(member in motion.ayes or member in motion.nays for member in members)
+    if not (is_certain or is_over or all_voted):
         return
     how = "dropped"
     if is_carried:

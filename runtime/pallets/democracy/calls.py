@@ -149,7 +149,8 @@ def call_delegate(ctx: Context, origin: AccountId, args: Delegate) -> None:
 @PALLET.call(weight=CALLS["democracy.end_delegation"], name="end_delegation")
 def call_end_delegation(ctx: Context, origin: AccountId, args: EndDelegation) -> None:
     """End the caller's delegation. Its conviction lock starts now."""
-    ctx.deposit(DelegationEnded(origin, *end_delegation(ctx, origin)))
+    former_delegate, until = end_delegation(ctx, origin)
+    ctx.deposit(DelegationEnded(voter=origin, delegate=former_delegate, until=until))
 
 
 @PALLET.call(weight=CALLS["democracy.unlock"])

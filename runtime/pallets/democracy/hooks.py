@@ -84,7 +84,8 @@ def launch(ctx: Context) -> None:
     if waiting:
         ctx.consume(CALLS["democracy.launch"])
         number, proposal = waiting[0]
-        end_proposal(ctx, number, proposal, begin_referendum(ctx, proposal.decision, APPROVE, "public"))
+        referendum = begin_referendum(ctx, proposal.decision, APPROVE, "public")
+        end_proposal(ctx, number, proposal, referendum)
 
 
 @PALLET.on_initialize

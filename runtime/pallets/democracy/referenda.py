@@ -77,5 +77,8 @@ def count_stakes(state: State, number: int, aye: bool, stakes: Sequence[int], si
     """Add stakes to one side of a vote, or with ``sign`` -1 take them away."""
     found = REFERENDA.get(state, number)
     assert found is not None
-    changes = {"ayes": add(found.ayes, stakes, sign)} if aye else {"nays": add(found.nays, stakes, sign)}
-    REFERENDA.put(state, number, replace(found, **changes))
+    if aye:
+        found = replace(found, ayes=add(found.ayes, stakes, sign))
+    else:
+        found = replace(found, nays=add(found.nays, stakes, sign))
+    REFERENDA.put(state, number, found)

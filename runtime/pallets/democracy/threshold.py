@@ -15,8 +15,12 @@ from typing import Annotated
 from solvent.runtime.codec import U63, Bounds
 from solvent.runtime.parameters import PARTS
 
-APPROVE, MAJORITY, OBJECT = "approve", "majority", "object"
-"""Thresholds: Substrate's ``SuperMajorityApprove``, ``SimpleMajority`` and ``SuperMajorityAgainst``."""
+APPROVE = "approve"
+"""At a low turnout, passing takes a supermajority (Substrate's ``SuperMajorityApprove``)."""
+MAJORITY = "majority"
+"""Passing takes more ayes than nays (``SimpleMajority``)."""
+OBJECT = "object"
+"""At a low turnout, rejecting takes a supermajority (``SuperMajorityAgainst``)."""
 
 TENTHS = (1, 10, 20, 30, 40, 50, 60)
 """Votes of a token by conviction, in tenths."""

@@ -101,7 +101,7 @@ def settle(ctx: Context, who: bytes) -> Voter:
     for vote in voter.votes:
         found = REFERENDA.get(ctx.state, vote.referendum)
         if found is None:
-            continue  # forgotten, with all that its votes had locked
+            continue  # a referendum is pruned only after its longest conviction has expired
         if found.status == VOTING:
             left.append(vote)
         elif free_from(found, vote) > ctx.clock:
@@ -173,7 +173,9 @@ def reduce_votes(ctx: Context) -> None:
         for vote in voter.votes:
             if vote.amount > left and vote.referendum in running:
                 lost = stakes_of(vote.amount - left, vote.conviction)
-                count_stakes(state, vote.referendum, vote.aye, lost if left else add(lost, voter.trusted), -1)
+                if not left:  # the whole vote goes, and with it the tokens delegated to the voter
+                    lost = add(lost, voter.trusted)
+                count_stakes(state, vote.referendum, vote.aye, lost, -1)
         if voter.amount > left:
             _trust(state, voter.delegate, stakes_of(voter.amount - left, voter.conviction), -1)
         votes = tuple(replace(vote, amount=min(vote.amount, left)) for vote in voter.votes)

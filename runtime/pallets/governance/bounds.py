@@ -69,7 +69,7 @@ _BOUNDS = (
     Bound(GOVERNANCE, "candidacy_lock", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "what a candidate locks"),
     Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "members of the council, from its next election on"),
     Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "what asking the treasury binds"),
-)  # fmt: skip
+)
 _TIMES = {
     "launch_blocks": "between two public proposals that are put to the vote",
     "voting_blocks": "how long a vote lasts",

@@ -14,9 +14,17 @@ from solvent.runtime.pallets import balances
 from solvent.runtime.pallets.governance.storage import LOCKS, PALLET, REASON, Lock
 from solvent.runtime.state import State
 
-BALLOT, CANDIDACY, VOTES, DELEGATION, CONVICTION = "ballot", "candidacy", "votes", "delegation", "conviction"
-"""Purposes: a vote for the council, standing for it, votes in referenda, a vote that somebody else casts, and what
-stays locked after a vote that was won or a ballot that was counted."""
+# The purposes of locks
+BALLOT = "ballot"
+"""A ballot in the council's election."""
+CANDIDACY = "candidacy"
+"""Standing for the council."""
+VOTES = "votes"
+"""Votes in referenda."""
+DELEGATION = "delegation"
+"""Tokens with which a delegate votes."""
+CONVICTION = "conviction"
+"""Tokens that stay locked after a winning vote, a delegation or a counted ballot. Only these locks expire."""
 MAXIMUM_CONVICTIONS = 16
 """The most expiring locks of one account. Beyond that, the two longest are merged."""
 

@@ -56,8 +56,12 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
     old = NO_KEY
     if known is not None:
         settled = known.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
-        old, dropped = (known.key, known.old) if settled else (known.old, known.key)
-        KEY_OWNERS.delete(state, dropped)
+        if settled:
+            old = known.key
+            KEY_OWNERS.delete(state, known.old)
+        else:
+            old = known.old
+            KEY_OWNERS.delete(state, known.key)
     KEYS.put(state, origin, Keys(old=old, key=args.key, effective=effective))
     KEY_OWNERS.put(state, args.key, origin)
     ctx.deposit(KeysSet(account=origin, key=args.key, effective=effective))

@@ -74,18 +74,22 @@ def _rotate(ctx: Context) -> None:
     last = current(ctx.state)
     members = upcoming(state)
     elected = may_change(state) and ELECTED.get(state)
+    # An election makes a new set even of the same members, so that a set's votes belong to one era.
     changed = elected or members != MEMBERS.get(state)
     index = last.index + 1
+    count, total, root = commit_members(members)
     session = Session(
-        index,
-        last.epoch,
-        epoch_of(state, ctx.slot),
-        last.era + int(elected),
-        index if elected else last.era_first,
-        last.set_id + int(changed),
-        index if changed else last.set_first,
-        ctx.number,
-        *commit_members(members),
+        index=index,
+        after_epoch=last.epoch,
+        epoch=epoch_of(state, ctx.slot),
+        era=last.era + int(elected),
+        era_first=index if elected else last.era_first,
+        set_id=last.set_id + int(changed),
+        set_first=index if changed else last.set_first,
+        started=ctx.number,
+        count=count,
+        total=total,
+        root=root,
     )
     INDEX.put(state, index)
     SESSIONS.put(state, index, session)
@@ -96,14 +100,14 @@ def _rotate(ctx: Context) -> None:
         CHANGED.put(state, ctx.number)
         ctx.logs.append(NextAuthorities(set_id=session.set_id, authorities=authorities_of(members)))
     QUEUED.put(state, refresh(state, QUEUED.get(state)))
-    _prune(state, session)
+    _prune(state)
     ctx.consume(CALLS["session.rotate.member"] * len(members))
     ctx.deposit(
         SessionStarted(index=index, epoch=session.epoch, era=session.era, set_id=session.set_id, members=len(members))
     )
 
 
-def _prune(state: State, session: Session) -> None:
+def _prune(state: State) -> None:
     """Delete the oldest sessions whose offences can no longer be reported."""
     oldest = OLDEST.get(state)
     for index in range(oldest, oldest + PRUNED_AT_ONCE):
@@ -125,7 +129,21 @@ def build(state: State, config: dict[str, Any]) -> None:
             raise ValueError(f"the authority {crypto.to_ss58(member.account)} or its session key appears twice")
         KEYS.put(state, member.account, Keys(old=NO_KEY, key=member.key, effective=0))
         KEY_OWNERS.put(state, member.key, member.account)
-    SESSIONS.put(state, 0, Session(0, 0, 0, 0, 0, 0, 0, 0, *commit_members(members)))
+    count, total, root = commit_members(members)
+    genesis_session = Session(
+        index=0,
+        after_epoch=0,
+        epoch=0,
+        era=0,
+        era_first=0,
+        set_id=0,
+        set_first=0,
+        started=0,
+        count=count,
+        total=total,
+        root=root,
+    )
+    SESSIONS.put(state, 0, genesis_session)
     put_members(state, members)
     QUEUED.put(state, members)
 

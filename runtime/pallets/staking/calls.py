@@ -103,7 +103,8 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     chunks = ledger.chunks
     amount = args.amount
     if chunks and chunks[-1].release == release:
-        chunks, amount = chunks[:-1], amount + chunks[-1].amount
+        amount += chunks[-1].amount
+        chunks = chunks[:-1]
     if len(chunks) >= MAXIMUM_CHUNKS:
         raise TooManyChunks(
             f"{len(chunks)} chunks are unbonding; the first can be withdrawn in era {chunks[0].release}"
@@ -121,6 +122,7 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
     era = session.current(ctx.state).era
     ready = sum(chunk.amount for chunk in ledger.chunks if chunk.release <= era)
     left = tuple(chunk for chunk in ledger.chunks if chunk.release > era)
+    # A ledger that slashes have emptied has nothing to withdraw, but can still be removed.
     if len(left) == len(ledger.chunks) and (left or ledger.stake):
         raise NothingToWithdraw(f"{len(left)} chunks are still unbonding in era {era}")
     balances.release(ctx, origin, REASON, ready)

@@ -42,7 +42,7 @@ def build(state: State, config: dict[str, Any]) -> None:
     """Bond the first authorities' stakes out of their balances; they stand for the next elections."""
     if system.has_one_author(state):
         return
-    ctx = Context(state, 0, 0, bytes(32), bytes(32))
+    ctx = Context(state=state, number=0, clock=0, author=bytes(32), parent_hash=bytes(32))
     limits = parameters(state)
     members = session.MEMBERS.get(state)
     if limits.unbonding_eras < 2 or min(limits.epoch_slots, limits.era_sessions, limits.maximum_validators) < 1:
