@@ -48,18 +48,18 @@ def locate(size: int, part: int) -> tuple[int, int]:
 
 def find_above(size: int, part: int) -> int | None:
     """Return the index of a part's parent, or None for the last part, which hashes to the tensor's root."""
-    level, place = locate(size, part)
+    level, index = locate(size, part)
     counts = part_counts(size)
-    return sum(counts[: level + 1]) + place // NAMED if level + 1 < len(counts) else None
+    return sum(counts[: level + 1]) + index // NAMED if level + 1 < len(counts) else None
 
 
 def hash_part(size: int, part: int, data: bytes) -> bytes:
     """Return the node of the tensor's tree that a part stands for, given its plain bytes."""
-    level, place = locate(size, part)
+    level, index = locate(size, part)
     counts = part_counts(size)
     if not level:
-        return chunk_leaf(data[: size - place * CHUNK_BYTES])
-    width = min(NAMED, counts[level - 1] - place * NAMED)
+        return chunk_leaf(data[: size - index * CHUNK_BYTES])
+    width = min(NAMED, counts[level - 1] - index * NAMED)
     lowest = NAMED_LEVELS * (level - 1)
     nodes = [data[start : start + HASH_BYTES] for start in range(0, width * HASH_BYTES, HASH_BYTES)]
     for height in range(lowest, lowest + (NAMED_LEVELS if counts[level] > 1 else depth_of(width))):

@@ -131,16 +131,16 @@ def upgrade(state: State) -> None:
 
 def initialize_block(state: State, parent: Header, digest: tuple[DigestItem, ...]) -> Context:
     """Start the block after ``parent``, whose state this is. Raises `InvalidBlock` for an author without authority."""
-    stated = slot_of(digest)
-    if system.has_one_author(state) and stated.author not in system.AUTHORITIES.get(state):
-        raise InvalidBlock(f"{crypto.to_ss58(stated.author)} is not an authority")
+    slot = slot_of(digest)
+    if system.has_one_author(state) and slot.author not in system.AUTHORITIES.get(state):
+        raise InvalidBlock(f"{crypto.to_ss58(slot.author)} is not an authority")
     if not system.UNCHANGED_SINCE <= system.RUNTIME_VERSION.get(state) <= system.newest_known(state):
         raise InvalidBlock(f"the chain runs runtime version {system.RUNTIME_VERSION.get(state)}, not this one")
     clock = system.next_clock(state, system.finalized(state, parent.number))
     ctx = Context(
-        state=state, number=parent.number + 1, clock=clock, author=stated.author, parent_hash=header_hash(parent)
+        state=state, number=parent.number + 1, clock=clock, author=slot.author, parent_hash=header_hash(parent)
     )
-    ctx.slot = stated.slot
+    ctx.slot = slot.slot
     ctx.output = output_of(digest)
     for pallet in registry.PALLETS:
         _run_hooks(ctx, pallet.name, pallet.initializers)

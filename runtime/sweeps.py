@@ -28,24 +28,24 @@ class Sweep(Generic[K, V]):
 
     def is_ahead(self, state: State, key: K) -> bool:
         """Return whether a sweep is under way and has not reached ``key`` yet."""
-        place = self._place.get(state)
-        return bool(place) and self._swept.key(key) > place
+        last_key = self._place.get(state)
+        return bool(last_key) and self._swept.key(key) > last_key
 
     def take(self, state: State, limit: int) -> list[tuple[K, V]]:
         """Return the next entries, up to ``limit``. With fewer of them the sweep is over."""
-        place = self._place.get(state)
-        if not place:
+        last_key = self._place.get(state)
+        if not last_key:
             return []
         found: list[tuple[K, V]] = []
-        for storage_key in state.keys(self._swept.prefix, place):
+        for storage_key in state.keys(self._swept.prefix, last_key):
             if len(found) == limit:
                 break
             data = state.get(storage_key)
             assert data is not None
-            place = storage_key
+            last_key = storage_key
             found.append((self._swept.decode_key(storage_key), self._swept.decode_value(data)))
         if len(found) < limit:
             self._place.delete(state)
         else:
-            self._place.put(state, place)
+            self._place.put(state, last_key)
         return found

@@ -101,13 +101,13 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
     checked = check_extrinsic(state, parent.number + 1, header_hash(parent), raw, item, verified)
     if checked.is_privileged and not _would_succeed(state, parent, checked):
         checked = as_ordinary(state, checked)
-    before = system.nonce(state, item.signer)
+    next_nonce = system.nonce(state, item.signer)
     provides = [nonce_tag(item.signer, item.nonce)]
     if checked.is_free:  # or copies of one duty with later nonces could fill the pool at no cost
         provides.append(duties.duty_tag(item.signer, checked.arguments))
     return Validity(
-        priority=_compute_priority(limits, checked, item.nonce - before),
-        requires=(nonce_tag(item.signer, item.nonce - 1),) if item.nonce > before else (),
+        priority=_compute_priority(limits, checked, item.nonce - next_nonce),
+        requires=(nonce_tag(item.signer, item.nonce - 1),) if item.nonce > next_nonce else (),
         provides=tuple(provides),
         longevity=checked.longevity,
         operational=checked.operational,
@@ -159,10 +159,10 @@ def _compute_priority(limits: BlockParameters, checked: CheckedExtrinsic, ahead:
     otherwise fill the pool with copies that outrank everybody's next move.
     """
     weight, length = _ranked_size(checked)
-    room = min(limits.weight_limit // weight, limits.length_limit // length)
+    copies_per_block = min(limits.weight_limit // weight, limits.length_limit // length)
     if checked.operational:
-        return max(QUEUE_PLACES - ahead, 0) * limits.length_limit + room
-    return HIGHEST_PRIORITY if checked.is_free else room * (checked.extrinsic.tip + 1)
+        return max(QUEUE_PLACES - ahead, 0) * limits.length_limit + copies_per_block
+    return HIGHEST_PRIORITY if checked.is_free else copies_per_block * (checked.extrinsic.tip + 1)
 
 
 def _ranked_size(checked: CheckedExtrinsic) -> tuple[int, int]:

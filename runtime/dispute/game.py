@@ -156,13 +156,13 @@ def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | V
     cursor = game.cursor
     if move.position >= len(game.revealed):
         raise InvalidMove(f"position {move.position} is out of range: {len(game.revealed)} nodes were revealed")
-    below = max(cursor.height - FAN_LEVELS, 0)
-    index = (cursor.index << (cursor.height - below)) + move.position
-    if below == 0 and index == 0 and cursor.level in NEVER_DISPUTED:
+    height = max(cursor.height - FAN_LEVELS, 0)
+    index = (cursor.index << (cursor.height - height)) + move.position
+    if height == 0 and index == 0 and cursor.level in NEVER_DISPUTED:
         raise InvalidMove(f"the first leaf of a {cursor.level} is known and cannot be disputed")
     node = game.revealed[move.position]
-    game = replace(game, revealed=(), cursor=replace(cursor, height=below, index=index, node=node))
-    return replace(game, phase=Phase.REVEAL) if below else _arrive(game, checked)
+    game = replace(game, revealed=(), cursor=replace(cursor, height=height, index=index, node=node))
+    return replace(game, phase=Phase.REVEAL) if height else _arrive(game, checked)
 
 
 def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:

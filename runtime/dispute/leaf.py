@@ -189,10 +189,10 @@ def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:
     if source.space == "state":
         leaf = state_leaf(source.name, source.kind.dtype, source.kind.shape, move.tensor)
     if source.width:
-        shown = verify_path(source.root, source.width, source.leaf, leaf, move.tensor_path)
+        is_proven = verify_path(source.root, source.width, source.leaf, leaf, move.tensor_path)
     else:
-        shown = move.tensor == source.root and not move.tensor_path
-    if not shown:
+        is_proven = move.tensor == source.root and not move.tensor_path
+    if not is_proven:
         raise InvalidMove(
             f"the Merkle path does not prove the tensor {source.space} {source.name} under {source.root.hex()}"
         )

@@ -163,26 +163,26 @@ def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
 
 def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
     """Validate a report, slash the session's offenders, and chill and disable the new one."""
-    accused = validate_report(ctx.state, args)
+    offence_session = validate_report(ctx.state, args)
     member = args.ownership.member
     kind = "header" if isinstance(args.evidence, HeaderEquivocation) else "vote"
-    everyone = (
-        *(OFFENDERS.get(ctx.state, accused.index) or ()),
+    offenders = (
+        *(OFFENDERS.get(ctx.state, offence_session.index) or ()),
         Offender(account=member.account, weight=member.weight, forfeit=0),
     )
-    offending = sum(offender.weight for offender in everyone)
-    taken, reward = _punish(ctx, reporter, accused, everyone, offending)
+    offending = sum(offender.weight for offender in offenders)
+    taken, reward = _punish(ctx, reporter, offence_session, offenders, offending)
     staking.stop_validating(ctx, member.account)
     session.disable(ctx, member.account)
-    forfeit = compute_forfeit(member.weight, offending, accused.total)
+    forfeit = compute_forfeit(member.weight, offending, offence_session.total)
     ctx.deposit(
         OffenceReported(
-            session=accused.index,
+            session=offence_session.index,
             offender=member.account,
             kind=kind,
             reporter=reporter,
             offending=offending,
-            total=accused.total,
+            total=offence_session.total,
             forfeit=forfeit,
             taken=taken,
             reward=reward,
@@ -191,26 +191,26 @@ def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> Non
 
 
 def _punish(
-    ctx: Context, reporter: bytes, accused: session.Session, everyone: tuple[Offender, ...], offending: int
+    ctx: Context, reporter: bytes, offence_session: session.Session, offenders: tuple[Offender, ...], offending: int
 ) -> tuple[int, int]:
     """Slash every offender of a session up to the current fraction. Return the total, and the reporter's part."""
     taken = reward = 0
     updated = []
-    for offender in everyone:
-        forfeit = compute_forfeit(offender.weight, offending, accused.total)
+    for offender in offenders:
+        forfeit = compute_forfeit(offender.weight, offending, offence_session.total)
         slashed, rewarded = staking.slash(ctx, offender.account, forfeit - offender.forfeit, reporter)
         taken = taken + slashed
         reward = reward + rewarded
         updated.append(Offender(account=offender.account, weight=offender.weight, forfeit=forfeit))
-    OFFENDERS.put(ctx.state, accused.index, tuple(updated))
+    OFFENDERS.put(ctx.state, offence_session.index, tuple(updated))
     return taken, reward
 
 
-def _belongs(state: State, evidence: Evidence, accused: session.Session) -> bool:
+def _belongs(state: State, evidence: Evidence, offence_session: session.Session) -> bool:
     """Return whether an offence falls in a session: a header by its slot, a vote in the first session of its set."""
     if isinstance(evidence, HeaderEquivocation):
-        return accused.covers(session.epoch_of(state, slot_of(evidence.first.digest).slot))
-    return accused.set_id == evidence.first.vote.set_id and accused.set_first == accused.index
+        return offence_session.covers(session.epoch_of(state, slot_of(evidence.first.digest).slot))
+    return offence_session.set_id == evidence.first.vote.set_id and offence_session.set_first == offence_session.index
 
 
 # --- hooks
@@ -240,12 +240,16 @@ def validate_report(state: State, report: ReportEquivocation) -> session.Session
     session.require_sessions(state)
     member = report.ownership.member
     key = validate_evidence(report.evidence, system.GENESIS_HASH.get(state))
-    accused = session.validate_ownership(state, report.ownership)
-    if key != member.key or not _belongs(state, report.evidence, accused):
-        raise WrongSession(f"the offence was not committed by key {member.key.hex()} in session {accused.index}")
-    if any(offender.account == member.account for offender in OFFENDERS.get(state, accused.index) or ()):
-        raise AlreadyPunished(f"{crypto.to_ss58(member.account)} was already slashed for session {accused.index}")
-    return accused
+    offence_session = session.validate_ownership(state, report.ownership)
+    if key != member.key or not _belongs(state, report.evidence, offence_session):
+        raise WrongSession(
+            f"the offence was not committed by key {member.key.hex()} in session {offence_session.index}"
+        )
+    if any(offender.account == member.account for offender in OFFENDERS.get(state, offence_session.index) or ()):
+        raise AlreadyPunished(
+            f"{crypto.to_ss58(member.account)} was already slashed for session {offence_session.index}"
+        )
+    return offence_session
 
 
 def validate_evidence(evidence: Evidence, genesis_hash: bytes) -> bytes:
@@ -273,9 +277,9 @@ def is_of_the_future(state: State, evidence: Evidence) -> bool:
 def session_of(state: State, evidence: Evidence) -> session.Session:
     """Return the session that evidence belongs to. Raises `UnknownSession` if it is pruned."""
     for index in range(session.INDEX.get(state), session.OLDEST.get(state) - 1, -1):
-        accused = session.SESSIONS.get(state, index)
-        if accused is not None and _belongs(state, evidence, accused):
-            return accused
+        offence_session = session.SESSIONS.get(state, index)
+        if offence_session is not None and _belongs(state, evidence, offence_session):
+            return offence_session
     raise session.UnknownSession("the session of the offence has been pruned")
 
 
@@ -317,14 +321,16 @@ def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
 def check(state: State) -> None:
     """Check that each offender of a session is listed once, and was slashed at the session's current rate."""
     for index, offenders in OFFENDERS.items(state):
-        accused = session.SESSIONS.get(state, index)
-        if accused is None and index >= session.OLDEST.get(state):
+        offence_session = session.SESSIONS.get(state, index)
+        if offence_session is None and index >= session.OLDEST.get(state):
             raise InvariantBroken(f"there are offenders in session {index}, which does not exist")
         if len({offender.account for offender in offenders}) != len(offenders):
             raise InvariantBroken(f"an account was punished twice for session {index}")
         offending = sum(offender.weight for offender in offenders)
-        if accused is not None and offending > accused.total:
+        if offence_session is not None and offending > offence_session.total:
             raise InvariantBroken(f"more than all the stake of session {index} offended")
         for offender in offenders:
-            if accused and offender.forfeit != compute_forfeit(offender.weight, offending, accused.total):
+            if offence_session and offender.forfeit != compute_forfeit(
+                offender.weight, offending, offence_session.total
+            ):
                 raise InvariantBroken(f"{offender} of session {index} was not slashed at the current rate")

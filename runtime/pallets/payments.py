@@ -324,15 +324,17 @@ def bond_reason(number: int) -> bytes:
 
 def compute_bond(state: State, amount: int) -> int:
     """Return the bond for a request of ``amount`` units."""
-    figures = governance.figures(state)
-    return max(amount * figures.payment_bond // PARTS, figures.minimum_payment_bond)
+    parameters = governance.figures(state)
+    return max(amount * parameters.payment_bond // PARTS, parameters.minimum_payment_bond)
 
 
 def require_payable(state: State, payment: Pay) -> None:
     """Raise `BadPayment` if a payment's amounts, due times or purpose are out of range."""
-    least = balances.existential_deposit(state)
-    if min(part.amount for part in payment.parts) < least or total(payment) > balances.ISSUANCE.get(state):
-        raise BadPayment(f"each part must be at least {least} units, and the total must not exceed the total issuance")
+    minimum = balances.existential_deposit(state)
+    if min(part.amount for part in payment.parts) < minimum or total(payment) > balances.ISSUANCE.get(state):
+        raise BadPayment(
+            f"each part must be at least {minimum} units, and the total must not exceed the total issuance"
+        )
     if max(part.after for part in payment.parts) > MAXIMUM_AFTER:
         raise BadPayment(f"a part is due in more than {MAXIMUM_AFTER} blocks")
     if not 0 < len(payment.purpose.encode()) <= MAXIMUM_LENGTH:
@@ -421,19 +423,19 @@ def _end_request(ctx: Context, number: int, request: Request, how: str) -> None:
 def _owe(ctx: Context, number: int, payment: Pay) -> None:
     """Store an approved payment, and schedule its instalments."""
     PAYMENTS.put(ctx.state, number, Payment(payment=payment, approved=ctx.clock, paid=0, lapsed=0))
-    for place, part in enumerate(payment.parts):
+    for index, part in enumerate(payment.parts):
         DUES.schedule(
             ctx.state,
             day_of_payment(ctx.state, ctx.clock + max(part.after, 1)),
-            Due(payment=number, part=place, missed=0),
+            Due(payment=number, part=index, missed=0),
         )
     ctx.deposit(PaymentApproved(payment=number, to=payment.to, amount=total(payment)))
 
 
 def day_of_payment(state: State, height: int) -> int:
     """Return the first clock height, from ``height`` on, at which the treasury pays."""
-    every = governance.figures(state).spend_blocks
-    return -(-height // every) * every
+    spend_blocks = governance.figures(state).spend_blocks
+    return -(-height // spend_blocks) * spend_blocks
 
 
 # --- hooks
@@ -486,11 +488,11 @@ def check(state: State) -> None:
     for number, request in REQUESTS.items(state):
         if balances.held(state, request.asker, bond_reason(number)) != request.bond:
             raise InvariantBroken(f"the bond of {request} is not held")
-    open_ = dict[int, int]()
+    scheduled = dict[int, int]()
     for _, due in DUES.pending(state):
         owed = PAYMENTS.get(state, due.payment)
         amount = 0 if owed is None else owed.payment.parts[due.part].amount
-        open_[due.payment] = open_.get(due.payment, 0) + amount
+        scheduled[due.payment] = scheduled.get(due.payment, 0) + amount
     for number, owed in PAYMENTS.items(state):
-        if owed.paid + owed.lapsed + open_.get(number, 0) != total(owed.payment):
-            raise InvariantBroken(f"{owed} has {open_.get(number, 0)} units due")
+        if owed.paid + owed.lapsed + scheduled.get(number, 0) != total(owed.payment):
+            raise InvariantBroken(f"{owed} has {scheduled.get(number, 0)} units due")

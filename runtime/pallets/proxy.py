@@ -170,20 +170,20 @@ def add_proxy(ctx: Context, origin: AccountId, args: AddProxy) -> None:
     Its weight pays for the removal in advance.
     """
     proxies = PROXIES.get(ctx.state, origin) or ()
-    known = find_key(ctx.state, origin, args.key)
-    others = tuple(one for one in proxies if one != known)
+    existing = find_key(ctx.state, origin, args.key)
+    others = tuple(other for other in proxies if other != existing)
     if args.kind not in KINDS or args.key == origin:
         raise BadProxy(f"a proxy is another key than the account's, of kind {' or '.join(KINDS)}")
-    if known is not None and known.kind != args.kind:
-        raise BadProxy(f"the key is a {known.kind} proxy of this account already")
-    if args.kind == WORKER and any(one.kind == WORKER for one in others):
+    if existing is not None and existing.kind != args.kind:
+        raise BadProxy(f"the key is a {existing.kind} proxy of this account already")
+    if args.kind == WORKER and any(other.kind == WORKER for other in others):
         raise BadProxy("the account has a worker proxy already; remove that one first")
     if len(others) >= MAXIMUM_PROXIES:
         raise BadProxy(f"the account has {MAXIMUM_PROXIES} proxies already")
-    added = Proxy(key=args.key, kind=args.kind, cap=args.cap, lost=known.lost if known else 0)
+    added = Proxy(key=args.key, kind=args.kind, cap=args.cap, lost=existing.lost if existing else 0)
     if (missing := -caps.headroom(ctx.state, origin, added)) > 0:
         raise CapExceeded(f"{args.cap + missing} units are spent or at risk already, more than {args.cap} units")
-    if known is None:
+    if existing is None:
         balances.hold(ctx, origin, REASON, DEPOSIT)
         KEYS.put(ctx.state, args.key, (KEYS.get(ctx.state, args.key) or 0) + 1)
         nonces.on_opened(ctx.state, args.key)
@@ -204,7 +204,7 @@ def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
     which no cap would limit any more.
     """
     removed = require_key(ctx.state, origin, args.key)
-    if others := tuple(one for one in PROXIES.get(ctx.state, origin) or () if one != removed):
+    if others := tuple(other for other in PROXIES.get(ctx.state, origin) or () if other != removed):
         PROXIES.put(ctx.state, origin, others)
     else:
         PROXIES.delete(ctx.state, origin)
@@ -284,7 +284,7 @@ def _bond_at_stake(args: Record) -> bytes | None:
 
 def find_key(state: State, account: bytes, key: bytes) -> Proxy | None:
     """Return the account's proxy with this key, or None."""
-    return next((one for one in PROXIES.get(state, account) or () if one.key == key), None)
+    return next((entry for entry in PROXIES.get(state, account) or () if entry.key == key), None)
 
 
 def require_key(state: State, account: bytes, key: bytes) -> Proxy:
@@ -333,11 +333,11 @@ def check(state: State) -> None:
     if sums != dict(caps.HELD.items(state)):
         raise InvariantBroken("the budgets of proxies do not add up to their holds")
     for who, proxies in PROXIES.items(state):
-        uses.update(one.key for one in proxies)
+        uses.update(entry.key for entry in proxies)
         if balances.held(state, who, REASON) != DEPOSIT * len(proxies):
             raise InvariantBroken(f"the deposits of {who.hex()} are not those of {len(proxies)} proxies")
-        for one in proxies:
-            if caps.headroom(state, who, one) < 0:
-                raise InvariantBroken(f"{one} of {who.hex()} has {caps.at_risk(state, who, one)} units at risk")
+        for entry in proxies:
+            if caps.headroom(state, who, entry) < 0:
+                raise InvariantBroken(f"{entry} of {who.hex()} has {caps.at_risk(state, who, entry)} units at risk")
     if uses != dict(KEYS.items(state)):
         raise InvariantBroken("the uses of proxy keys are miscounted")

@@ -70,12 +70,12 @@ def gather(ctx: Context) -> None:
     if system.has_one_author(state):
         return
     if session.has_begun(ctx):
-        following = session.INDEX.get(state) + 1
-        announced = hash_tagged(b"solvent:epoch", encode((NEXT.get(state), following, GATHERED.get(state))))
+        next_index = session.INDEX.get(state) + 1
+        announced = hash_tagged(b"solvent:epoch", encode((NEXT.get(state), next_index, GATHERED.get(state))))
         CURRENT.put(state, NEXT.get(state))
         NEXT.put(state, announced)
         GATHERED.put(state, bytes(32))
-        ctx.deposit(RandomnessAnnounced(session=following, randomness=announced))
+        ctx.deposit(RandomnessAnnounced(session=next_index, randomness=announced))
     GATHERED.put(state, hash_tagged(b"solvent:gather", encode((GATHERED.get(state), ctx.output))))
     ctx.consume(CALLS["randomness.gather"])
 

@@ -228,9 +228,9 @@ def record_parent(ctx: Context) -> None:
         GENESIS_HASH.put(state, ctx.parent_hash)
     page = LINKS.get(state, parent // PAGE_LINKS) or ()
     LINKS.put(state, parent // PAGE_LINKS, (*page, Link(parent=ctx.parent_hash, output=ctx.output)))
-    forgotten = _oldest_page(state, parent) - 1
-    if forgotten >= 0:
-        LINKS.delete(state, forgotten)
+    expired_page = _oldest_page(state, parent) - 1
+    if expired_page >= 0:
+        LINKS.delete(state, expired_page)
     NUMBER.put(state, ctx.number)
     FINALIZED.put(state, finalized(state, parent))
     CLOCK.put(state, ctx.clock)

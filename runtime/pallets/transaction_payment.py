@@ -129,12 +129,12 @@ def compute_fullness(limits: BlockParameters, weight: int, length: int) -> int:
 def compute_next_multiplier(prices: FeeParameters, multiplier: int, fullness: int) -> int:
     """Return the next block's fee multiplier. The size of the step is rounded down."""
     difference = fullness - prices.target_fullness
-    first = prices.adjustment * abs(difference) // PARTS
-    second = first * first // (2 * PARTS)
+    linear_term = prices.adjustment * abs(difference) // PARTS
+    quadratic_term = linear_term * linear_term // (2 * PARTS)
     if difference >= 0:
-        moved = multiplier + multiplier * (first + second) // PARTS
+        moved = multiplier + multiplier * (linear_term + quadratic_term) // PARTS
     else:
-        moved = multiplier - multiplier * (first - min(second, first)) // PARTS
+        moved = multiplier - multiplier * (linear_term - min(quadratic_term, linear_term)) // PARTS
     return max(prices.minimum_multiplier, min(moved, prices.maximum_multiplier))
 
 

@@ -50,17 +50,17 @@ def distribute_fees(ctx: Context) -> None:
 
     If the author has no account, and its share is too small to create one, the treasury gets everything.
     """
-    share = compute_share(ctx.state, ctx.fees)
-    rest = ctx.fees - share
-    if balances.free(ctx.state, ctx.author) + rest < balances.existential_deposit(ctx.state):
-        share = ctx.fees
-        rest = 0
-    staking.count_block(ctx, rest)
+    treasury_amount = compute_share(ctx.state, ctx.fees)
+    author_amount = ctx.fees - treasury_amount
+    if balances.free(ctx.state, ctx.author) + author_amount < balances.existential_deposit(ctx.state):
+        treasury_amount = ctx.fees
+        author_amount = 0
+    staking.count_block(ctx, author_amount)
     if ctx.fees == 0:
         return
-    balances.credit(ctx, ACCOUNT, share)
-    balances.credit(ctx, ctx.author, rest)
-    ctx.deposit(FeesDistributed(author=ctx.author, author_amount=rest, treasury_amount=share))
+    balances.credit(ctx, ACCOUNT, treasury_amount)
+    balances.credit(ctx, ctx.author, author_amount)
+    ctx.deposit(FeesDistributed(author=ctx.author, author_amount=author_amount, treasury_amount=treasury_amount))
     ctx.fees = 0
 
 

@@ -98,7 +98,7 @@ def dispatch(ctx: Context, origin: bytes, definition: CallDefinition, args: Reco
 
 
 def _weigh_calls(state: State, args: BatchAll) -> int:
-    return GROWTH + sum(definition.compute_weight(state, one) for definition, one in args.resolved)
+    return GROWTH + sum(definition.compute_weight(state, call_args) for definition, call_args in args.resolved)
 
 
 def _weigh(args: BatchAll) -> int:
@@ -109,15 +109,17 @@ def _weigh(args: BatchAll) -> int:
 def batch_all(ctx: Context, origin: AccountId, args: BatchAll) -> None:
     """Make several calls atomically. A batch is never operational or free: whether a call is depends on the state that
     the calls before it leave."""
-    execute_batch(ctx, args, lambda definition, one: dispatch(ctx, origin, definition, one))
+    execute_batch(ctx, args, lambda definition, call_args: dispatch(ctx, origin, definition, call_args))
 
 
 def execute_batch(ctx: Context, args: BatchAll, run: Callable[[CallDefinition, Record], None]) -> None:
     """``run`` each call of a batch, within the weight that was paid for."""
-    left = _weigh_calls(ctx.state, args)
-    for index, (definition, one) in enumerate(args.resolved):
-        left -= definition.compute_weight(ctx.state, one)
-        if left < 0:
-            raise Overweight(f"{definition.pallet}.{definition.name} has become {-left} ns too heavy for its batch")
-        run(definition, one)
+    weight_left = _weigh_calls(ctx.state, args)
+    for index, (definition, call_args) in enumerate(args.resolved):
+        weight_left -= definition.compute_weight(ctx.state, call_args)
+        if weight_left < 0:
+            raise Overweight(
+                f"{definition.pallet}.{definition.name} has become {-weight_left} ns too heavy for its batch"
+            )
+        run(definition, call_args)
         ctx.deposit(ItemCompleted(index=index))

@@ -44,13 +44,13 @@ class Matmul(NamedTuple):
 def describe_matmul(checked: CheckedProgram, node: int) -> Matmul:
     """Return the sizes and views of a ``matmul`` or ``batch_matmul`` node."""
     record = checked.program.nodes[node]
-    given = record.attributes
+    attributes = record.attributes
     if record.op == "batch_matmul":
-        return Matmul(given[:5], (given[5:10], given[10:15]), bool(given[15]))
+        return Matmul(attributes[:5], (attributes[5:10], attributes[10:15]), bool(attributes[15]))
     rows, columns = checked.values[checked.node_starts[node]].shape
-    inner = checked.values[record.inputs[0]].shape[0 if given[0] else 1]
-    left = (1, rows) if given[0] else (inner, 1)
-    right = (1, inner) if given[1] else (columns, 1)
+    inner = checked.values[record.inputs[0]].shape[0 if attributes[0] else 1]
+    left = (1, rows) if attributes[0] else (inner, 1)
+    right = (1, inner) if attributes[1] else (columns, 1)
     return Matmul((1, 1, rows, columns, inner), ((0, 0, 0, *left), (0, 0, 0, *right)), False)
 
 

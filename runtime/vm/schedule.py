@@ -264,7 +264,7 @@ class _Builder:
         loops: list[tuple[int, tuple[int, int], dict[int, None]]] = []
         all_outputs = map(range, checked.node_starts, (*checked.node_starts[1:], len(source)))
         for index, (node, outputs) in enumerate(zip(checked.program.nodes, all_outputs, strict=True)):
-            place = len(units)
+            unit_index = len(units)
             if outputs[0] in blocked:
                 continue
             if not blocked.isdisjoint(node.inputs):
@@ -272,7 +272,7 @@ class _Builder:
                 visits -= len(members)
                 if visits < 0:
                     return False
-                place = self._join(loops, members, self._count_rows(index))
+                unit_index = self._join(loops, members, self._count_rows(index))
             elif node.op == "reshape" and self._is_canonical(node.inputs[0]):
                 source[outputs[0]] = source[node.inputs[0]]
                 continue
@@ -285,9 +285,9 @@ class _Builder:
                     continue
                 units.append(unit)
             for value in outputs:
-                self.maker[value] = place
-        for place, extent, members in loops:
-            units[place] = self._build_loop(tuple(sorted(members)), *extent)
+                self.maker[value] = unit_index
+        for unit_index, extent, members in loops:
+            units[unit_index] = self._build_loop(tuple(sorted(members)), *extent)
         return True
 
     def _is_canonical(self, value: int) -> bool:
@@ -326,11 +326,11 @@ class _Builder:
         """Add a sink to the last loop if they share a node and its operands are there by then, or else start a loop.
         Return the loop's unit."""
         if loops:
-            place, others_extent, others = loops[-1]
+            unit_index, others_extent, others = loops[-1]
             is_alike = extent == others_extent and any(node in others for node in members)
-            if is_alike and all(self.maker[value] < place for value in self._list_reads(members)):
+            if is_alike and all(self.maker[value] < unit_index for value in self._list_reads(members)):
                 others.update(members)
-                return place
+                return unit_index
         loops.append((len(self.units), extent, members))
         self.units.append(Unit(nodes=(), reads=(), writes=(), sizes=(), gas=0))  # `build_units` replaces it
         return len(self.units) - 1
@@ -348,9 +348,9 @@ class _Builder:
         for node in nodes:
             if checked.node_starts[node] not in self.blocked:
                 position = [value in self.blocked for value in checked.program.nodes[node].inputs].index(True)
-                part, apart = measure_scratch(checked, node, position, loop)
-                sizes += [part, apart]
-                launches += (2 * matrices * -(-rows // BLOCK) if part else 0) + bool(apart)
+                sum_bytes, heads_bytes = measure_scratch(checked, node, position, loop)
+                sizes += [sum_bytes, heads_bytes]
+                launches += (2 * matrices * -(-rows // BLOCK) if sum_bytes else 0) + bool(heads_bytes)
         gas = sum(checked.node_gas[node] * (matrices // own) for node, own in extents.items())
         return Unit(nodes, self._list_reads(nodes), writes, sizes, gas, launches, loop)
 
@@ -359,15 +359,15 @@ class _Builder:
     def build_schedule(self, kept_bytes: int) -> Schedule:
         program = self.checked.program
         held = self.held
-        turn = self._find_turn()
+        forward_units = self._find_turn()
         for unit in self.setup_units:
             self._call(unit)
         commits = self._begin_commits()
-        for unit in self.units[:turn]:
+        for unit in self.units[:forward_units]:
             self._call(unit)
-        for value in self._find_dropped(turn, kept_bytes):
+        for value in self._find_dropped(forward_units, kept_bytes):
             held[value] = -1
-        for unit in self.units[turn:]:
+        for unit in self.units[forward_units:]:
             for value in unit.reads:
                 if held[value] < 0:
                     self._recompute(value)
@@ -405,8 +405,8 @@ class _Builder:
                 if self.held[read] < 0 and self.maker[read] not in found:
                     found.add(self.maker[read])
                     pending.append(self.maker[read])
-        for place in sorted(found):
-            self._call(self.units[place])
+        for unit_index in sorted(found):
+            self._call(self.units[unit_index])
 
     def _find_turn(self) -> int:
         """Return the number of units of the forward pass: up to the metric ``loss``, or else the first metric."""
@@ -414,7 +414,7 @@ class _Builder:
         loss = metrics.get("loss", next(iter(metrics.values()), None))
         return 0 if loss is None else self.maker[self.source[loss]] + 1
 
-    def _find_dropped(self, turn: int, kept_bytes: int) -> list[int]:
+    def _find_dropped(self, forward_units: int, kept_bytes: int) -> list[int]:
         """Cut the forward pass into spans, and return the values that no later span reads.
 
         A span ends once its ``saved`` bytes, which the backward pass reads, and the bytes ``crossing`` its end satisfy
@@ -423,19 +423,24 @@ class _Builder:
         size = self.bytes
         maker = self.maker
         program = self.checked.program
-        needed = {value: None for unit in self.units[turn:] for value in unit.reads if 0 <= maker[value] < turn}
+        needed = {
+            value: None
+            for unit in self.units[forward_units:]
+            for value in unit.reads
+            if 0 <= maker[value] < forward_units
+        }
         total = sum([size[value] for value in needed])
         if total <= kept_bytes:
             return []
-        last = {value: place for place, unit in enumerate(self.units[:turn]) for value in unit.reads}
+        last = {value: unit_index for unit_index, unit in enumerate(self.units[:forward_units]) for value in unit.reads}
         leaving = {self.source[entry.value] for entry in (*program.state, *program.metrics)}
         dropped: list[int] = []
         span: list[int] = []
         live: dict[int, int] = {}
         saved = crossing = 0
-        for place, unit in enumerate(self.units[:turn]):
+        for unit_index, unit in enumerate(self.units[:forward_units]):
             for value in unit.reads:
-                if last[value] == place:
+                if last[value] == unit_index:
                     crossing -= live.pop(value, 0)
             for value in unit.writes:
                 span.append(value)
@@ -481,29 +486,29 @@ class _Builder:
 
     def _place(self, copies: dict[int, list[Call]], results: dict[int, int]) -> Schedule:
         """Give each buffer an offset in the arena, insert the copies, and return the schedule."""
-        rooms = [-(-size // ALIGNMENT) * ALIGNMENT for size in self.sizes]
+        aligned_sizes = [-(-size // ALIGNMENT) * ALIGNMENT for size in self.sizes]
         offsets = [0] * len(self.sizes)
         arena = Arena()
         constant = find_read_only(self.checked)
         for value in dict.fromkeys([*constant, *range(self.inputs)]):
-            offsets[value] = arena.take(rooms[value])
-        dying: list[list[int]] = [[] for _ in range(len(self.calls) + 1)]
-        for buffer in range(self.inputs, len(rooms)):
-            if rooms[buffer]:
-                dying[self.last[buffer]].append(buffer)
+            offsets[value] = arena.take(aligned_sizes[value])
+        freed_after: list[list[int]] = [[] for _ in range(len(self.calls) + 1)]
+        for buffer in range(self.inputs, len(aligned_sizes)):
+            if aligned_sizes[buffer]:
+                freed_after[self.last[buffer]].append(buffer)
         calls = copies.get(-1, [])
         for at, call in enumerate(self.calls):
             unit, _, first_buffer = call
             for buffer in range(first_buffer, first_buffer + len(unit.sizes)):
-                offsets[buffer] = arena.take(rooms[buffer]) if rooms[buffer] else arena.size
+                offsets[buffer] = arena.take(aligned_sizes[buffer]) if aligned_sizes[buffer] else arena.size
             calls.append(call)
             if at in copies:
                 calls += copies[at]
-            for buffer in dying[at]:
-                arena.give(offsets[buffer], rooms[buffer])
+            for buffer in freed_after[at]:
+                arena.give(offsets[buffer], aligned_sizes[buffer])
         gas = sum([call[0].gas for call in calls])
         launches = sum([call[0].launches for call in calls])
-        read_only = sum([rooms[value] for value in constant])
+        read_only = sum([aligned_sizes[value] for value in constant])
         setup = len(self.setup_units)
         return Schedule(
             calls=calls,

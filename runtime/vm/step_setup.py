@@ -35,13 +35,13 @@ def find_setup(checked: CheckedProgram, read_only: Collection[int]) -> Setup:
         return Setup([], [])
     frozen = set(read_only)
     needed = set[int]()
-    room = SETUP_BYTES
+    bytes_left = SETUP_BYTES
     for index, node in enumerate(program.nodes):
         if node.op in PREPARING and frozen.issuperset(node.inputs):
             frozen.update(checked.outputs(index))
         elif node.op == QUANTIZE and node.inputs[0] in frozen:
-            room -= sum([checked.values[value].bytes for value in checked.outputs(index)])
-            if room >= 0:
+            bytes_left -= sum([checked.values[value].bytes for value in checked.outputs(index)])
+            if bytes_left >= 0:
                 needed.add(checked.node_starts[index])
     nodes = list[int]()
     read = {entry.value for entry in (*program.state, *program.metrics)}

@@ -91,26 +91,26 @@ def perturb_program(training: CheckedProgram, precision: str) -> Program:
     )
     writer = _Writer([*program.inputs, Input(kind="noise", name="noise", dtype="u32", shape=(2,))])
     noise = writer.count - 1
-    moved = list(range(noise))
+    renumbered = list(range(noise))
     """The new number of every value."""
     rounded: dict[int, int] = {}
     """Every rounded operand, which is rounded once for all matmuls that read it, as hardware does."""
     for index, node in enumerate(program.nodes):
-        is_product = node.op in PRODUCTS
-        inputs = [moved[value] for value in node.inputs]
-        if is_product:
+        is_rounded = node.op in PRODUCTS
+        inputs = [renumbered[value] for value in node.inputs]
+        if is_rounded:
             for value in inputs:
                 if value not in rounded:
                     rounded[value] = writer.add("dither", (len(rounded), rounding.operands), (value, noise))
             inputs = [rounded[value] for value in inputs]
         outputs = len(training.application(index).outputs)
         first = writer.add(node.op, node.attributes, inputs, outputs)
-        moved += range(first, first + outputs)
-        if is_product and rounding.results is not None:
+        renumbered += range(first, first + outputs)
+        if is_rounded and rounding.results is not None:
             stream = (1 << 31) + index
-            moved[-1] = writer.add("dither", (stream, rounding.results), (first, noise))
-    state = [Named(name=entry.name, value=moved[entry.value]) for entry in program.state]
-    return writer.program(state, [Named(name=entry.name, value=moved[entry.value]) for entry in program.metrics])
+            renumbered[-1] = writer.add("dither", (stream, rounding.results), (first, noise))
+    state = [Named(name=entry.name, value=renumbered[entry.value]) for entry in program.state]
+    return writer.program(state, [Named(name=entry.name, value=renumbered[entry.value]) for entry in program.metrics])
 
 
 # -- Their comparison --------------------------------------------------------------------------------------------------
@@ -132,9 +132,9 @@ def distance_program(state: Sequence[StateEntry], replays: int) -> Program:
     """
     names = compared_states(replays)
     inputs = [
-        Input(kind="state", name=f"{of}/{name}", dtype=kind.dtype, shape=kind.shape)
+        Input(kind="state", name=f"{prefix}/{name}", dtype=kind.dtype, shape=kind.shape)
         for name, _, kind in state
-        for of in names
+        for prefix in names
     ]
     writer = _Writer(inputs)
     figures = []
@@ -197,8 +197,8 @@ def comparison_root(state: Sequence[StateEntry], tensors: Sequence[Sequence[Hash
     name."""
     names = compared_states(len(tensors) - 3)
     entries = [
-        (f"{of}/{name}", kind.dtype, kind.shape, root)
-        for of, roots in zip(names, tensors, strict=True)
+        (f"{prefix}/{name}", kind.dtype, kind.shape, root)
+        for prefix, roots in zip(names, tensors, strict=True)
         for (name, _, kind), root in zip(state, roots, strict=True)
     ]
     return state_tree(sorted(entries)).root
@@ -244,9 +244,9 @@ def magnitude_program(state: Sequence[StateEntry]) -> Program:
     """
     kinds = [(name, kind) for name, _, kind in state if kind.dtype == "f32"]
     writer = _Writer(
-        Input(kind="state", name=f"{of}/{name}", dtype=kind.dtype, shape=kind.shape)
+        Input(kind="state", name=f"{prefix}/{name}", dtype=kind.dtype, shape=kind.shape)
         for name, kind in kinds
-        for of in ("end", "start")
+        for prefix in ("end", "start")
     )
     squares = [_square_distance(writer, kind, 2 * at, 2 * at + 1) for at, (_, kind) in enumerate(kinds)]
     joined = _join(writer, squares or [writer.add("fill", (0, 1), ())])
@@ -263,8 +263,8 @@ def magnitude_claim(
     """Return the claim that a segment moved the state by ``magnitude``, f32 bits. ``program`` is the root of
     `magnitude_program`; ``start`` and ``end`` are the roots of the two states' tensors, by name."""
     named = [
-        (f"{of}/{name}", kind.dtype, kind.shape, root)
-        for of, roots in (("end", end), ("start", start))
+        (f"{prefix}/{name}", kind.dtype, kind.shape, root)
+        for prefix, roots in (("end", end), ("start", start))
         for (name, _, kind), root in zip(state, roots, strict=True)
         if kind.dtype == "f32"
     ]

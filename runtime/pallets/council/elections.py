@@ -61,13 +61,15 @@ def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
     if origin in candidates:
         raise AlreadyStanding("this account is already a council candidate")
     if len(candidates) >= MAXIMUM_CANDIDATES:
-        last = rank(ctx.state, [one for one in candidates if one not in MEMBERS.get(ctx.state)])[-1]
-        if support_of(ctx.state, last) >= support_of(ctx.state, origin):
-            least = support_of(ctx.state, last)
+        weakest = rank(ctx.state, [candidate for candidate in candidates if candidate not in MEMBERS.get(ctx.state)])[
+            -1
+        ]
+        if support_of(ctx.state, weakest) >= support_of(ctx.state, origin):
+            to_beat = support_of(ctx.state, weakest)
             raise TooLittleSupport(
-                f"all {len(candidates)} candidate slots are taken; get more than {least} units of support first"
+                f"all {len(candidates)} candidate slots are taken; get more than {to_beat} units of support first"
             )
-        _stop_standing(ctx, last)
+        _stop_standing(ctx, weakest)
     governance.set_lock(ctx, origin, CANDIDACY, governance.figures(ctx.state).candidacy_lock)
     CANDIDATES.put(ctx.state, (*CANDIDATES.get(ctx.state), origin))
     ctx.deposit(Stood(account=origin))
@@ -82,12 +84,12 @@ def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
     _stop_standing(ctx, origin)
     if origin not in members:
         return
-    left = tuple(member for member in members if member != origin)
+    remaining = tuple(member for member in members if member != origin)
     runners_up = RUNNERS_UP.get(ctx.state)
-    following = runners_up[:1]
-    MEMBERS.put(ctx.state, (*left, *following))
+    successors = runners_up[:1]
+    MEMBERS.put(ctx.state, (*remaining, *successors))
     RUNNERS_UP.put(ctx.state, runners_up[1:])
-    for account in following:
+    for account in successors:
         ctx.deposit(GapFilled(left=origin, account=account))
 
 
@@ -160,8 +162,8 @@ def _support(state: State, account: bytes, change: int) -> None:
 
 
 def _stop_standing(ctx: Context, account: bytes) -> None:
-    CANDIDATES.put(ctx.state, tuple(one for one in CANDIDATES.get(ctx.state) if one != account))
-    RUNNERS_UP.put(ctx.state, tuple(one for one in RUNNERS_UP.get(ctx.state) if one != account))
+    CANDIDATES.put(ctx.state, tuple(candidate for candidate in CANDIDATES.get(ctx.state) if candidate != account))
+    RUNNERS_UP.put(ctx.state, tuple(candidate for candidate in RUNNERS_UP.get(ctx.state) if candidate != account))
     governance.set_lock(ctx, account, CANDIDACY, 0)
     ctx.deposit(Retired(account=account))
 
@@ -175,15 +177,15 @@ def hold_election(ctx: Context) -> None:
     state = ctx.state
     if ctx.clock < TERM_END.get(state):
         return
-    figures = governance.figures(state)
+    parameters = governance.figures(state)
     candidates = CANDIDATES.get(state)
     ctx.consume(CALLS["council.election.candidate"] * len(candidates))
     ranked = tuple(supported(state, candidates))
-    members = ranked[: figures.seats]
-    RUNNERS_UP.put(state, ranked[figures.seats :])
-    until = ctx.clock + (figures.term_blocks if members else min(figures.launch_blocks, figures.term_blocks))
+    members = ranked[: parameters.seats]
+    RUNNERS_UP.put(state, ranked[parameters.seats :])
+    until = ctx.clock + (parameters.term_blocks if members else min(parameters.launch_blocks, parameters.term_blocks))
     TERM_END.put(state, until)
-    SEATS.put(state, figures.seats)
+    SEATS.put(state, parameters.seats)
     if members or MEMBERS.get(state):
         MEMBERS.put(state, members)
         ctx.deposit(CouncilElected(members=members, until=until))
@@ -194,9 +196,9 @@ def reduce_ballots(ctx: Context) -> None:
     """Reduce the ballots of accounts that lost pledged tokens: whoever has those now may vote with them."""
     for who in ctx.unbacked:
         ballot = BALLOTS.get(ctx.state, who)
-        left = governance.backing(ctx.state, who)
-        if ballot is not None and ballot.amount > left:
-            _put_ballot(ctx.state, who, Ballot(names=ballot.names, amount=left))
+        backing = governance.backing(ctx.state, who)
+        if ballot is not None and ballot.amount > backing:
+            _put_ballot(ctx.state, who, Ballot(names=ballot.names, amount=backing))
 
 
 @PALLET.genesis
@@ -210,11 +212,11 @@ def build(state: State, config: dict[str, Any]) -> None:
 def begin(state: State) -> None:
     """Schedule the first election: after a full term if the genesis names a council, otherwise after a launch
     period."""
-    figures = governance.figures(state)
-    named = len(MEMBERS.get(state))
-    SEATS.put(state, named or figures.seats)
-    first = figures.term_blocks if named else min(figures.launch_blocks, figures.term_blocks)
-    TERM_END.put(state, system.CLOCK.get(state) + first)
+    parameters = governance.figures(state)
+    genesis_members = len(MEMBERS.get(state))
+    SEATS.put(state, genesis_members or parameters.seats)
+    first_term = parameters.term_blocks if genesis_members else min(parameters.launch_blocks, parameters.term_blocks)
+    TERM_END.put(state, system.CLOCK.get(state) + first_term)
 
 
 @PALLET.on_upgrade(4)
@@ -226,7 +228,10 @@ def split_ballots(state: State) -> None:
             _support(state, name, weight_per_name(ballot) - ballot.amount)
     members = MEMBERS.get(state)
     if members:
-        RUNNERS_UP.put(state, tuple(supported(state, (one for one in CANDIDATES.get(state) if one not in members))))
+        RUNNERS_UP.put(
+            state,
+            tuple(supported(state, (candidate for candidate in CANDIDATES.get(state) if candidate not in members))),
+        )
 
 
 @PALLET.check

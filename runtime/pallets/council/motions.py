@@ -113,15 +113,15 @@ def _make_room(ctx: Context, mover: bytes) -> None:
     motions = dict(MOTIONS.items(ctx.state))
     members = MEMBERS.get(ctx.state)
     movers = [motion.mover for motion in motions.values()]
-    own = movers.count(mover)
-    if own < MOTIONS_OF_ONE and len(motions) < MAXIMUM_MOTIONS:
+    own_motions = movers.count(mover)
+    if own_motions < MOTIONS_OF_ONE and len(motions) < MAXIMUM_MOTIONS:
         return
     counts = {one: movers.count(one) if one in members else MAXIMUM_MOTIONS for one in movers}
     # Among the motions of the movers with the most, the one with the fewest ayes gives way, and then the newest.
     number = max(motions, key=lambda one: (counts[motions[one].mover], -len(motions[one].ayes), one))
-    if own >= MOTIONS_OF_ONE or counts[motions[number].mover] <= own + 1:
+    if own_motions >= MOTIONS_OF_ONE or counts[motions[number].mover] <= own_motions + 1:
         raise TooManyMotions(
-            f"{len(movers)} motions are open, {own} of them from this member; wait until some are closed"
+            f"{len(movers)} motions are open, {own_motions} of them from this member; wait until some are closed"
         )
     _end(ctx, number, motions[number], "dropped")
 

@@ -91,16 +91,16 @@ def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
     """Propose a decision for a public referendum. If the queue is full, this replaces a proposal with less backing."""
     require_possible(ctx, args.decision)
     state = ctx.state
-    least = governance.figures(ctx.state).proposal_deposit
-    if args.deposit < least:
-        raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {least} units")
+    minimum = governance.figures(ctx.state).proposal_deposit
+    if args.deposit < minimum:
+        raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {minimum} units")
     if len(WAITING.get(state)) >= MAXIMUM_PROPOSALS:
-        last, weakest = ranked_proposals(state)[-1]
+        weakest_number, weakest = ranked_proposals(state)[-1]
         if money_behind(weakest) >= args.deposit:
             raise DepositTooSmall(
                 f"the queue is full with {MAXIMUM_PROPOSALS} proposals; deposit more than {money_behind(weakest)} units"
             )
-        end_proposal(ctx, last, weakest, None)
+        end_proposal(ctx, weakest_number, weakest, None)
     number = PROPOSAL_COUNT.get(state)
     balances.hold(ctx, origin, proposal_reason(number), args.deposit)
     PROPOSAL_COUNT.put(state, number + 1)

@@ -61,27 +61,29 @@ def require_possible(ctx: Context, decision: Decision) -> None:
 
 def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
     """Raise `BadRules` unless this runtime upgrade, or rehearsal of one, can be scheduled."""
-    following = system.RUNTIME_VERSION.get(ctx.state) + 1
+    next_version = system.RUNTIME_VERSION.get(ctx.state) + 1
     is_rehearsal = decision.version == system.REHEARSAL and system.allows_rehearsal(ctx.state)
-    if not (is_rehearsal or decision.version == following) or decision.height > ctx.number + MAXIMUM_AHEAD:
+    if not (is_rehearsal or decision.version == next_version) or decision.height > ctx.number + MAXIMUM_AHEAD:
         raise BadRules(
             f"cannot schedule runtime version {decision.version} at block {decision.height}: the next version is "
-            f"{following}, and the latest possible block is {ctx.number + MAXIMUM_AHEAD}"
+            f"{next_version}, and the latest possible block is {ctx.number + MAXIMUM_AHEAD}"
         )
-    if is_rehearsal and system.UPGRADE.get(ctx.state).version == following:
-        raise BadRules(f"a rehearsal would replace the scheduled upgrade to runtime version {following}")
+    if is_rehearsal and system.UPGRADE.get(ctx.state).version == next_version:
+        raise BadRules(f"a rehearsal would replace the scheduled upgrade to runtime version {next_version}")
     if system.has_one_author(ctx.state) and not is_rehearsal:
         raise BadRules(
-            f"cannot vote for runtime version {following}: this chain has one author, whose release may lack it"
+            f"cannot vote for runtime version {next_version}: this chain has one author, whose release may lack it"
         )
 
 
 def _require_open(state: State, decision: CancelReferendum) -> Referendum:
     """Return the referendum to cancel. Raises `UnknownReferendum` unless it is running or awaits enactment."""
-    found = REFERENDA.get(state, decision.referendum)
-    if found is None or found.status not in (VOTING, PASSED):
-        raise UnknownReferendum(f"referendum {decision.referendum} is {'unknown' if found is None else found.status}")
-    return found
+    referendum = REFERENDA.get(state, decision.referendum)
+    if referendum is None or referendum.status not in (VOTING, PASSED):
+        raise UnknownReferendum(
+            f"referendum {decision.referendum} is {'unknown' if referendum is None else referendum.status}"
+        )
+    return referendum
 
 
 def enact(ctx: Context, decision: Decision) -> None:
@@ -94,8 +96,8 @@ def enact(ctx: Context, decision: Decision) -> None:
         height = max(decision.height, ctx.number + notice)  # nodes can warn for a session at least
         system.UPGRADE.put(ctx.state, system.Upgrade(version=decision.version, height=height))
     elif isinstance(decision, CancelReferendum):
-        found = _require_open(ctx.state, decision)
-        end_referendum(ctx.state, decision.referendum, found, CANCELLED)
+        referendum = _require_open(ctx.state, decision)
+        end_referendum(ctx.state, decision.referendum, referendum, CANCELLED)
         ctx.deposit(ReferendumCancelled(referendum=decision.referendum))
     else:
         payments.approve(ctx, decision)

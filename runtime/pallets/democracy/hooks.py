@@ -44,8 +44,8 @@ def money_behind(proposal: Proposal) -> int:
 
 def ranked_proposals(state: State) -> list[tuple[int, Proposal]]:
     """Return the queued proposals, best-backed first, and then oldest first."""
-    found = ((number, PROPOSALS.get(state, number)) for number in WAITING.get(state))
-    waiting = [(number, proposal) for number, proposal in found if proposal is not None]
+    stored = ((number, PROPOSALS.get(state, number)) for number in WAITING.get(state))
+    waiting = [(number, proposal) for number, proposal in stored if proposal is not None]
     return sorted(waiting, key=lambda item: (-money_behind(item[1]), item[0]))
 
 
@@ -93,33 +93,33 @@ def process_dues(ctx: Context) -> None:
     """Close the referenda whose voting period has ended, and enact those whose delay has."""
     for due in DUES.drain(ctx, DUES_PER_BLOCK, DUES_PER_BLOCK * CALLS["democracy.due"]):
         ctx.consume(CALLS["democracy.due"])
-        found = REFERENDA.get(ctx.state, due.referendum)
-        if found is None or found.status != due.status:
+        referendum = REFERENDA.get(ctx.state, due.referendum)
+        if referendum is None or referendum.status != due.status:
             continue
-        if found.status == VOTING:
-            _end(ctx, due.referendum, found)
+        if referendum.status == VOTING:
+            _end(ctx, due.referendum, referendum)
         else:
-            _enact(ctx, due.referendum, found)
+            _enact(ctx, due.referendum, referendum)
 
 
-def _end(ctx: Context, number: int, found: Referendum) -> None:
+def _end(ctx: Context, number: int, referendum: Referendum) -> None:
     """Tally a referendum, and schedule its enactment if it has passed."""
-    carried = is_carried(found.threshold, found.ayes, found.nays, balances.ISSUANCE.get(ctx.state))
-    end_referendum(ctx.state, number, found, PASSED if carried else REJECTED)
-    effective = found.end + found.delay if carried else 0
+    carried = is_carried(referendum.threshold, referendum.ayes, referendum.nays, balances.ISSUANCE.get(ctx.state))
+    end_referendum(ctx.state, number, referendum, PASSED if carried else REJECTED)
+    effective = referendum.end + referendum.delay if carried else 0
     if carried:
         DUES.schedule(ctx.state, effective, Due(referendum=number, status=PASSED))
     ctx.deposit(ReferendumEnded(referendum=number, carried=carried, effective=effective))
 
 
-def _enact(ctx: Context, number: int, found: Referendum) -> None:
+def _enact(ctx: Context, number: int, referendum: Referendum) -> None:
     """Enact a passed referendum, or emit the error that prevents it."""
-    REFERENDA.put(ctx.state, number, replace(found, status=ENACTED))
+    REFERENDA.put(ctx.state, number, replace(referendum, status=ENACTED))
     try:
         with ctx.transaction():
-            enact(ctx, found.decision)
+            enact(ctx, referendum.decision)
     except DispatchError as error:
-        REFERENDA.put(ctx.state, number, replace(found, status=FAILED))
+        REFERENDA.put(ctx.state, number, replace(referendum, status=FAILED))
         ctx.deposit(EnactmentFailed(referendum=number, pallet=error.pallet, code=error.code))
     else:
         ctx.deposit(ReferendumEnacted(referendum=number))
@@ -139,8 +139,8 @@ def check_flow(state: State) -> None:
     if len(WAITING.get(state)) != len(list(PROPOSALS.keys(state))):
         raise InvariantBroken("a proposal is missing from the queue")
     pending = {(due.referendum, due.status) for _, due in DUES.pending(state)}
-    for number, found in REFERENDA.items(state):
-        if found.status in (VOTING, PASSED) and (number, found.status) not in pending:
-            raise InvariantBroken(f"referendum {number} has no scheduled deadline: {found}")
-        if (found.status == VOTING) != (number in RUNNING.get(state)):
-            raise InvariantBroken(f"referendum {number} is {found.status}")
+    for number, referendum in REFERENDA.items(state):
+        if referendum.status in (VOTING, PASSED) and (number, referendum.status) not in pending:
+            raise InvariantBroken(f"referendum {number} has no scheduled deadline: {referendum}")
+        if (referendum.status == VOTING) != (number in RUNNING.get(state)):
+            raise InvariantBroken(f"referendum {number} is {referendum.status}")

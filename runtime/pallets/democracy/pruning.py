@@ -20,8 +20,8 @@ OLDEST = PALLET.value("oldest", U63, 0)
 def forget_referendum(ctx: Context) -> None:
     """Prune the oldest referendum if it is due. A running referendum delays those after it."""
     number = OLDEST.get(ctx.state)
-    found = REFERENDA.get(ctx.state, number)
-    if found is not None and found.status not in (VOTING, PASSED) and ctx.clock >= kept_until(found):
+    referendum = REFERENDA.get(ctx.state, number)
+    if referendum is not None and referendum.status not in (VOTING, PASSED) and ctx.clock >= kept_until(referendum):
         ctx.consume(CALLS["democracy.due"])
         REFERENDA.delete(ctx.state, number)
         OLDEST.put(ctx.state, number + 1)

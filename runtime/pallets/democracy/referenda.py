@@ -30,27 +30,27 @@ def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: s
     """Start a referendum and return its number. Some slots are reserved for public proposals. Raises
     `TooManyReferenda`."""
     state = ctx.state
-    figures = governance.figures(ctx.state)
+    parameters = governance.figures(ctx.state)
     running = RUNNING.get(ctx.state)
     if len(running) >= (MAXIMUM_OF_COUNCIL if origin == "council" else MAXIMUM_REFERENDA):
         raise TooManyReferenda(f"{len(running)} referenda are running; wait until one of them ends")
     number = REFERENDUM_COUNT.get(state)
-    end = ctx.clock + (figures.urgent_blocks if is_urgent else figures.voting_blocks)
-    found = Referendum(
+    end = ctx.clock + (parameters.urgent_blocks if is_urgent else parameters.voting_blocks)
+    referendum = Referendum(
         decision=decision,
         threshold=threshold,
         origin=origin,
         status=VOTING,
         begun=ctx.clock,
         end=end,
-        delay=figures.urgent_blocks if is_urgent else figures.enactment_blocks,
-        period=figures.enactment_blocks,
+        delay=parameters.urgent_blocks if is_urgent else parameters.enactment_blocks,
+        period=parameters.enactment_blocks,
         ayes=NOTHING,
         nays=NOTHING,
         electorate=0,
     )
     REFERENDUM_COUNT.put(state, number + 1)
-    REFERENDA.put(state, number, found)
+    REFERENDA.put(state, number, referendum)
     RUNNING.put(state, (*running, number))
     DUES.schedule(state, end, Due(referendum=number, status=VOTING))
     ctx.deposit(ReferendumBegan(referendum=number, threshold=threshold, origin=origin, end=end))
@@ -66,19 +66,19 @@ def end_referendum(state: State, number: int, found: Referendum, status: str) ->
 def require_running(ctx: Context, number: int) -> Referendum:
     """Return a referendum that is open for voting, as it is until the block that ends it. Raises
     `UnknownReferendum`."""
-    found = REFERENDA.get(ctx.state, number)
-    if found is None or found.status != VOTING:
-        begun = f"it is {found.status}" if found else "it has not started"
-        raise UnknownReferendum(f"referendum {number} is not open for voting: {begun}")
-    return found
+    referendum = REFERENDA.get(ctx.state, number)
+    if referendum is None or referendum.status != VOTING:
+        reason = f"it is {referendum.status}" if referendum else "it has not started"
+        raise UnknownReferendum(f"referendum {number} is not open for voting: {reason}")
+    return referendum
 
 
 def count_stakes(state: State, number: int, aye: bool, stakes: Sequence[int], sign: int = 1) -> None:
     """Add stakes to one side of a vote, or with ``sign`` -1 take them away."""
-    found = REFERENDA.get(state, number)
-    assert found is not None
+    referendum = REFERENDA.get(state, number)
+    assert referendum is not None
     if aye:
-        found = replace(found, ayes=add(found.ayes, stakes, sign))
+        referendum = replace(referendum, ayes=add(referendum.ayes, stakes, sign))
     else:
-        found = replace(found, nays=add(found.nays, stakes, sign))
-    REFERENDA.put(state, number, found)
+        referendum = replace(referendum, nays=add(referendum.nays, stakes, sign))
+    REFERENDA.put(state, number, referendum)

@@ -50,20 +50,20 @@ def count(stakes: Sequence[int]) -> int:
 
 def is_carried(threshold: str, ayes: Sequence[int], nays: Sequence[int], electorate: int) -> bool:
     """Return whether a vote is carried as it stands. ``electorate`` is all tokens, in units."""
-    pros = count(ayes)
-    cons = count(nays)
+    aye_votes = count(ayes)
+    nay_votes = count(nays)
     turnout = sum(ayes) + sum(nays)
     if threshold == MAJORITY:
-        return pros > cons
+        return aye_votes > nay_votes
     if threshold == APPROVE:
-        return pros * pros * turnout > cons * cons * electorate
-    return cons == 0 or pros * pros * electorate > cons * cons * turnout
+        return aye_votes * aye_votes * turnout > nay_votes * nay_votes * electorate
+    return nay_votes == 0 or aye_votes * aye_votes * electorate > nay_votes * nay_votes * turnout
 
 
 def needed_share(threshold: str, turnout: int, electorate: int) -> int:
     """Return the share of ayes needed at a turnout, in parts per 10^9. For display only: `is_carried` decides."""
     if threshold == MAJORITY or not turnout:
         return {MAJORITY: PARTS // 2, APPROVE: PARTS, OBJECT: 0}[threshold]
-    voting = isqrt(turnout * PARTS * PARTS)
-    all_ = isqrt(electorate * PARTS * PARTS)
-    return PARTS * (all_ if threshold == APPROVE else voting) // (all_ + voting)
+    sqrt_turnout = isqrt(turnout * PARTS * PARTS)
+    sqrt_electorate = isqrt(electorate * PARTS * PARTS)
+    return PARTS * (sqrt_electorate if threshold == APPROVE else sqrt_turnout) // (sqrt_electorate + sqrt_turnout)

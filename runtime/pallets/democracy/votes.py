@@ -97,18 +97,18 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
 def settle(ctx: Context, who: bytes) -> Voter:
     """Remove an account's votes in finished referenda. Winning votes with conviction keep their lock."""
     voter = voter_of(ctx.state, who)
-    left = []
+    running_votes = []
     for vote in voter.votes:
-        found = REFERENDA.get(ctx.state, vote.referendum)
-        if found is None:
+        referendum = REFERENDA.get(ctx.state, vote.referendum)
+        if referendum is None:
             continue  # a referendum is pruned only after its longest conviction has expired
-        if found.status == VOTING:
-            left.append(vote)
-        elif free_from(found, vote) > ctx.clock:
-            governance.serve(ctx, who, vote.amount, free_from(found, vote))
-    if len(left) == len(voter.votes):
+        if referendum.status == VOTING:
+            running_votes.append(vote)
+        elif free_from(referendum, vote) > ctx.clock:
+            governance.serve(ctx, who, vote.amount, free_from(referendum, vote))
+    if len(running_votes) == len(voter.votes):
         return voter
-    return _put_votes(ctx, who, voter, tuple(left))
+    return _put_votes(ctx, who, voter, tuple(running_votes))
 
 
 def free_from(found: Referendum, vote: Cast) -> int:
@@ -168,19 +168,19 @@ def reduce_votes(ctx: Context) -> None:
     state = ctx.state
     for who in ctx.unbacked:
         voter = voter_of(state, who)
-        left = governance.backing(state, who)
+        backing = governance.backing(state, who)
         running = RUNNING.get(state)
         for vote in voter.votes:
-            if vote.amount > left and vote.referendum in running:
-                lost = stakes_of(vote.amount - left, vote.conviction)
-                if not left:  # the whole vote goes, and with it the tokens delegated to the voter
+            if vote.amount > backing and vote.referendum in running:
+                lost = stakes_of(vote.amount - backing, vote.conviction)
+                if not backing:  # the whole vote goes, and with it the tokens delegated to the voter
                     lost = add(lost, voter.trusted)
                 count_stakes(state, vote.referendum, vote.aye, lost, -1)
-        if voter.amount > left:
-            _trust(state, voter.delegate, stakes_of(voter.amount - left, voter.conviction), -1)
-        votes = tuple(replace(vote, amount=min(vote.amount, left)) for vote in voter.votes)
-        reduced = replace(voter, votes=votes, amount=min(voter.amount, left))
-        put_voter(state, who, reduced if left else replace(NOBODY, trusted=voter.trusted))
+        if voter.amount > backing:
+            _trust(state, voter.delegate, stakes_of(voter.amount - backing, voter.conviction), -1)
+        votes = tuple(replace(vote, amount=min(vote.amount, backing)) for vote in voter.votes)
+        reduced = replace(voter, votes=votes, amount=min(voter.amount, backing))
+        put_voter(state, who, reduced if backing else replace(NOBODY, trusted=voter.trusted))
 
 
 @PALLET.check
@@ -208,6 +208,6 @@ def check(state: State) -> None:
     if trusted:
         raise InvariantBroken(f"{len(trusted)} delegates are unknown")
     for number, (nays, ayes) in counted.items():
-        found = REFERENDA.get(state, number)
-        if found is None or found.status != VOTING or (found.ayes, found.nays) != (ayes, nays):
-            raise InvariantBroken(f"the tally of referendum {number} does not match its votes: {found}")
+        referendum = REFERENDA.get(state, number)
+        if referendum is None or referendum.status != VOTING or (referendum.ayes, referendum.nays) != (ayes, nays):
+            raise InvariantBroken(f"the tally of referendum {number} does not match its votes: {referendum}")

@@ -51,17 +51,17 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
         raise BadPossession("the proof is not the session key's signature of this account and chain")
     if args.key == NO_KEY or KEY_OWNERS.contains(state, args.key):
         raise KeyTaken(f"the session key {args.key.hex()} is already registered")
-    known = KEYS.get(state, origin)
+    keys = KEYS.get(state, origin)
     effective = INDEX.get(state) + KEY_DELAY
     old = NO_KEY
-    if known is not None:
-        settled = known.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
+    if keys is not None:
+        settled = keys.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
         if settled:
-            old = known.key
-            KEY_OWNERS.delete(state, known.old)
+            old = keys.key
+            KEY_OWNERS.delete(state, keys.old)
         else:
-            old = known.old
-            KEY_OWNERS.delete(state, known.key)
+            old = keys.old
+            KEY_OWNERS.delete(state, keys.key)
     KEYS.put(state, origin, Keys(old=old, key=args.key, effective=effective))
     KEY_OWNERS.put(state, args.key, origin)
     ctx.deposit(KeysSet(account=origin, key=args.key, effective=effective))
@@ -70,14 +70,14 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
 @PALLET.call(weight=CALLS["session.purge_keys"])
 def purge_keys(ctx: Context, origin: AccountId, args: PurgeKeys) -> None:
     """Remove the caller's session keys, once it has left the active and the queued validator set."""
-    known = KEYS.get(ctx.state, origin)
-    if known is None:
+    keys = KEYS.get(ctx.state, origin)
+    if keys is None:
         raise NoKeys("this account has no session key")
     if any(member.account == origin for member in (*MEMBERS.get(ctx.state), *QUEUED.get(ctx.state))):
         raise StillValidating("this account is in the active or the queued validator set")
     KEYS.delete(ctx.state, origin)
     KNOWN_RULES.delete(ctx.state, origin)
-    for key in (known.old, known.key):
+    for key in (keys.old, keys.key):
         KEY_OWNERS.delete(ctx.state, key)
     ctx.deposit(KeysPurged(account=origin))
 

@@ -91,10 +91,10 @@ def key_at(state: State, account: bytes, index: int) -> bytes | None:
 
 def refresh(state: State, members: Sequence[Member]) -> tuple[Member, ...]:
     """Return the members with their keys for the next session, dropping those without one, unless none would remain."""
-    following = INDEX.get(state) + 1
+    next_index = INDEX.get(state) + 1
     fresh = []
     for member in members:
-        key = key_at(state, member.account, following)
+        key = key_at(state, member.account, next_index)
         if key is not None:
             fresh.append(Member(account=member.account, key=key, weight=member.weight))
     return tuple(fresh or members)
@@ -116,9 +116,9 @@ def announce(state: State, members: tuple[Member, ...]) -> None:
 def disable(ctx: Context, account: bytes) -> None:
     """Leave a member out of the coming sessions until it is elected again, as long as anyone else is left."""
     queued = QUEUED.get(ctx.state)
-    left = tuple(member for member in queued if member.account != account)
-    if left and left != queued:
-        QUEUED.put(ctx.state, left)
+    remaining = tuple(member for member in queued if member.account != account)
+    if remaining and remaining != queued:
+        QUEUED.put(ctx.state, remaining)
         ctx.deposit(Disabled(account=account))
 
 

@@ -71,21 +71,21 @@ def begin_block(ctx: Context) -> None:
 def _rotate(ctx: Context) -> None:
     """Start the next session: with the queued members if the set may change, otherwise with the current ones."""
     state = ctx.state
-    last = current(ctx.state)
+    previous = current(ctx.state)
     members = upcoming(state)
     elected = may_change(state) and ELECTED.get(state)
     # An election makes a new set even of the same members, so that a set's votes belong to one era.
     changed = elected or members != MEMBERS.get(state)
-    index = last.index + 1
+    index = previous.index + 1
     count, total, root = commit_members(members)
     session = Session(
         index=index,
-        after_epoch=last.epoch,
+        after_epoch=previous.epoch,
         epoch=epoch_of(state, ctx.slot),
-        era=last.era + int(elected),
-        era_first=index if elected else last.era_first,
-        set_id=last.set_id + int(changed),
-        set_first=index if changed else last.set_first,
+        era=previous.era + int(elected),
+        era_first=index if elected else previous.era_first,
+        set_id=previous.set_id + int(changed),
+        set_first=index if changed else previous.set_first,
         started=ctx.number,
         count=count,
         total=total,
@@ -111,8 +111,8 @@ def _prune(state: State) -> None:
     """Delete the oldest sessions whose offences can no longer be reported."""
     oldest = OLDEST.get(state)
     for index in range(oldest, oldest + PRUNED_AT_ONCE):
-        known = SESSIONS.get(state, index)
-        if known is None or is_punishable(state, known):
+        session = SESSIONS.get(state, index)
+        if session is None or is_punishable(state, session):
             break
         SESSIONS.delete(state, index)
         OLDEST.put(state, index + 1)

@@ -74,10 +74,10 @@ class Chill(Record):
 def bond(ctx: Context, origin: AccountId, args: Bond) -> None:
     """Bond a first stake."""
     session.require_sessions(ctx.state)
-    known = LEDGERS.get(ctx.state, origin)
-    if known is not None:
+    ledger = LEDGERS.get(ctx.state, origin)
+    if ledger is not None:
         raise AlreadyBonded(
-            f"this account already has a stake of {known.stake} units and {len(known.chunks)} unbonding chunks"
+            f"this account already has a stake of {ledger.stake} units and {len(ledger.chunks)} unbonding chunks"
         )
     add_stake(ctx, origin, Ledger(stake=0, chunks=(), slashed=0), args.amount)
 
@@ -121,13 +121,13 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
     ledger = require_ledger(ctx.state, origin)
     era = session.current(ctx.state).era
     ready = sum(chunk.amount for chunk in ledger.chunks if chunk.release <= era)
-    left = tuple(chunk for chunk in ledger.chunks if chunk.release > era)
+    unbonding = tuple(chunk for chunk in ledger.chunks if chunk.release > era)
     # A ledger that slashes have emptied has nothing to withdraw, but can still be removed.
-    if len(left) == len(ledger.chunks) and (left or ledger.stake):
-        raise NothingToWithdraw(f"{len(left)} chunks are still unbonding in era {era}")
+    if len(unbonding) == len(ledger.chunks) and (unbonding or ledger.stake):
+        raise NothingToWithdraw(f"{len(unbonding)} chunks are still unbonding in era {era}")
     balances.release(ctx, origin, REASON, ready)
-    if left or ledger.stake:
-        LEDGERS.put(ctx.state, origin, replace(ledger, chunks=left))
+    if unbonding or ledger.stake:
+        LEDGERS.put(ctx.state, origin, replace(ledger, chunks=unbonding))
     else:
         LEDGERS.delete(ctx.state, origin)
     ctx.deposit(Withdrawn(account=origin, amount=ready))

@@ -18,11 +18,11 @@ def hold_election(ctx: Context) -> None:
     state = ctx.state
     if not session.has_begun(ctx) or not session.is_election_due(state):
         return
-    following = session.INDEX.get(state) + 1
+    next_index = session.INDEX.get(state) + 1
     stakes = []
     keys = {}
     for account, stake in candidate_stakes(state):
-        key = session.key_at(state, account, following)
+        key = session.key_at(state, account, next_index)
         if key is not None:
             stakes.append((account, stake))
             keys[account] = key
