@@ -11,7 +11,7 @@ Storage:
 - The network: `CHAIN_ID`, `GENESIS_HASH`, `PARAMETERS`, `AUTHORITIES`.
 - The runtime: `RUNTIME_VERSION`, and the scheduled `UPGRADE`.
 - The blocks: the three heights, `CLOCK_LIMIT`, the history `LINKS`, and the last block's `EVENTS`.
-- `NONCES`. The module `nonces` prunes them, with ``first_nonce`` and the queue ``closed``.
+- `NONCES`. The module `nonces` prunes them, with `nonces.FIRST`, `nonces.CLOSED` and `nonces.OLD`.
 
 Calls: `remark`, and the inherent `note_finalized`.
 
