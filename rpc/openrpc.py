@@ -9,6 +9,7 @@ from typing import Any, get_args, get_origin, is_typeddict
 from solvent.rpc.param_types import ParamType
 from solvent.rpc.schemas import Components, describe_type, fields_of, is_required
 from solvent.rpc.table import Method, MethodTable
+from solvent.rpc.views.record_docs import list_fields
 
 GROUPS = {
     "system": "System",
@@ -170,7 +171,7 @@ def _shape(name: str, kind: Any) -> list[str]:
     about = inspect.cleandoc(cls.__doc__ or "")
     lines = [f"### {name}", "", *([about, ""] if about else [])]
     if not is_typeddict(cls):
-        return [*lines, ", ".join(f"`{field}`" for field in cls.__struct_fields__)]
+        return [*lines, *list_fields(cls)]
     fields = [
         f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
         for field, field_type in fields_of(kind).items()

@@ -27,12 +27,12 @@ AssuranceJson = Annotated[ObjectJson, Rendered(Assurance)]
 
 
 class Estimate(tasks.Estimate):
-    __doc__ = f"""{tasks.Estimate.__doc__}
-    ``assurance`` is what the price buys. ``audit`` is who could be drawn now to audit the task; null once it is
-    submitted, and on a runtime that cannot tell."""
+    __doc__ = tasks.Estimate.__doc__
 
     assurance: Assurance
+    """What the price buys."""
     audit: PoolEstimate | None
+    """Who could be drawn now to audit the task; null once it is submitted, and on a runtime that cannot tell."""
 
 
 EstimateJson = Annotated[ObjectJson, Rendered(Estimate)]

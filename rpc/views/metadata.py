@@ -16,6 +16,7 @@ from solvent.rpc.answers.node import (
     StorageJson,
 )
 from solvent.rpc.views.encodings import describe_encoding
+from solvent.rpc.views.record_docs import list_fields
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.runtime import registry
 from solvent.runtime.codec import Record
@@ -50,7 +51,7 @@ def _pallet(pallet: Pallet, parameters: Parameters) -> PalletJson:
         "storage": [_storage(pallet.name, name, item) for name, item in pallet.storage.items()],
         "calls": [_call(definition) for definition in pallet.calls.values()],
         "inherents": [_call(definition) for definition in pallet.inherents.values()],
-        "events": [_record(name, kind) for name, kind in pallet.events.items()],
+        "events": [_event(name, kind) for name, kind in pallet.events.items()],
         "errors": [{"name": name, "docs": inspect.getdoc(kind) or ""} for name, kind in pallet.errors.items()],
         "constants": _constants(parameters) if pallet is system.PALLET else [],
     }
@@ -81,15 +82,20 @@ def _storage(pallet: str, name: str, item: Any) -> StorageJson:
 
 def _call(definition: CallDefinition) -> RecordJson:
     documentation = inspect.getdoc(definition.handler) or ""
-    return {**_record(definition.name, definition.arguments), "docs": documentation}
+    return _record(definition.name, definition.arguments, documentation)
 
 
-def _record(name: str, kind: type[Record]) -> RecordJson:
+def _event(name: str, kind: type[Record]) -> RecordJson:
+    lines = [inspect.getdoc(kind) or "", "", *list_fields(kind)]
+    return _record(name, kind, "\n".join(lines).rstrip())
+
+
+def _record(name: str, kind: type[Record], documentation: str) -> RecordJson:
     annotations = vars(kind).get("__annotations__", {})
     fields: list[FieldJson] = [
         {"name": field, "type": _kind(annotations.get(field, "bytes"))} for field in kind.__struct_fields__
     ]
-    return {"name": name, "fields": fields, "docs": inspect.getdoc(kind) or "", "encoding": describe_encoding(kind)}
+    return {"name": name, "fields": fields, "docs": documentation, "encoding": describe_encoding(kind)}
 
 
 def _kind(kind: Any) -> str:

@@ -362,7 +362,7 @@ export interface CallTypes {
   "balances.transfer_keep_alive": { to: AccountId; amount: Integer };
   /** Transfer the whole free balance to `to`. With `keep_alive`, keep the existential deposit. */
   "balances.transfer_all": { to: AccountId; keep_alive: boolean };
-  /** Set the session key `key`. `possession` is that key's signature of `possession_message`. */
+  /** Set the caller's session key. */
   "session.set_keys": { key: AccountId; possession: Bytes };
   /** Remove the caller's session keys. */
   "session.purge_keys": {};
@@ -903,7 +903,7 @@ export interface OpenWitness { task: string; verifier: string; phase: "window" |
 /** An operand that the defender posted for the group, and the value that its Merkle proof showed. */
 export interface Operand { operand: number; from: string; dtype: string | null; posted: string; opened: string | null; decimal: string | null }
 
-/** One operation that the chain executed; bit patterns in hexadecimal. */
+/** One scalar operation that the chain executed. */
 export interface Operation { opcode: string; operands: Array<string>; result: string }
 
 /** A task in a merge graph, `distance` merges away from the requested one. `footing` is the status of its source tasks. */
