@@ -181,7 +181,7 @@ def apply_extrinsic(ctx: Context, raw: bytes, verified: bool = False) -> Receipt
         ctx.deposit(
             system.ExtrinsicFailed(pallet=failure.pallet, code=failure.code, weight=checked.weight, fee=checked.fee)
         )
-    return _close(ctx, raw, failure, checked.fee, checked.weight, first_event)
+    return _record_receipt(ctx, raw, failure, checked.fee, checked.weight, first_event)
 
 
 def finalize_block(ctx: Context) -> tuple[Receipt, ...]:
@@ -285,7 +285,7 @@ def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic,
 
     Raises `InvalidExtrinsic`, with nothing written, if it has no room in that class or cannot pay that fee.
     """
-    _require_room(ctx, checked)
+    _require_capacity(ctx, checked)
     weight_before = ctx.weight
     try:
         with ctx.attempt():
@@ -297,7 +297,7 @@ def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic,
         # Charge it as an ordinary call. Failing calls could otherwise fill the reserved share, and pause the clock.
         ctx.extrinsic = -1
         ordinary = as_ordinary(ctx.state, checked)
-        _require_room(ctx, ordinary)
+        _require_capacity(ctx, ordinary)
         _begin(ctx, ordinary)
         ctx.consume(lost.extra_weight)
         return ordinary, lost.failure
@@ -313,7 +313,7 @@ def _begin(ctx: Context, checked: CheckedExtrinsic) -> None:
     pay(ctx, checked)
 
 
-def _require_room(ctx: Context, checked: CheckedExtrinsic) -> None:
+def _require_capacity(ctx: Context, checked: CheckedExtrinsic) -> None:
     """Require that an extrinsic fits the block's limits, and a normal one also the limits of its class."""
     weight_limit, length_limit = class_limits(ctx.state, operational=True)
     fits = ctx.weight + checked.weight <= weight_limit and ctx.length + checked.length <= length_limit
@@ -383,10 +383,10 @@ def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
     ctx.inherents.append(name)
     ctx.weight += weight
     ctx.length += len(raw)
-    return _close(ctx, raw, SUCCESS, 0, weight, first_event)
+    return _record_receipt(ctx, raw, SUCCESS, 0, weight, first_event)
 
 
-def _close(ctx: Context, raw: bytes, failure: Failure, fee: int, weight: int, first_event: int) -> Receipt:
+def _record_receipt(ctx: Context, raw: bytes, failure: Failure, fee: int, weight: int, first_event: int) -> Receipt:
     """Add an applied item to the block's body, and return its receipt."""
     receipt = Receipt(
         ok=failure is SUCCESS,

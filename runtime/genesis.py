@@ -60,7 +60,7 @@ def parse_genesis(text: str | bytes, template: bool = False) -> dict[str, Any]:
     :raises NoAuthorities: The file has no authorities, and ``template`` is false.
     """
     try:
-        config = json.loads(text, object_pairs_hook=_without_repetition)
+        config = json.loads(text, object_pairs_hook=_reject_duplicate_keys)
     except ValueError as error:
         raise GenesisError(f"the genesis file is not JSON: {error}") from None
     if not isinstance(config, dict):
@@ -98,7 +98,7 @@ def planned_upgrades(config: dict[str, Any]) -> dict[int, int]:
     return {int(version): height for version, height in planned.items()}
 
 
-def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     result = dict(pairs)
     if len(result) != len(pairs):
         names = [name for name, _ in pairs]

@@ -19,21 +19,21 @@ class Sweep(Generic[K, V]):
 
     def __init__(self, pallet: Pallet, swept: Map[K, V]) -> None:
         self._swept = swept
-        self._place: Value[bytes] = pallet.value(f"{swept.name}_swept", bytes, b"")
+        self._cursor: Value[bytes] = pallet.value(f"{swept.name}_swept", bytes, b"")
 
     def begin(self, state: State) -> None:
         """Start a sweep over the map's current entries. Entries added meanwhile may be visited, too (`is_ahead`)."""
         if next(self._swept.keys(state), None) is not None:
-            self._place.put(state, self._swept.prefix)
+            self._cursor.put(state, self._swept.prefix)
 
     def is_ahead(self, state: State, key: K) -> bool:
         """Return whether a sweep is under way and has not reached ``key`` yet."""
-        last_key = self._place.get(state)
+        last_key = self._cursor.get(state)
         return bool(last_key) and self._swept.key(key) > last_key
 
     def take(self, state: State, limit: int) -> list[tuple[K, V]]:
         """Return the next entries, up to ``limit``. With fewer of them the sweep is over."""
-        last_key = self._place.get(state)
+        last_key = self._cursor.get(state)
         if not last_key:
             return []
         found: list[tuple[K, V]] = []
@@ -45,7 +45,7 @@ class Sweep(Generic[K, V]):
             last_key = storage_key
             found.append((self._swept.decode_key(storage_key), self._swept.decode_value(data)))
         if len(found) < limit:
-            self._place.delete(state)
+            self._cursor.delete(state)
         else:
-            self._place.put(state, last_key)
+            self._cursor.put(state, last_key)
         return found

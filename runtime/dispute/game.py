@@ -113,7 +113,7 @@ def _apply_segment_root(game: Game, checked: CheckedProgram, move: SegmentRoot) 
     job = game.claim.job
     _require_leaf(move.root, job.steps + 1, 0, job.start, move.first_path, "the job's start state")
     _require_leaf(move.root, job.steps + 1, job.steps, game.claim.end, move.last_path, "the claimed end state")
-    return _enter(replace(game, segment_root=move.root), checked, Level.SEGMENT, move.root, job.steps + 1)
+    return _enter_tree(replace(game, segment_root=move.root), checked, Level.SEGMENT, move.root, job.steps + 1)
 
 
 def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Game | Verdict:
@@ -124,7 +124,7 @@ def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Gam
         game.segment_root, game.claim.job.steps + 1, game.step - 1, move.before, move.before_path, "the state before"
     )
     game = replace(game, step_root=move.root, before=move.before)
-    return _enter(game, checked, Level.STEP, move.root, width)
+    return _enter_tree(game, checked, Level.STEP, move.root, width)
 
 
 def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> Game | Verdict:
@@ -137,7 +137,7 @@ def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> G
     _require_leaf(move.root, groups + 1, groups, last, move.last_path, "the posted registers")
     if not holds_element(game, checked, move.registers):
         raise InvalidMove(f"register 0 of the posted registers does not hold the claimed element {game.bits:#x}")
-    return _enter(replace(game, trace_root=move.root), checked, Level.TRACE, move.root, groups + 1)
+    return _enter_tree(replace(game, trace_root=move.root), checked, Level.TRACE, move.root, groups + 1)
 
 
 def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
@@ -162,7 +162,7 @@ def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | V
         raise InvalidMove(f"the first leaf of a {cursor.level} is known and cannot be disputed")
     node = game.revealed[move.position]
     game = replace(game, revealed=(), cursor=replace(cursor, height=height, index=index, node=node))
-    return replace(game, phase=Phase.REVEAL) if height else _arrive(game, checked)
+    return replace(game, phase=Phase.REVEAL) if height else _reach_leaf(game, checked)
 
 
 def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
@@ -253,14 +253,14 @@ def _require_leaf(root: Hash, width: int, index: int, leaf: Hash, path: tuple[Ha
         raise InvalidMove(f"the Merkle path does not prove {what} as leaf {index} of {width} under {root.hex()}")
 
 
-def _enter(game: Game, checked: CheckedProgram, level: Level, root: Hash, width: int) -> Game | Verdict:
+def _enter_tree(game: Game, checked: CheckedProgram, level: Level, root: Hash, width: int) -> Game | Verdict:
     """Move the cursor to the root of a tree. In a tree of one leaf, that is already the leaf."""
     height = depth_of(width)
     game = replace(game, phase=Phase.REVEAL, cursor=Cursor(level=level, width=width, height=height, index=0, node=root))
-    return game if height else _arrive(game, checked)
+    return game if height else _reach_leaf(game, checked)
 
 
-def _arrive(game: Game, checked: CheckedProgram) -> Game | Verdict:
+def _reach_leaf(game: Game, checked: CheckedProgram) -> Game | Verdict:
     """Turn the leaf that the cursor reached into the next question."""
     cursor = game.cursor
     game = replace(game, trail=(*game.trail, Descent(level=cursor.level, width=cursor.width, leaf=cursor.index)))
@@ -271,9 +271,9 @@ def _arrive(game: Game, checked: CheckedProgram) -> Game | Verdict:
         if is_next_state:
             if not checked.state:
                 return judge_pack(game, checked, NO_HASH)
-            return _enter(game, checked, Level.STATE, cursor.node, len(checked.state))
+            return _enter_tree(game, checked, Level.STATE, cursor.node, len(checked.state))
         width = chunk_count(checked.values[cursor.index].bytes)
-        return _enter(replace(game, value=cursor.index), checked, Level.TENSOR, cursor.node, width)
+        return _enter_tree(replace(game, value=cursor.index), checked, Level.TENSOR, cursor.node, width)
     if cursor.level is Level.TRACE:
         return replace(game, phase=Phase.GROUP, group=cursor.index)
     return replace(game, phase=Phase.CHUNK if cursor.level is Level.TENSOR else Phase.PACK_OPENING)

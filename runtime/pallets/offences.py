@@ -14,7 +14,7 @@ Storage: each session's `OFFENDERS`, from session `OLDEST` on.
 
 Calls: `report_equivocation`, and the inherent `note_equivocation` for a block's author.
 
-Start at `_take_report`, which both run.
+Start at `_apply_report`, which both run.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def report_weight(args: ReportEquivocation) -> int:
 @PALLET.call(weight=report_weight)
 def report_equivocation(ctx: Context, origin: AccountId, args: ReportEquivocation) -> None:
     """Report an equivocation, to have the offender slashed."""
-    _take_report(ctx, origin, args)
+    _apply_report(ctx, origin, args)
 
 
 @PALLET.inherent(weight=report_weight)
@@ -158,10 +158,10 @@ def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
 
     The author is the reporter. An invalid or duplicate report makes the block invalid.
     """
-    _take_report(ctx, ctx.author, args)
+    _apply_report(ctx, ctx.author, args)
 
 
-def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
+def _apply_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> None:
     """Validate a report, slash the session's offenders, and chill and disable the new one."""
     offence_session = validate_report(ctx.state, args)
     member = args.ownership.member
@@ -171,7 +171,7 @@ def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> Non
         Offender(account=member.account, weight=member.weight, forfeit=0),
     )
     offending = sum(offender.weight for offender in offenders)
-    taken, reward = _punish(ctx, reporter, offence_session, offenders, offending)
+    taken, reward = _slash_offenders(ctx, reporter, offence_session, offenders, offending)
     staking.stop_validating(ctx, member.account)
     session.disable(ctx, member.account)
     forfeit = compute_forfeit(member.weight, offending, offence_session.total)
@@ -190,7 +190,7 @@ def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> Non
     )
 
 
-def _punish(
+def _slash_offenders(
     ctx: Context, reporter: bytes, offence_session: session.Session, offenders: tuple[Offender, ...], offending: int
 ) -> tuple[int, int]:
     """Slash every offender of a session up to the current fraction. Return the total, and the reporter's part."""
@@ -206,7 +206,7 @@ def _punish(
     return taken, reward
 
 
-def _belongs(state: State, evidence: Evidence, offence_session: session.Session) -> bool:
+def _is_in_session(state: State, evidence: Evidence, offence_session: session.Session) -> bool:
     """Return whether an offence falls in a session: a header by its slot, a vote in the first session of its set."""
     if isinstance(evidence, HeaderEquivocation):
         return offence_session.covers(session.epoch_of(state, slot_of(evidence.first.digest).slot))
@@ -241,7 +241,7 @@ def validate_report(state: State, report: ReportEquivocation) -> session.Session
     member = report.ownership.member
     key = validate_evidence(report.evidence, system.GENESIS_HASH.get(state))
     offence_session = session.validate_ownership(state, report.ownership)
-    if key != member.key or not _belongs(state, report.evidence, offence_session):
+    if key != member.key or not _is_in_session(state, report.evidence, offence_session):
         raise WrongSession(
             f"the offence was not committed by key {member.key.hex()} in session {offence_session.index}"
         )
@@ -278,7 +278,7 @@ def session_of(state: State, evidence: Evidence) -> session.Session:
     """Return the session that evidence belongs to. Raises `UnknownSession` if it is pruned."""
     for index in range(session.INDEX.get(state), session.OLDEST.get(state) - 1, -1):
         offence_session = session.SESSIONS.get(state, index)
-        if offence_session is not None and _belongs(state, evidence, offence_session):
+        if offence_session is not None and _is_in_session(state, evidence, offence_session):
             return offence_session
     raise session.UnknownSession("the session of the offence has been pruned")
 

@@ -390,7 +390,7 @@ def approve_request(ctx: Context, number: int) -> None:
     require_budget(ctx, request.payment)
     SPENDING.put(ctx.state, replace(spent, amount=spent.amount + total(request.payment)))
     _end_request(ctx, number, request, "approved")
-    _owe(ctx, number, request.payment)
+    _schedule_payment(ctx, number, request.payment)
 
 
 def reject_request(ctx: Context, number: int) -> None:
@@ -403,7 +403,7 @@ def reject_request(ctx: Context, number: int) -> None:
 def approve(ctx: Context, payment: Pay) -> None:
     """Approve a payment and schedule its parts. Raises `BadPayment`."""
     require_payable(ctx.state, payment)
-    _owe(ctx, _take_number(ctx.state), payment)
+    _schedule_payment(ctx, _take_number(ctx.state), payment)
 
 
 def _take_number(state: State) -> int:
@@ -420,7 +420,7 @@ def _end_request(ctx: Context, number: int, request: Request, how: str) -> None:
     ctx.deposit(RequestEnded(request=number, how=how, bond=request.bond))
 
 
-def _owe(ctx: Context, number: int, payment: Pay) -> None:
+def _schedule_payment(ctx: Context, number: int, payment: Pay) -> None:
     """Store an approved payment, and schedule its instalments."""
     PAYMENTS.put(ctx.state, number, Payment(payment=payment, approved=ctx.clock, paid=0, lapsed=0))
     for index, part in enumerate(payment.parts):
@@ -453,7 +453,7 @@ def pay_dues(ctx: Context) -> None:
         to = owed.payment.to
         if balances.spendable(ctx.state, treasury.ACCOUNT) >= amount:
             balances.pay(ctx, treasury.ACCOUNT, to, amount)
-            _put(ctx, due.payment, replace(owed, paid=owed.paid + amount))
+            _put_payment(ctx, due.payment, replace(owed, paid=owed.paid + amount))
             ctx.deposit(PartPaid(payment=due.payment, part=due.part, to=to, amount=amount))
             continue
         if due.missed + 1 < PATIENCE:
@@ -461,11 +461,11 @@ def pay_dues(ctx: Context) -> None:
             DUES.schedule(ctx.state, until, replace(due, missed=due.missed + 1))
         else:
             until = 0
-            _put(ctx, due.payment, replace(owed, lapsed=owed.lapsed + amount))
+            _put_payment(ctx, due.payment, replace(owed, lapsed=owed.lapsed + amount))
         ctx.deposit(PartPostponed(payment=due.payment, part=due.part, amount=amount, until=until))
 
 
-def _put(ctx: Context, number: int, owed: Payment) -> None:
+def _put_payment(ctx: Context, number: int, owed: Payment) -> None:
     """Store a payment, and schedule it for pruning if it is complete."""
     PAYMENTS.put(ctx.state, number, owed)
     if owed.paid + owed.lapsed == total(owed.payment):

@@ -331,7 +331,7 @@ def _oldest_page(state: State, parent: int) -> int:
     return max(parent - PARAMETERS.get(state).block.hash_count + 1, 0) // PAGE_LINKS
 
 
-def _link_on(state: State, parent: int) -> Link | None:
+def _link_after(state: State, parent: int) -> Link | None:
     """Return the link of the block whose parent has the height ``parent``, or None if it is not stored."""
     page = LINKS.get(state, parent // PAGE_LINKS) or ()
     return page[parent % PAGE_LINKS] if parent % PAGE_LINKS < len(page) else None
@@ -339,7 +339,7 @@ def _link_on(state: State, parent: int) -> Link | None:
 
 def block_hash(state: State, number: int) -> bytes | None:
     """Return an ancestor's hash, or None if it is pruned. At least `BlockParameters.hash_count` hashes are kept."""
-    link = _link_on(state, number)
+    link = _link_after(state, number)
     return None if link is None else link.parent
 
 
@@ -366,7 +366,7 @@ def beacon(state: State, number: int, domain: bytes, identity: bytes) -> bytes |
     last = number + PARAMETERS.get(state).consensus.beacon_outputs
     if last > FINALIZED.get(state):
         return None
-    links = [link for parent in range(number, last) if (link := _link_on(state, parent)) is not None]
+    links = [link for parent in range(number, last) if (link := _link_after(state, parent)) is not None]
     if len(links) < last - number:
         return None
     outputs = tuple(link.output for link in links)

@@ -59,13 +59,13 @@ class BatchAll(Record, dict=True):
         return resolve_batch(self)
 
 
-_VAST_BATCH = encode(BatchAll(calls=()))[:-1] + b"\xdd"
+_HUGE_BATCH_PREFIX = encode(BatchAll(calls=()))[:-1] + b"\xdd"
 """How a batch of 65,536 calls or more begins: with MessagePack's header of such an array."""
 
 
 def decode_arguments(definition: CallDefinition, data: bytes) -> Record:
     """Decode a call's arguments. Raises `CodecError`, without reading them if they are too long for that call."""
-    if data.startswith(_VAST_BATCH):
+    if data.startswith(_HUGE_BATCH_PREFIX):
         raise CodecError(f"a batch has at most {MAXIMUM_CALLS} calls")
     longest = LONGEST_ARGUMENTS.get(f"{definition.pallet}.{definition.name}", SHORT_ARGUMENTS)
     arguments: Record = decode(data, definition.arguments, longest)

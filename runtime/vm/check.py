@@ -275,7 +275,7 @@ class _Tally:
         kind = node.op, node.attributes, tuple([known[value] for value in node.inputs])
         effect = self._alike.get(kind)
         if effect is None:
-            effect = self._alike[kind] = self._look_closely(index, node, kind[2])
+            effect = self._alike[kind] = self._check_distinct(index, node, kind[2])
         self.bytes += effect.bytes
         known.extend(effect.outputs)
         self.gas += effect.gas
@@ -283,7 +283,7 @@ class _Tally:
             raise ProgramError(f"brings the step to {self.gas} scalar operations, more than {MAX_GAS}")
         return effect
 
-    def _look_closely(self, index: int, node: Node, inputs: tuple[TensorType, ...]) -> _Effect:
+    def _check_distinct(self, index: int, node: Node, inputs: tuple[TensorType, ...]) -> _Effect:
         """Check a distinct node in full, and return what it outputs."""
         require(node.op in OPERATORS, "unknown operator")
         require_distinct(len(self._alike) + 1, self._most_distinct)

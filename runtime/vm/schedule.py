@@ -359,7 +359,7 @@ class _Builder:
     def build_schedule(self, kept_bytes: int) -> Schedule:
         program = self.checked.program
         held = self.held
-        forward_units = self._find_turn()
+        forward_units = self._count_forward_units()
         for unit in self.setup_units:
             self._call(unit)
         commits = self._begin_commits()
@@ -408,7 +408,7 @@ class _Builder:
         for unit_index in sorted(found):
             self._call(self.units[unit_index])
 
-    def _find_turn(self) -> int:
+    def _count_forward_units(self) -> int:
         """Return the number of units of the forward pass: up to the metric ``loss``, or else the first metric."""
         metrics = {entry.name: entry.value for entry in self.checked.program.metrics}
         loss = metrics.get("loss", next(iter(metrics.values()), None))

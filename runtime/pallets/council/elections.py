@@ -118,9 +118,9 @@ def _put_ballot(state: State, voter: bytes, ballot: Ballot) -> None:
     previous = BALLOTS.get(state, voter)
     if previous is not None:
         for name in previous.names:
-            _support(state, name, -weight_per_name(previous))
+            _add_support(state, name, -weight_per_name(previous))
     for name in ballot.names:
-        _support(state, name, weight_per_name(ballot))
+        _add_support(state, name, weight_per_name(ballot))
     if ballot.amount:
         BALLOTS.put(state, voter, ballot)
     else:
@@ -153,7 +153,7 @@ def supported(state: State, accounts: Iterable[bytes]) -> list[bytes]:
     return rank(state, [account for account in accounts if support_of(state, account)])
 
 
-def _support(state: State, account: bytes, change: int) -> None:
+def _add_support(state: State, account: bytes, change: int) -> None:
     support = support_of(state, account) + change
     if support:
         SUPPORT.put(state, account, support)
@@ -225,7 +225,7 @@ def split_ballots(state: State) -> None:
     for voter, ballot in BALLOTS.items(state):
         FIRST_ELECTION.put(state, voter, TERM_END.get(state))
         for name in ballot.names:
-            _support(state, name, weight_per_name(ballot) - ballot.amount)
+            _add_support(state, name, weight_per_name(ballot) - ballot.amount)
     members = MEMBERS.get(state)
     if members:
         RUNNERS_UP.put(

@@ -72,7 +72,7 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
     MOTIONS.put(ctx.state, number, motion)
     DUES.schedule(ctx.state, end, Due(motion=number))
     ctx.deposit(Moved(motion=number, mover=origin, end=end))
-    _consider(ctx, number, motion)
+    _close_if_decided(ctx, number, motion)
 
 
 @PALLET.call(weight=CALLS["council.speak"])
@@ -91,7 +91,7 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
     changed = replace(motion, ayes=ayes, nays=nays)
     MOTIONS.put(ctx.state, args.motion, changed)
     ctx.deposit(Spoken(motion=args.motion, member=origin, aye=args.aye))
-    _consider(ctx, args.motion, changed)
+    _close_if_decided(ctx, args.motion, changed)
 
 
 def _widens_power(decision: democracy.Decision) -> bool:
@@ -123,10 +123,10 @@ def _make_room(ctx: Context, mover: bytes) -> None:
         raise TooManyMotions(
             f"{len(movers)} motions are open, {own_motions} of them from this member; wait until some are closed"
         )
-    _end(ctx, number, motions[number], "dropped")
+    _end_motion(ctx, number, motions[number], "dropped")
 
 
-def _end(ctx: Context, number: int, motion: Motion, how: str) -> None:
+def _end_motion(ctx: Context, number: int, motion: Motion, how: str) -> None:
     """Remove a motion, and unpin the treasury request that it names."""
     MOTIONS.delete(ctx.state, number)
     if not isinstance(motion.action, PutToVote):
@@ -150,7 +150,7 @@ def close_motions(ctx: Context) -> None:
         motion = MOTIONS.get(ctx.state, due.motion)
         if motion is not None:
             ctx.consume(CALLS["council.due"])
-            _consider(ctx, due.motion, motion, is_over=True)
+            _close_if_decided(ctx, due.motion, motion, is_over=True)
 
 
 def needed_ayes(action: Action, seats: int) -> int:
@@ -160,7 +160,7 @@ def needed_ayes(action: Action, seats: int) -> int:
     return seats // 2 + 1
 
 
-def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) -> None:
+def _close_if_decided(ctx: Context, number: int, motion: Motion, is_over: bool = False) -> None:
     """Close a motion as soon as its result is certain. Votes of former members do not count.
 
     A `PutToVote` with a simple majority waits for the remaining votes, because unanimity changes its threshold.
@@ -181,14 +181,14 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
     if is_carried:
         try:
             with ctx.transaction():
-                _carry_out(ctx, action, is_unanimous=ayes == seats, is_urgent=is_urgent)
+                _execute_action(ctx, action, is_unanimous=ayes == seats, is_urgent=is_urgent)
             how = "carried"
         except DispatchError as error:
             how = error.code
-    _end(ctx, number, motion, how)
+    _end_motion(ctx, number, motion, how)
 
 
-def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool) -> None:
+def _execute_action(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool) -> None:
     """Execute the action of a carried motion."""
     if isinstance(action, PutToVote):
         democracy.require_possible(ctx, action.decision)

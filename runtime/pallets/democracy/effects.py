@@ -52,14 +52,14 @@ def require_possible(ctx: Context, decision: Decision) -> None:
     if isinstance(decision, SetParameters):
         changed_group(ctx.state, decision)
     elif isinstance(decision, ScheduleRules):
-        _require_rules(ctx, decision)
+        _require_schedulable(ctx, decision)
     elif isinstance(decision, CancelReferendum):
         _require_open(ctx.state, decision)
     else:
         payments.require_payable(ctx.state, decision)
 
 
-def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
+def _require_schedulable(ctx: Context, decision: ScheduleRules) -> None:
     """Raise `BadRules` unless this runtime upgrade, or rehearsal of one, can be scheduled."""
     next_version = system.RUNTIME_VERSION.get(ctx.state) + 1
     is_rehearsal = decision.version == system.REHEARSAL and system.allows_rehearsal(ctx.state)

@@ -97,12 +97,12 @@ def process_dues(ctx: Context) -> None:
         if referendum is None or referendum.status != due.status:
             continue
         if referendum.status == VOTING:
-            _end(ctx, due.referendum, referendum)
+            _close_voting(ctx, due.referendum, referendum)
         else:
             _enact(ctx, due.referendum, referendum)
 
 
-def _end(ctx: Context, number: int, referendum: Referendum) -> None:
+def _close_voting(ctx: Context, number: int, referendum: Referendum) -> None:
     """Tally a referendum, and schedule its enactment if it has passed."""
     carried = is_carried(referendum.threshold, referendum.ayes, referendum.nays, balances.ISSUANCE.get(ctx.state))
     end_referendum(ctx.state, number, referendum, PASSED if carried else REJECTED)

@@ -47,8 +47,8 @@ def cast(ctx: Context, who: bytes, vote: Cast) -> None:
         raise Delegating(f"this account delegates to {to_ss58(voter.delegate)}; end the delegation first")
     before = next((other for other in voter.votes if other.referendum == vote.referendum), None)
     if before is not None:
-        _count(ctx.state, voter, before, -1)
-    _count(ctx.state, voter, vote)
+        _tally_vote(ctx.state, voter, before, -1)
+    _tally_vote(ctx.state, voter, vote)
     _put_votes(ctx, who, voter, (*(other for other in voter.votes if other != before), vote))
 
 
@@ -59,7 +59,7 @@ def take_back(ctx: Context, who: bytes, referendum: int) -> None:
     vote = next((one for one in voter.votes if one.referendum == referendum), None)
     if vote is None:
         raise NoVote(f"this account has not voted in referendum {referendum}")
-    _count(ctx.state, voter, vote, -1)
+    _tally_vote(ctx.state, voter, vote, -1)
     _put_votes(ctx, who, voter, tuple(other for other in voter.votes if other != vote))
 
 
@@ -77,7 +77,7 @@ def delegate(ctx: Context, who: bytes, to: bytes, amount: int, conviction: int) 
         )
     governance.set_lock(ctx, who, DELEGATION, amount)
     put_voter(ctx.state, who, replace(voter, delegate=to, conviction=conviction, amount=amount))
-    _trust(ctx.state, to, stakes_of(amount, conviction))
+    _add_delegated(ctx.state, to, stakes_of(amount, conviction))
 
 
 def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
@@ -86,7 +86,7 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
     if not voter.delegate:
         raise NoVote("this account has no delegate")
     until = ctx.clock + PERIODS[voter.conviction] * governance.figures(ctx.state).enactment_blocks
-    _trust(ctx.state, voter.delegate, stakes_of(voter.amount, voter.conviction), -1)
+    _add_delegated(ctx.state, voter.delegate, stakes_of(voter.amount, voter.conviction), -1)
     put_voter(ctx.state, who, replace(voter, delegate=b"", conviction=0, amount=0))
     if until > ctx.clock:
         governance.serve(ctx, who, voter.amount, until)
@@ -146,13 +146,13 @@ def _put_votes(ctx: Context, who: bytes, voter: Voter, votes: tuple[Cast, ...]) 
     return changed
 
 
-def _count(state: State, voter: Voter, vote: Cast, sign: int = 1) -> None:
+def _tally_vote(state: State, voter: Voter, vote: Cast, sign: int = 1) -> None:
     """Add a vote to the tally, with the tokens delegated to the voter."""
     stakes = add(stakes_of(vote.amount, vote.conviction), voter.trusted)
     count_stakes(state, vote.referendum, vote.aye, stakes, sign)
 
 
-def _trust(state: State, to: bytes, stakes: Sequence[int], sign: int = 1) -> None:
+def _add_delegated(state: State, to: bytes, stakes: Sequence[int], sign: int = 1) -> None:
     """Change the tokens delegated to an account, and update the referenda in which it has voted."""
     voter = voter_of(state, to)
     running = RUNNING.get(state)
@@ -177,7 +177,7 @@ def reduce_votes(ctx: Context) -> None:
                     lost = add(lost, voter.trusted)
                 count_stakes(state, vote.referendum, vote.aye, lost, -1)
         if voter.amount > backing:
-            _trust(state, voter.delegate, stakes_of(voter.amount - backing, voter.conviction), -1)
+            _add_delegated(state, voter.delegate, stakes_of(voter.amount - backing, voter.conviction), -1)
         votes = tuple(replace(vote, amount=min(vote.amount, backing)) for vote in voter.votes)
         reduced = replace(voter, votes=votes, amount=min(voter.amount, backing))
         put_voter(state, who, reduced if backing else replace(NOBODY, trusted=voter.trusted))

@@ -70,7 +70,7 @@ _BOUNDS = (
     Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "members of the council, from its next election on"),
     Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "what asking the treasury binds"),
 )
-_TIMES = {
+_PERIODS = {
     "launch_blocks": "between two public proposals that are put to the vote",
     "voting_blocks": "how long a vote lasts",
     "urgent_blocks": "how long an urgent vote lasts",
@@ -83,10 +83,10 @@ _TIMES = {
 
 def bounds_for(preset: str) -> tuple[Bound, ...]:
     """Return the bounds of all parameters that a referendum may change on a network of this preset."""
-    first = {name: getattr(first_figures(preset), name) for name in _TIMES}
+    first = {name: getattr(first_figures(preset), name) for name in _PERIODS}
     times = (
         Bound(GOVERNANCE, name, first[name] // FACTOR, first[name] * FACTOR, "blocks", LATER_VOTES, words)
-        for name, words in _TIMES.items()
+        for name, words in _PERIODS.items()
     )
     return (*_BOUNDS, *times)
 

@@ -31,19 +31,21 @@ MAXIMUM_CONVICTIONS = 16
 
 def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
     """Set the lock for a purpose; 0 removes it. Raises `balances.InsufficientBalance` or `balances.KeepAlive`."""
-    others = tuple(lock for lock in _standing(ctx, who) if lock.purpose != purpose)
-    _put(ctx, who, (*others, Lock(purpose=purpose, amount=amount, until=0)) if amount else others)
+    others = tuple(lock for lock in _unexpired_locks(ctx, who) if lock.purpose != purpose)
+    _put_locks(ctx, who, (*others, Lock(purpose=purpose, amount=amount, until=0)) if amount else others)
 
 
 def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
     """Keep ``amount`` units locked until clock height ``until``, for a conviction or a council's term."""
-    locks = _standing(ctx, who)
+    locks = _unexpired_locks(ctx, who)
     kept = [lock for lock in locks if lock.purpose == CONVICTION]
     others = tuple(lock for lock in locks if lock.purpose != CONVICTION)
-    _put(ctx, who, (*others, *_join([*kept, Lock(purpose=CONVICTION, amount=amount, until=until)], ctx.clock)))
+    _put_locks(
+        ctx, who, (*others, *_merge_locks([*kept, Lock(purpose=CONVICTION, amount=amount, until=until)], ctx.clock))
+    )
 
 
-def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
+def _merge_locks(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
     """Merge locks, the longest first, dropping those that have expired or that a larger and longer one covers."""
     needed: list[Lock] = []
     for lock in sorted(locks, key=lambda lock: (-lock.until, -lock.amount)):
@@ -57,7 +59,7 @@ def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
 
 def refresh(ctx: Context, who: bytes) -> None:
     """Release an account's expired locks."""
-    _put(ctx, who, _standing(ctx, who))
+    _put_locks(ctx, who, _unexpired_locks(ctx, who))
 
 
 def locks_of(state: State, who: bytes) -> tuple[Lock, ...]:
@@ -65,7 +67,7 @@ def locks_of(state: State, who: bytes) -> tuple[Lock, ...]:
     return LOCKS.get(state, who) or ()
 
 
-def _standing(ctx: Context, who: bytes) -> tuple[Lock, ...]:
+def _unexpired_locks(ctx: Context, who: bytes) -> tuple[Lock, ...]:
     """Return an account's locks that have not expired."""
     return tuple(lock for lock in locks_of(ctx.state, who) if lock.until == 0 or lock.until > ctx.clock)
 
@@ -80,7 +82,7 @@ def backing(state: State, who: bytes) -> int:
     return balances.held(state, who, REASON) + balances.pledged(state, who)
 
 
-def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
+def _put_locks(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
     """Store an account's locks, and back the largest: with idle bonds first, then with a hold."""
     pledge = min(largest(locks), balances.pledgeable(ctx.state, who))
     balances.set_pledge(ctx.state, who, pledge)
@@ -102,7 +104,7 @@ def reduce_locks(ctx: Context) -> None:
     for who in ctx.unbacked:
         left = backing(ctx.state, who)
         locks = (replace(lock, amount=min(lock.amount, left)) for lock in locks_of(ctx.state, who))
-        _put(ctx, who, tuple(lock for lock in locks if lock.amount))
+        _put_locks(ctx, who, tuple(lock for lock in locks if lock.amount))
 
 
 @PALLET.check
