@@ -14,12 +14,15 @@ class BlobParameters(Record):
     """Parameters of blob placements and their holders."""
 
     receipts: U32
-    """Receipts that make a placement available. If 0, nothing has to be placed and nothing can be demanded."""
+    """Holders' receipts that make a placement available. If 0, no data is placed, and validators hold demanded
+    states."""
     committee: U32
     """Most holders drawn for a placement. A second committee is drawn if too few of them sign."""
     maximum_holders: U32
-    """Registered holders; every draw looks at all of them, so the number is bounded."""
+    """The most registered holders. One storage value lists them and an eviction scans them, so the number is
+    bounded."""
     minimum_bond: U63
+    """The least bond with which a holder can register and be drawn."""
     lock: U63
     """What each seat of a committee locks of its holder's bond, and what a holder loses that refuses a chunk."""
     price: U63
@@ -42,7 +45,9 @@ class BlobParameters(Record):
     """Most open challenges of one placement. It is high so that a holder's accomplices cannot fill every slot with
     answerable challenges and shut out honest ones."""
     deadlines_per_block: U32
+    """The most items that one deadline queue handles in a block. The rest follow in later blocks."""
     deadline_weight: U63
+    """The nanoseconds of a block that one deadline queue may take. The item that exceeds them is still handled."""
 
 
 NO_AVAILABILITY = BlobParameters(

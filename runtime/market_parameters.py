@@ -11,10 +11,11 @@ from __future__ import annotations
 from solvent.runtime.codec import U32, U63, Record, replace
 
 PARTS = 1_000_000_000
+"""The denominator of all ratios: parts per billion."""
 
 
 class MarketParameters(Record):
-    """What governance may change about workers, tasks and proofs."""
+    """The parameters of workers, tasks and proofs. The governance pallet says which of them a vote may change."""
 
     minimum_bond: U63
     """A worker below this bond gets no job."""
@@ -26,25 +27,29 @@ class MarketParameters(Record):
     """From `unbond` until the money may be withdrawn; longer than every window in which it could be slashed."""
 
     maximum_steps: U63
+    """The most training steps of a task."""
     maximum_segments: U32
-    """Checkpoints after the initial state."""
+    """The most segments of a task, besides the initialisation."""
     maximum_audits: U32
-    """Segments that each verifier replays, besides the initialisation."""
+    """The most segments that a task may have drawn for each verifier (`TaskSpec.audits`)."""
     maximum_verifiers: U32
+    """The most verifiers that a task may ask for."""
     minimum_training_blocks: U63
-    """Time for training before its work is counted."""
+    """The base time for training, to which the time for the task's gas is added."""
     training_gas_per_block: U63
-    """What a slow solver with a single core surely gets done in a block: a training deadline leaves a block for each of
-    these. A task with less time could be finished by nobody, and would only cost honest solvers a penalty."""
+    """The speed of a slow solver with one core, which a training deadline must allow for. A shorter deadline would only
+    cost honest solvers a fine."""
     maximum_training_blocks: U63
+    """The longest training time that a spec may set. It also bounds the time to upload checkpoints, and the challenge
+    window that a task may ask for."""
     maximum_blob_fields: U32
-    """Fields of a sample, and columns of the scalar table."""
+    """The most fields of a sample, and the most columns of the table of step scalars."""
 
     treasury_share: U32
     """Parts of every payment to a worker that the submitter adds for the treasury."""
     listing_fee: U63
-    """What the treasury keeps of the escrow of a task that no solver has trained: every node has looked for a solver
-    again and again, so that filling the pool must cost."""
+    """What the treasury keeps if a task is cancelled, expires, or fails by a solver's missed deadline. Every node runs
+    a task's draws, so filling the queues must not be free."""
     solver_lock: U63
     """Parts of (solver fee + audit fees) that the solver's bond locks at least; a task with few audits locks more
     (`solvent.runtime.pallets.tasks.stakes`). At twice, half of a slash repays every audit."""
@@ -56,17 +61,17 @@ class MarketParameters(Record):
     """Parts of one verifier's fee that its bond locks. A verifier that passes without a replay saves its costs, at most
     the fee, and is caught with the chance w that somebody replays it: at ten times, it loses from w = 1/11 on."""
     acceptance_penalty: U32
-    """Parts of its fee lost by a solver that lets an assignment pass."""
+    """Parts of its fee lost by a solver that neither accepts nor declines in time."""
     training_penalty: U32
     """Parts of its fee lost by a solver that delivers no proof in time."""
     silence_penalty: U32
-    """Parts of its fee lost by a verifier that accepts no audit or profile, or gives no verdict."""
+    """Parts of its fee lost by a verifier that misses the deadline to accept, or to give its verdict or profile."""
     false_verdict_penalty: U32
     """Parts of its fee lost by a verifier that opens no witness, or does not dispute what it failed: it has kept others
     waiting for longer. Under runtime version 1, penalties are parts of the lock."""
 
     noise_replays: U32
-    """Perturbed replays of every audited segment of a tolerant task: what ordinary arithmetic does to it."""
+    """The perturbed replays of each audited segment of a tolerant task, which measure the effect of rounding."""
     largest_audits: U32
     """Segments of a tolerant task that every verifier replays because they moved the state farthest."""
     maximum_tolerance: U32
@@ -75,7 +80,7 @@ class MarketParameters(Record):
     """Parts of its tolerance that a task's noise may take up in the first segment: beyond, the task fails before
     anybody trains it. Less than all of it, since a few noisy replays seldom show the farthest that there can be."""
     profile_blocks: U63
-    """What people have to dispute a profile before gas is counted; in the first half they commit to that."""
+    """The base time to dispute a profile, to which replay time is added. Challengers commit in its first half."""
 
     forced_rarity: U32
     """One in so many passed audits must show a false witness, so that whistleblowers find something."""
@@ -87,35 +92,37 @@ class MarketParameters(Record):
     witness_bond: U63
     """What a whistleblower puts up for each bet under runtime version 1; later ones hold what a dispute takes."""
     witness_fee: U63
-    """What the first such commitment about an audit costs in any case; each further one costs twice as much."""
+    """The non-refundable fee of the first bet on an audit's witness. It at least doubles with each further bet."""
 
     acceptance_blocks: U63
+    """A solver's base time to accept a task, to which the time to fetch the data is added."""
     audit_acceptance_blocks: U63
+    """A verifier's base time to accept an audit or a profile, to which the time to fetch the data is added."""
     verdict_blocks: U63
-    """Time for a verdict before gas is counted."""
+    """The base time for a verdict, to which the time to fetch states and replay them is added."""
     dispute_opening_blocks: U63
-    """From a failed verdict until its author must have opened the dispute."""
+    """A verifier's time to open its witness after a pass, or to open a dispute after it has failed a segment."""
     accusation_blocks: U63
-    """What a solver has to dispute a verifier's report against it, besides the time of a challenge window."""
+    """A solver's base time to dispute a verifier's report, to which the replays and a challenge window are added."""
     challenge_blocks: U63
-    """Shortest challenge window, before gas is counted."""
+    """The base challenge window, to which the time to fetch a state and replay a segment is added."""
     reveal_blocks: U63
-    """What whistleblowers have to open their bets, once the verifiers have opened their secrets."""
+    """The time for whistleblowers to open their bets, once the verifiers have opened their secrets."""
     gas_per_block: U63
-    """Speed that every worker must reach: verdicts and windows grow by one block for each of these."""
+    """The replay speed that deadlines assume: verdicts and windows get one more block for this much gas."""
 
     retry_blocks: U63
-    """Between two looks for a solver or a verifier."""
+    """The base time between two attempts to draw a worker (`tasks.retry_after`)."""
     pool_blocks: U63
-    """A task that found no solver for so long expires."""
+    """How long a task waits for a draw before it expires, and a proof for the pool of verifiers that it requires."""
     verifier_search_blocks: U63
-    """The time after which an audit continues without a missing verifier, or fails the task if it has none at all."""
+    """The base time after which a proof continues without the verifiers that could not be found."""
     maximum_attempts: U32
-    """Solvers that a task is given to, one after the other."""
+    """A task fails once this many of its solvers were dropped (`tasks.drop_solver`)."""
     deadlines_per_block: U32
-    """Deadlines that one pallet handles in a block at most; the others follow in the next ones."""
+    """The most items that one deadline queue handles in a block. The rest follow in later blocks."""
     deadline_weight: U63
-    """Nanoseconds of a block that one pallet's deadlines may take; the one that passes it is still handled."""
+    """The nanoseconds of a block that one deadline queue may take. The item that exceeds them is still handled."""
 
 
 DEV_MARKET = MarketParameters(

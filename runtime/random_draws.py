@@ -13,7 +13,7 @@ def derive_number(randomness: bytes, label: bytes, below: int) -> int:
 
 
 def find_ticket(stakes: Sequence[int], ticket: int) -> int:
-    """Index of the stake that holds ``ticket``, a number below the sum of all stakes."""
+    """Return the index of the stake that holds ``ticket``, a number below the sum of all stakes."""
     for index, stake in enumerate(stakes):
         if ticket < stake:
             return index

@@ -36,41 +36,54 @@ ANY_PRICE = 2**63 - 1
 
 
 class Entry(Record):
-    """An account with its price and stake. If ``child`` names a node: that subtree's first price and account, and the
-    sum and ``count`` of its stakes."""
+    """An entry of a tree's node: one account in a leaf, or else the summary of a subtree."""
 
     price: U63
+    """The account's price, or that of the subtree's first account."""
     account: AccountId
+    """The account, or the subtree's first."""
     stake: U63
+    """The account's stake, or the sum of the subtree's."""
     count: U32
+    """1, or the number of accounts in the subtree."""
     child: U63
+    """The number of the subtree's root node; 0 in a leaf."""
 
 
 Node = tuple[Entry, ...]
 
 
 class Version(Record):
-    """The tree at the end of ``block``. That block created the nodes from ``first`` on."""
+    """The tree as it was at the end of a block."""
 
     block: U63
+    """The block of the update."""
     root: U63
+    """The number of the root node; 0 for an empty tree."""
     first: U63
+    """The number of the first node that this block created."""
 
 
 class Offer(Record):
     """An account's price and stake at the end of ``block``."""
 
     block: U63
+    """The block of the update."""
     price: U63
+    """The account's price; 0 without a stake."""
     stake: U63
+    """Its weight in draws; 0 if it takes no part."""
 
 
 class Obsolete(Record):
-    """The nodes that an update of ``account`` in ``block`` replaced."""
+    """The nodes that an update replaced, which are pruned `HISTORY` blocks later."""
 
     block: U63
+    """The block of the update."""
     account: AccountId
+    """The account that was updated."""
     nodes: tuple[U63, ...]
+    """The numbers of the replaced nodes."""
 
 
 def _by_block(record: Version | Offer) -> int:
@@ -127,6 +140,7 @@ class Stakes:
         taken: list[tuple[int, int]] = []
         while left:
             ticket = derive_number(randomness, b"candidate" + len(taken).to_bytes(4, "big"), left)
+            # The number counts only the tickets that are left, so step over those of the accounts drawn before.
             for start, stake in taken:
                 if start > ticket:
                     break
@@ -227,6 +241,7 @@ class Sortition:
         last = versions[-1]
         edit = _Edit(self, state, last.first if last.block == block else self.next_node.get(state))
         root = last.root
+        # The price is part of the tree's key, so a new price removes the old entry too.
         if old.stake and (not stake or old.price != price):
             root = edit.apply(root, Entry(price=old.price, account=account, stake=0, count=1, child=0))
         if stake:
@@ -251,6 +266,7 @@ class Sortition:
             raise InvariantBroken(f"{self.nodes.name} holds {stakes.total()} (stake, accounts), not {wanted.total()}")
 
     def _prune(self, state: State) -> int:
+        """Delete what up to `PRUNED` old updates have replaced, and return the number of those updates."""
         items = self.obsolete.take_due(state, system.CLOCK.get(state), PRUNED)
         for item in items:
             for number in item.nodes:
@@ -292,6 +308,7 @@ class _Edit:
         return self._store(number, (*node[:before], *([entry] if entry.stake else []), *node[after:]))
 
     def _store(self, number: int, node: Node) -> Node:
+        """Replace node ``number`` by ``node``, split in two if it is too large. Return the entries for its parent."""
         if number >= self.first:
             self.tree.nodes.delete(self.state, number)
         elif number:
@@ -300,6 +317,7 @@ class _Edit:
         return tuple(self._create(part) for part in parts if part)
 
     def _create(self, node: Node) -> Entry:
+        """Store a node under a new number, and return the entry that summarises it."""
         number = self.tree.next_node.get(self.state)
         self.tree.next_node.put(self.state, number + 1)
         self.tree.nodes.put(self.state, number, node)

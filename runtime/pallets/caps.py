@@ -26,6 +26,7 @@ KINDS = WORKER, SUBMITTER = "worker", "submitter"
 WORK = b"work"
 """The budget of an account's worker key. It passes from one such key to the next, as the running jobs do."""
 WORKER_BONDS = (b"bond:solver", b"bond:verifier")
+"""The hold reasons of a worker's bonds."""
 CONTESTED = (b"commit:", b"dispute:", b"demand:", b"witness:", b"tab:")
 """Prefixes of the holds that a worker key can lose by a bad move, also if it did not make them."""
 LOCKED: list[Callable[[State, bytes], int]] = []
@@ -33,12 +34,16 @@ LOCKED: list[Callable[[State, bytes], int]] = []
 
 
 class Proxy(Record):
-    """A ``key`` that signs one ``kind`` of an account's calls. The account has ``lost`` so much of ``cap`` by it."""
+    """A key that may sign some of an account's calls."""
 
     key: AccountId
+    """The key's own account id."""
     kind: str
+    """Which calls it may sign: `WORKER` or `SUBMITTER`."""
     cap: U63
+    """The most that the account can lose through the key, in units."""
     lost: U63
+    """How much of the cap is lost."""
 
 
 PROXIES: Map[bytes, tuple[Proxy, ...]] = PALLET.map("proxies", AccountId, tuple[Proxy, ...])
@@ -152,10 +157,12 @@ def on_earned(state: State, who: bytes, amount: int) -> None:
 
 
 def _signing(ctx: Context, who: bytes) -> Proxy | None:
+    """Return the proxy that signed the running extrinsic for this account, or None."""
     return find(ctx.state, who, ctx.proxy[1]) if ctx.proxy is not None and ctx.proxy[0] == who else None
 
 
 def _add_loss(state: State, who: bytes, budget: bytes, amount: int) -> None:
+    """Add ``amount``, which is negative for earnings, to the loss of the proxy with this budget."""
     before = PROXIES.get(state, who) or ()
     after = tuple(replace(one, lost=max(one.lost + amount, 0)) if budget_of(one) == budget else one for one in before)
     if after != before:

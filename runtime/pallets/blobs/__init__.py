@@ -1,11 +1,45 @@
 """Blobs pallet: data availability for a task's data and states, so that nobody can win or stall by withholding them.
 
-A *placement* names some blobs. A committee of holders is drawn for it at random, weighted by bond. Each fetches the
-blobs and signs a receipt on chain, and enough receipts make the blobs *available* until the placement is released. A
-holder that signed must post any challenged chunk, or loses what its seat locks.
+A *placement* names some blobs. A committee of *holders* (storage providers) is drawn for it, weighted by bond. Each has
+a *seat*, fetches the blobs and signs a *receipt* on chain. Enough receipts make the blobs available until the placement
+is released. A holder that signed must post any challenged chunk, or loses what its seat locks.
 
-`storage` has the records, `holders` the storage providers, `validators` the fallback committee, `placements` a
-committee's lifecycle, and `challenges` the chunk challenges.
+The tasks pallet places a task's data, under the task's id. The disputes pallet places a state that is demanded of a
+solver. For such a state, the validators are the last committee.
+
+**Start with** `storage.Placement`, then `placements`, which has the transitions below.
+
+Storage
+-------
+- Holders: `HOLDERS`, their `ROSTER`, and the `POOL` of stakes that draws go by.
+- By placement: `PLACEMENTS`, the blobs in `ITEMS`, the validators in `FALLBACKS`, and `DEFAULTERS`.
+- Chunk challenges: `CHALLENGES`, and their number in `CHALLENGED`.
+- Queues: `DUES` of draws and receipts, `ANSWERS` of challenges, and `RELEASES`.
+
+Calls
+-----
+- A holder: ``register_holder`` and ``leave_holder`` (`holders`).
+- A member of a committee: ``sign_receipt`` (`placements`), ``post_chunk`` (`challenges`).
+- A validator: ``report_missing`` (`validators`).
+- Anybody: ``challenge_chunk`` (`challenges`).
+
+States
+------
+============  =========  ==================================================================================
+from          to         when
+============  =========  ==================================================================================
+(new)         drawing    data or a state are placed with holders
+(new)         placing    a state goes straight to the validators
+drawing       placing    a committee is drawn; or too few holders qualify, and a state goes to validators
+drawing       drawing    too few holders qualify, and data wait for another beacon
+placing       placed     enough seats have signed (`validators.has_quorum`)
+placing       drawing    the first committee for data times out
+placing       placing    a state's holders time out, or its validators decide nothing: validators are asked
+placing       failed     the second committee for data times out, or validators find a state withheld
+placed        lost       an unanswered chunk challenge leaves too few receipts
+failed, lost  drawing    the submitter places the data again
+any           (deleted)  `release`, which pays the seats that signed unless the placement failed
+============  =========  ==================================================================================
 """
 
 # Every import is a re-export.

@@ -65,19 +65,28 @@ class ChallengeChunk(Record):
     """Ask a holder for a chunk of a blob that it signed a receipt for."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The holder or validator that signed for it."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
 
 
 class PostChunk(Record):
     """The chunk that was asked for, and its path to the blob's root."""
 
     placement: Hash
+    """The placement's id."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
     data: bytes
+    """The chunk's bytes."""
     path: tuple[Hash, ...]
+    """The Merkle path from the chunk to the blob's root."""
 
 
 def challenge_reason(key: ChallengeKey) -> bytes:
@@ -99,6 +108,7 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     count = CHALLENGED.get(ctx.state, args.placement) or 0
     if CHALLENGES.contains(ctx.state, key) or count >= figures.maximum_challenges:
         raise TooManyChallenges(f"{count} chunks are challenged; at most {figures.maximum_challenges}, each once")
+    # The answer is free for the holder, so whoever causes it pays (`solvent.runtime.duties`).
     fee = transaction_payment.compute_duty_fee(ctx.state, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
     transaction_payment.prepay(ctx, origin, args.placement, fee)
     balances.hold(ctx, origin, challenge_reason(key), figures.challenge_bond)
@@ -118,6 +128,7 @@ def _require_chunk(state: State, placement: bytes, item: int, chunk: int) -> Ite
 
 
 def _key_of(state: State, origin: bytes, args: PostChunk) -> ChallengeKey:
+    """Return the key of the challenge that a signer answers."""
     return ChallengeKey(
         placement=args.placement, holder=seat_owner(state, args.placement, origin), item=args.item, chunk=args.chunk
     )
@@ -190,6 +201,7 @@ def _fields(key: ChallengeKey) -> tuple[bytes, bytes, int, int]:
 
 
 def _forget(ctx: Context, key: ChallengeKey) -> None:
+    """Delete a challenge, and lower its placement's count of open ones."""
     CHALLENGES.delete(ctx.state, key)
     left = (CHALLENGED.get(ctx.state, key.placement) or 0) - 1
     if left:

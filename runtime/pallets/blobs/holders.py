@@ -27,6 +27,7 @@ class RegisterHolder(Record):
     """Register as a holder (storage provider), or add to the bond. The account's node should run with ``--holder``."""
 
     bond: U63
+    """The units to add to the bond, which must then be at least ``minimum_bond``."""
 
 
 class LeaveHolder(Record):
@@ -84,7 +85,7 @@ def draw_weight(holder: Holder) -> int:
 
 
 def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
-    """Return whether an account can take a seat now, with a bond that is no younger than block ``before``."""
+    """Return whether an account can ``lock`` a seat now, and has not added to its bond after block ``before``."""
     holder = HOLDERS.get(state, account)
     if holder is None or holder.leaving or holder.since > before:
         return False
@@ -158,6 +159,7 @@ def _put(ctx: Context, holder: Holder) -> None:
 
 
 def _dismiss(ctx: Context, holder: Holder) -> None:
+    """Delete a holder that has no seat, and release its bond."""
     HOLDERS.delete(ctx.state, holder.account)
     balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
     POOL.update(ctx.state, ctx.number, holder.account, 0)

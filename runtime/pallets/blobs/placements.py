@@ -1,4 +1,7 @@
-"""Placements: their lifecycle from a committee's draw to the release of its seats, and the API for other pallets."""
+"""Placements: their lifecycle from a committee's draw to the release of its seats, and the API for other pallets.
+
+A parameter ``name`` is a placement's id. Its *pot* is the committee's pay, and has nothing to do with the jackpot pool.
+"""
 
 from __future__ import annotations
 
@@ -64,6 +67,7 @@ from solvent.runtime.weights import CALLS
 
 MIB = 1024 * 1024
 RELEASED_AT_ONCE = 4
+"""How many placements one step of `release_all` releases."""
 ITEMS_PER_BLOCK = 4
 """Blobs that a committee fetches in a block however small they are: each takes some round trips."""
 
@@ -72,6 +76,7 @@ class SignReceipt(Record):
     """Attest that this account's node stores every blob of a placement, and will until it is released."""
 
     placement: Hash
+    """The placement's id."""
 
 
 # --- for other pallets
@@ -140,6 +145,7 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
 
 
 def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
+    """Store a new placement's blobs, and return its record, which the caller stores."""
     figures, pot = parameters(ctx.state), balances.held(ctx.state, payer, pot_reason(name))
     ITEMS.put(ctx.state, name, items)
     ctx.deposit(
@@ -159,8 +165,10 @@ def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> P
 
 
 def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
-    """Make what was kept of a slash in the ``lost`` placement the pot of placement ``name``. Returns the slashed
-    holder, who is its payer; None if there is none."""
+    """Pay for a new placement out of the slash that made an earlier one ``lost``.
+
+    Return the slashed holder, which becomes the new placement's payer, or None if there is none.
+    """
     defaulter = DEFAULTERS.get(ctx.state, lost)
     if defaulter is not None:
         kept = balances.held(ctx.state, defaulter, default_reason(lost))
@@ -231,6 +239,7 @@ def _is_asked(state: State, origin: bytes, args: SignReceipt) -> bool:
 
 
 def _is_free(state: State, origin: bytes, args: SignReceipt) -> bool:
+    """Return whether a receipt pays no fee: a validator's session key signs it, whose account owns nothing."""
     return is_session_key(state, args.placement, origin) and _is_asked(state, origin, args)
 
 
@@ -280,7 +289,7 @@ def process_dues(ctx: Context) -> None:
     for due in DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
         placement = PLACEMENTS.get(ctx.state, due.placement)
-        # A placement that was lost and opened again has another deadline than the one that this may be left from.
+        # The deadline is compared too, because the item may be left from a lost placement that was opened again.
         if placement is None or placement.committees != due.committees or placement.deadline > ctx.clock:
             continue
         if placement.status == DRAWING == due.status:
@@ -354,6 +363,7 @@ def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
 def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     """End a committee's time for receipts: unlock unsigned seats and, if too few signed, ask others or give up."""
     ctx.consume(CALLS["blobs.deadline"])
+    # Not signing costs nothing: the chain cannot tell whether the holder was denied the bytes.
     unsigned = [seat for seat in placement.seats if not seat.signed]
     _free_seats(ctx, name, unsigned, placement.lock)
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
@@ -370,6 +380,7 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
 
 
 def _is_last_round(state: State, name: bytes, placement: Placement) -> bool:
+    """Return whether a placement fails if its present committee times out."""
     return placement.committees >= COMMITTEES and not is_inconclusive(state, name, placement)
 
 

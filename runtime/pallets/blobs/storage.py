@@ -18,13 +18,18 @@ PALLET = Pallet("blobs")
 
 
 class PlacementStatus(StrEnum):
-    """The status of a blob placement. `Placement` explains each value."""
+    """The status of a placement. The package's docstring has the transitions."""
 
     DRAWING = "drawing"
+    """It waits for the beacon that draws a committee."""
     PLACING = "placing"
+    """A committee is fetching the blobs, and too few have signed so far."""
     PLACED = "placed"
+    """Enough seats have signed: the blobs are available."""
     FAILED = "failed"
+    """Too few signed by the last committee's deadline. Nobody is paid."""
     LOST = "lost"
+    """It was placed, but unanswered chunk challenges have left too few receipts."""
 
 
 DRAWING, PLACING, PLACED, FAILED, LOST = map(str, PlacementStatus)
@@ -37,102 +42,129 @@ COMMITTEES = 2
 
 
 class Holder(Record):
-    """A holder: a full node that stores blobs for others.
-
-    ``locked`` of its ``bond`` backs its current ``seats``. ``since`` is the block in which its bond last changed. A
-    holder that is ``leaving`` is no longer drawn, and gets its bond back when its last seat ends.
-    """
+    """A storage provider: a full node that stores blobs for others."""
 
     account: AccountId
+    """The holder's account."""
     bond: U63
+    """Its whole bond, in units."""
     locked: U63
+    """The part of the bond that backs its seats."""
     seats: U32
+    """How many committees it sits on."""
     since: U63
+    """The block in which it last registered or added to its bond. Draws that go by an earlier block skip it."""
     leaving: bool
+    """Whether it has asked to leave, or was slashed. It is then not drawn, and gets its bond back with its last
+    seat."""
     faults: U63
+    """How often it was slashed."""
     slashed: U63
+    """The sum of those slashes, in units."""
 
 
 class Item(Record):
-    """One blob of a placement: the root of the tree over its 4 KiB chunks, and its bytes."""
+    """One blob of a placement."""
 
     root: Hash
+    """The root of the Merkle tree over its 4 KiB chunks."""
     size: U63
+    """Its size, in bytes."""
 
 
 class Seat(Record):
-    """A seat in a committee. It is ``signed`` once its holder attests that it stores every blob of the placement."""
+    """A seat in a committee."""
 
     holder: AccountId
+    """The account of the holder or validator."""
     signed: bool
+    """Whether it has attested that it stores every blob of the placement."""
 
 
 class Placement(Record):
-    """Blobs that a committee keeps until the placement is released.
-
-    ``drawing``: the beacon of block ``since`` draws a committee, the one after ``committees`` others; ``placing``: it
-    has until clock height ``deadline`` to sign; ``placed``: enough have; ``failed``: no committee did; ``lost``:
-    too few are left that had. ``payer`` holds the ``pot``, of which each seat that signed receives ``pay``.
-    """
+    """The committee that keeps some blobs until they are released, and its pay. `ITEMS` lists the blobs."""
 
     payer: AccountId
+    """The account of which the pot is held."""
     status: str
+    """A value of `PlacementStatus`."""
     committees: U32
+    """How many committees have been asked. A round of validators raises it to at least `COMMITTEES`."""
     since: U63
+    """The block whose stakes, and the beacon after it, draw the committee."""
     deadline: U63
+    """The clock height by which the committee must sign; 0 while it is being drawn."""
     seats: tuple[Seat, ...]
+    """The seats that have signed, and those that still may."""
     pot: U63
+    """The units that are held to pay the committee."""
     pay: U63
+    """What each seat that signed receives on release, as far as the pot reaches."""
     lock: U63
+    """What each seat locks of its holder's bond; 0 for validators."""
 
 
 class Fallback(Record):
-    """The ``validators`` that hold a demanded state; none while it is the holders' turn. ``reporters`` are the
-    validators that report the state as missing."""
+    """The validators' part in the placement of a demanded state."""
 
     validators: tuple[Member, ...]
+    """The validators that were asked in this round; none while it is the holders' turn."""
     reporters: tuple[AccountId, ...]
+    """Those that have reported the state as missing in this round."""
 
 
 class ChallengeKey(Record):
     """The key of a challenge: a placement, an item, a chunk and a holder."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The account of the holder or validator."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
 
 
 class Challenge(Record):
     """A chunk challenge: the challenger, its bond, and the holder's deadline."""
 
     challenger: AccountId
+    """The account that asked for the chunk."""
     bond: U63
+    """What the challenger loses if the chunk is posted, in units."""
     deadline: U63
+    """The clock height by which the chunk must be posted."""
 
 
 class Due(Record):
-    """A deadline of a placement, which applies only if its status and number of committees are unchanged."""
+    """A scheduled draw or deadline of a placement. It is stale once another committee has been asked."""
 
     placement: Hash
+    """The placement's id."""
     status: str
+    """``drawing`` for a committee's draw, or ``placing`` for the end of its time to sign."""
     committees: U32
+    """The `Placement.committees` for which the item was scheduled."""
 
 
 class Pointless(Record):
     """Placements that are waiting to be released."""
 
     names: tuple[Hash, ...]
+    """The placements' ids."""
 
 
 # --- storage
 
 HOLDERS: Map[bytes, Holder] = PALLET.map("holders", AccountId, Holder)
+"""Account -> the holder."""
 ROSTER: Value[tuple[bytes, ...]] = PALLET.value("roster", tuple[AccountId, ...], ())
-"""Everybody with a bond."""
+"""The accounts of all holders."""
 POOL = Sortition(PALLET, "stakes")
 """The weights by which holders are drawn."""
 PLACEMENTS: Map[bytes, Placement] = PALLET.map("placements", Hash, Placement)
+"""Placement id -> the placement."""
 ITEMS: Map[bytes, tuple[Item, ...]] = PALLET.map("items", Hash, tuple[Item, ...])
 """The blobs of each placement."""
 FALLBACKS: Map[bytes, Fallback] = PALLET.map("fallbacks", Hash, Fallback)
@@ -140,10 +172,13 @@ FALLBACKS: Map[bytes, Fallback] = PALLET.map("fallbacks", Hash, Fallback)
 DEFAULTERS: Map[bytes, bytes] = PALLET.map("defaulters", Hash, AccountId)
 """Lost placement -> the holder whose slash pays for placing its blobs again."""
 CHALLENGES: Map[ChallengeKey, Challenge] = PALLET.map("challenges", ChallengeKey, Challenge)
+"""The open chunk challenges."""
 CHALLENGED: Map[bytes, int] = PALLET.map("challenged", Hash, U32)
-"""Open challenges of each placement."""
+"""Placement id -> the number of its open challenges."""
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
+"""Committees' draws, and their deadlines for receipts (`placements.process_dues`)."""
 ANSWERS: DeadlineQueue[ChallengeKey] = DeadlineQueue(PALLET, "answers", ChallengeKey)
+"""The deadlines of chunk challenges (`challenges.process_answers`)."""
 RELEASES: DeadlineQueue[Pointless] = DeadlineQueue(PALLET, "releases", Pointless)
 """Placements that no block had room to release yet."""
 
@@ -155,7 +190,9 @@ class HolderRegistered(Record):
     """A node offers to keep blobs; its bond is now ``bond``."""
 
     account: AccountId
+    """The holder's account."""
     bond: U63
+    """Its whole bond, in units."""
 
 
 @PALLET.event
@@ -163,7 +200,9 @@ class HolderLeft(Record):
     """A holder left with ``returned`` units of its bond. If that is 0, it gets them when its last seat ends."""
 
     account: AccountId
+    """The holder's account."""
     returned: U63
+    """The bond that was released."""
 
 
 @PALLET.event
@@ -171,10 +210,15 @@ class PlacementOpened(Record):
     """Blobs of ``size`` bytes together wait for a committee; ``pot`` units are held of the payer."""
 
     placement: Hash
+    """The placement's id."""
     payer: AccountId
+    """The account of which the pot is held."""
     items: U32
+    """The number of blobs."""
     size: U63
+    """Their total size, in bytes."""
     pot: U63
+    """The units that are held to pay the committee."""
 
 
 @PALLET.event
@@ -182,8 +226,11 @@ class CommitteeDrawn(Record):
     """These holders are asked to fetch the blobs, and to sign by ``deadline``."""
 
     placement: Hash
+    """The placement's id."""
     committee: tuple[AccountId, ...]
+    """The holders or validators that got a seat."""
     deadline: U63
+    """The clock height by which they must sign."""
 
 
 @PALLET.event
@@ -191,8 +238,11 @@ class ReceiptSigned(Record):
     """A holder attested that it stores the blobs. The placement now has ``receipts`` receipts."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The account of the holder or validator."""
     receipts: U32
+    """The number of seats that have signed and were not dropped."""
 
 
 @PALLET.event
@@ -200,6 +250,7 @@ class Placed(Record):
     """Enough holders hold the blobs: they are available."""
 
     placement: Hash
+    """The placement's id."""
 
 
 @PALLET.event
@@ -207,7 +258,9 @@ class PlacementFailed(Record):
     """The placement failed: too few holders signed in two committees."""
 
     placement: Hash
+    """The placement's id."""
     receipts: U32
+    """The number of seats that have signed and were not dropped."""
 
 
 @PALLET.event
@@ -215,7 +268,9 @@ class PlacementLost(Record):
     """Too many holders failed a chunk challenge, so the blobs no longer count as available."""
 
     placement: Hash
+    """The placement's id."""
     receipts: U32
+    """The number of seats that have signed and were not dropped."""
 
 
 @PALLET.event
@@ -223,8 +278,11 @@ class PlacementReleased(Record):
     """The blobs need not be kept any longer: ``paid`` units went to the holders, ``returned`` to the payer."""
 
     placement: Hash
+    """The placement's id."""
     paid: U63
+    """What the seats that signed received together."""
     returned: U63
+    """The rest of the pot."""
 
 
 @PALLET.event
@@ -232,11 +290,17 @@ class ChunkChallenged(Record):
     """A holder must post a chunk by ``deadline``."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The account of the holder or validator."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
     challenger: AccountId
+    """The account that asked for the chunk."""
     deadline: U63
+    """The clock height by which the chunk must be posted."""
 
 
 @PALLET.event
@@ -244,23 +308,35 @@ class ChunkPosted(Record):
     """The holder answered, and received so much of the challenger's ``bond``."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The account of the holder or validator."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
     bond: U63
+    """The holder's half of the challenger's bond."""
 
 
 @PALLET.event
 class ChunkRefused(Record):
-    """The holder did not answer: of ``slashed`` units the challenger received ``reward``, the treasury the rest."""
+    """The holder did not answer, and lost ``slashed`` units, of which the challenger received ``reward``."""
 
     placement: Hash
+    """The placement's id."""
     holder: AccountId
+    """The account of the holder or validator."""
     item: U32
+    """The blob's index in the placement."""
     chunk: U63
+    """The chunk's index in the blob."""
     challenger: AccountId
+    """The account that asked for the chunk."""
     slashed: U63
+    """What the seat locked; 0 for a validator."""
     reward: U63
+    """The challenger's half of that."""
 
 
 # --- errors

@@ -42,6 +42,7 @@ class ReportMissing(Record):
     """Report that this validator's node tried for the whole period to fetch a demanded state, and failed."""
 
     placement: Hash
+    """The id of the state's placement."""
 
 
 def list_validators(state: State) -> tuple[Member, ...]:
@@ -97,6 +98,7 @@ def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
 
 
 def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bool:
+    """Return whether the validators with these accounts have more than so many ``thirds`` of all validators' stake."""
     stake = sum(one.weight for one in validators if one.account in some)
     return 3 * stake > thirds * sum(one.weight for one in validators)
 

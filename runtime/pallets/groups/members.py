@@ -38,32 +38,39 @@ class Create(Record):
     """Create an empty group."""
 
     group: str
+    """The group's name."""
 
 
 class Ask(Record):
     """Ask to join a group."""
 
     group: str
+    """The group's name."""
 
 
 class Admit(Record):
     """Add an account to a group that the caller owns."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The new member, which need not have asked."""
 
 
 class Remove(Record):
     """Remove a member or a join request. The owner may remove any account, and an account may remove itself."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The member, or the account that has asked to join."""
 
 
 class Disband(Record):
     """Delete a group that the caller owns."""
 
     group: str
+    """The group's name."""
 
 
 def group_reason(group: str) -> bytes:
@@ -157,6 +164,7 @@ def disband(ctx: Context, origin: AccountId, args: Disband) -> None:
 
 
 def _end_request(ctx: Context, request: Request) -> None:
+    """Delete a request to join, if there is one, and release its deposit."""
     if REQUESTS.contains(ctx.state, request):
         balances.release(ctx, request.account, request_reason(request.group), DEPOSIT)
         REQUESTS.delete(ctx.state, request)

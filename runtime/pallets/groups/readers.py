@@ -43,8 +43,11 @@ class ChangeKeys(Record):
     key."""
 
     task: Hash
+    """The task's id."""
     keys: tuple[SealedKeys, ...]
+    """All of the task's keys and the new one, encrypted for each remaining reader."""
     public: Hash
+    """The public key that belongs to the new key."""
 
 
 def weigh_keys(keys: Sequence[SealedKeys]) -> int:
@@ -151,15 +154,17 @@ def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
 
 
 def require_form(state: State, task: bytes, sealed: bool) -> None:
-    """Raise `NotForHolders` unless holders are to have the states of a task in this form."""
+    """Raise `NotForHolders` unless a state is ``sealed`` (encrypted) if and only if its task is private."""
     if is_closed(state, task) != sealed:
         right = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
         raise NotForHolders(f"the states of task {task.hex()} {right}")
 
 
 def require_key(state: State, task: bytes, public: bytes) -> None:
-    """Raise `NotForHolders` unless a state that is sealed by the secret of this key can be read by those who may. Any
-    of the task's keys will do: a worker that was left out has to answer for its training, and has the older ones."""
+    """Raise `NotForHolders` unless ``public`` is one of a private task's public keys, so that readers can decrypt.
+
+    An older key will do: a worker that a rotation left out must still answer for its training, and has no newer one.
+    """
     readers = READERS.get(state, task)
     if readers is None or public not in readers.publics:
         raise NotForHolders(

@@ -20,12 +20,12 @@ PALLET = Pallet("groups")
 DEPOSIT = TOKEN
 """Deposit for owning a group, and for a pending request to join one."""
 MAXIMUM_MEMBERS = 64
-"""Members of a group, and accounts that can read a task besides its submitter."""
+"""The most members of a group, and the most readers of a task besides its submitter."""
 KEY_BYTES = 32
 BOX_BYTES = 48
-"""What a box takes besides the keys in it."""
+"""The size of a box without the keys in it."""
 MAXIMUM_KEYS = 8
-"""Keys of one task."""
+"""The most keys of one task. Each rotation adds one."""
 MAXIMUM_BOX = BOX_BYTES + MAXIMUM_KEYS * KEY_BYTES
 MAXIMUM_BOXES = 2
 """Boxes of one reader: the first for its own key, and one for its proxy, which is no reader itself."""
@@ -36,7 +36,7 @@ LETTERS = "abcdefghijklmnopqrstuvwxyz0123456789"
 
 
 def is_name(text: str) -> bool:
-    """Return whether a group may be called so. No address is a name."""
+    """Return whether a text is a valid group name. No address is."""
     is_short = 0 < len(text) <= MAXIMUM_NAME
     return is_short and text[0] in LETTERS and all(letter in LETTERS + ".-" for letter in text)
 
@@ -45,45 +45,53 @@ class Group(Record):
     """A list of accounts that ``owner`` vouches for."""
 
     owner: AccountId
+    """The account that created the group, and decides who is in it."""
     members: tuple[AccountId, ...]
+    """The members, at most `MAXIMUM_MEMBERS`."""
 
 
 class Request(Record):
     """Storage key of an account's request to join a group."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The account that asks to join."""
 
 
 class SealedKeys(Record):
-    """The keys of a task, the latest one last, in a box that only the ``account`` can open."""
+    """A task's keys, encrypted for one reader."""
 
     account: AccountId
+    """The reader."""
     box: bytes
+    """The keys, newest last, in a box that only the reader or its proxy can open. The chain checks only its length."""
 
 
 class Readers(Record):
-    """The readers of a private task: the accounts in ``keys``, including its submitter.
-
-    If ``group`` is set, only its current members are drawn. ``start`` lists the encrypted blobs of the start state, if
-    any. ``publics`` has the public key for each of the task's keys, newest last; holders keep states encrypted with the
-    matching secret (`solvent.runtime.encrypted_tensors`).
-    """
+    """The accounts that can read a private task, and its keys."""
 
     submitter: AccountId
+    """The task's submitter, which alone may change the keys."""
     group: str
+    """The group whose current members may be drawn; empty if every reader may."""
     keys: tuple[SealedKeys, ...]
+    """The task's keys, encrypted for each reader. The accounts in here are the readers."""
     start: tuple[Item, ...]
+    """The encrypted blobs of the start state, if there is one."""
     publics: tuple[Hash, ...]
+    """The public key for each of the task's keys, newest last. Holders keep states encrypted with the matching secret
+    (`solvent.runtime.sealed_tensors`)."""
 
 
 # --- storage
 
 GROUPS: Map[str, Group] = PALLET.map("groups", str, Group)
+"""Name -> the group."""
 REQUESTS: Map[Request, int] = PALLET.map("requests", Request, U63)
 """Pending join requests, with the clock height at which each was made."""
 READERS: Map[bytes, Readers] = PALLET.map("readers", Hash, Readers)
-"""Task -> who can read it, where that is not everybody."""
+"""Private task -> its readers. A public task has no entry."""
 
 # --- events
 
@@ -93,7 +101,9 @@ class GroupCreated(Record):
     """A group was created."""
 
     group: str
+    """The group's name."""
     owner: AccountId
+    """The account that created the group, and decides who is in it."""
 
 
 @PALLET.event
@@ -101,7 +111,9 @@ class MembershipAsked(Record):
     """An account asked to join a group."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The account that asks to join."""
 
 
 @PALLET.event
@@ -109,7 +121,9 @@ class Admitted(Record):
     """An account was added to a group."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The new member."""
 
 
 @PALLET.event
@@ -117,7 +131,9 @@ class Removed(Record):
     """A member or a join request was removed from a group."""
 
     group: str
+    """The group's name."""
     account: AccountId
+    """The account whose membership or request has ended."""
 
 
 @PALLET.event
@@ -125,6 +141,7 @@ class Disbanded(Record):
     """A group was deleted."""
 
     group: str
+    """The group's name."""
 
 
 @PALLET.event
@@ -133,8 +150,11 @@ class ReadersChosen(Record):
     that is set."""
 
     task: Hash
+    """The task's id."""
     group: str
+    """The name of the task's group; empty for none."""
     readers: U63
+    """The number of readers besides the submitter."""
 
 
 @PALLET.event
@@ -143,7 +163,9 @@ class KeysChanged(Record):
     from now on."""
 
     task: Hash
+    """The task's id."""
     readers: U63
+    """The number of readers besides the submitter."""
 
 
 # --- errors

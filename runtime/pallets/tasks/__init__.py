@@ -1,14 +1,64 @@
 """Tasks pallet: training tasks from submission to settlement, and the escrow that pays for them.
 
-``(profiling) -> pooled -> assigned -> training -> proved -> auditing -> (disputed) -> settled``, or ``failed``,
-``cancelled``, ``expired``
+A *submitter* pays for a task, a *solver* trains it, and *verifiers* audit the solver's proof. This pallet prices the
+task, draws its solver and makes its payments. The proofs pallet decides whether the proof stands.
 
-`spec` defines a task, `options` submits one with options, `pricing` its price, `stakes` and `reserves` what its workers
-lock, `required_version` and `footprints` its requirements, and `duties` its deadlines. `programs` checks its programs,
-`start_states` its start state, and `tolerance` derives the programs of tolerant audits. `calls` has the extrinsics,
-`assignment` the hook, `lifecycle` all changes of status, and `accounting` all payments. From *proved* on, the proofs
-pallet keeps the deadlines. `eligibility` says who can take a job, `candidates` draws among them, and `pool` counts the
-verifiers among them.
+**Start with** `storage.Task`, then `lifecycle`, which has the transitions below. For a missed deadline, read `duties`
+and `accounting.end_silent`. For a lost dispute, read `accounting.end_refuted`.
+
+Storage
+-------
+- `TASKS`: each task's spec, price, status, escrow and payments, by its id, which is the hash of its spec.
+- By program root: the `PROGRAMS` that tasks run, their `DISTINCT` nodes, `RECOMPUTATION` time and number of `USES`.
+- The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
+- `DRAWABLE`: the waiting tasks whose beacon is fixed.
+- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES` and `TERMS`.
+- For clients and workers only: `NAMES`, `LOCATIONS`, `PROGRESS` and `CURVES`.
+- Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, and `ENDED` of tasks to prune.
+- History: the `EDITION` of the market parameters and the `FORMER` ones, the block after which the chain was `UPGRADED`
+  to runtime version 4, and the sweep over the `OLD` tasks of version 1.
+
+Calls
+-----
+- Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options`` and
+  ``submit_with_requirements`` (`options`). All go through `calls.enter`.
+- The submitter: ``place_data`` and ``cancel`` (`calls`), ``locate`` (`locations`), ``name`` (`names`).
+- The solver: ``accept``, ``decline`` and ``heartbeat`` (`calls`), ``attach_losses`` (`curves`).
+
+States
+------
+==================  =========  ========================================================  ===========================
+from                to         when                                                      where
+==================  =========  ========================================================  ===========================
+(new)               pooled     an exact task is submitted                                `lifecycle.enter_pool`
+(new)               profiling  a tolerant task is submitted                              `lifecycle.seek_profile`
+profiling           profiling  the verifier declines, misses a deadline or is refuted    `lifecycle.seek_profile`
+profiling           pooled     the profile stands, and finds the task fit                `lifecycle.enter_pool`
+profiling           failed     the profile stands, and finds the task unfit              `lifecycle.fail`
+profiling, pooled   expired    nobody is drawn within ``pool_blocks``                    `assignment`
+profiling, pooled   cancelled  the submitter cancels, or the data's placement fails      `calls`, `assignment`
+pooled              assigned   a solver is drawn                                         `assignment`
+assigned            training   the solver accepts                                        `calls.accept`
+assigned            cancelled  the submitter cancels, and compensates the solver         `calls.cancel`
+assigned            pooled     the solver declines                                       `lifecycle.pass_on`
+assigned, training  pooled     the solver misses its deadline                            `assignment.process_turns`
+training            proved     the solver registers its proof                            proofs pallet
+proved              auditing   a verifier is drawn                                       proofs pallet
+proved, auditing    disputed   a claim is contested; back again when none is             proofs pallet
+(with a proof)      pooled     the proof is void                                         `lifecycle.drop_solver`
+(with a proof)      settled    the proof outlasts its challenge window and all disputes  `lifecycle.settle`
+==================  =========  ========================================================  ===========================
+
+Two limits end a task that would otherwise wait again. It has *failed* once ``maximum_attempts`` solvers were dropped
+(`lifecycle.drop_solver`). It has *expired* if too many workers have passed it on (`lifecycle.wait_again`).
+
+Other modules
+-------------
+- What a task is: `spec`, `programs`, `start_states`, `size_limits`, `tolerance`.
+- What it costs: `pricing`, `minimum_prices`, `window`, `speed`, `terms`.
+- What its workers lock, and what that deters: `stakes`, `reserves`, `assurance`.
+- Who can be drawn: `eligibility`, `candidates`, `pool`, `footprints`, `required_version`.
+- What is deleted after its end: `pruning`.
 """
 
 # Every import is a re-export.

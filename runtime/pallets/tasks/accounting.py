@@ -8,7 +8,7 @@ Only two things take stake, and both are the worker's own:
 - Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
-No duty takes free money: a worker that `is_short` pays from the job's reserve, and its fees go on the job's tab.
+No duty needs a free balance: a worker that `is_short` pays from the job's reserve, and its fees go on the job's tab.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def note_upgrade(state: State) -> None:
 
 
 def predates_upgrade(state: State, task: Task) -> bool:
-    """Return whether this attempt began before runtime version 4, so that it keeps the refunds and jackpots of then."""
+    """Return whether this attempt began before runtime version 4, and so keeps the earlier refunds and jackpots."""
     return task.pooled <= UPGRADED.get(state)
 
 
@@ -59,8 +59,10 @@ def escrow_reason(task: bytes) -> bytes:
 
 
 def list_open(state: State) -> Iterator[bytes]:
-    """Return the tasks that are not over, for readers of the chain: those whose escrow is held. Unlike all that ever
-    settled, they are no more than the work in progress."""
+    """Yield the ids of the tasks that are not over, for clients.
+
+    It scans the holds for escrows rather than `TASKS`, which also has every task that ever settled.
+    """
     start = escrow_reason(b"")
     for _, reason in balances.HOLDS.keys(state):
         if reason.startswith(start):
@@ -68,7 +70,7 @@ def list_open(state: State) -> Iterator[bytes]:
 
 
 def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
-    """Record a payment that was made; sums of 0 leave no trace."""
+    """Record a payment that the caller has made, and emit `Paid`. An amount of 0 is not recorded."""
     if amount == 0:
         return task
     if account != task.submitter:
@@ -101,7 +103,7 @@ def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Tas
 
 
 def fee_of(task: Task, who: bytes) -> int:
-    """Return the most that a worker's part in a task pays it."""
+    """Return the fee of a worker's job: the solver's at its price, or the most that a profile or an audit pays."""
     if who == task.solver:
         return task.estimate.gas * task.price
     return task.estimate.profile_fee if task.status == PROFILING else task.estimate.verifier_fee
@@ -125,10 +127,15 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
 def end_silent(
     ctx: Context, task: Task, who: bytes, parts: int, repays: bool = False, *, accepted: bool = True
 ) -> tuple[Task, int]:
-    """Fine a worker ``parts`` of its fee for a missed deadline, and end its job. Returns the task and the fine.
+    """Fine a worker for a missed deadline, and end its job. Return the task and the fine.
 
-    If it had not ``accepted`` the job, its ask is paused. Only in an attempt that `predates_upgrade` does a fine refund
-    the profile, and is raised to that amount if the worker ``repays``.
+    The fine comes out of the job's stake, whose rest is unlocked, and goes to the treasury. The caller replaces the
+    worker.
+
+    :param parts: the fine, in parts per billion of the job's fee (`duties.Duty.parts`).
+    :param repays: whether to raise the fine to the cost of the task's profile, in an attempt that `predates_upgrade`.
+    :param accepted: whether a verifier had accepted the job; for a solver, the task's status tells. The ask of a worker
+        that had not is paused.
     """
     is_absent = parts > 0 and (not accepted or (who == task.solver and task.status == ASSIGNED))
     fee = _fee_at_risk(ctx.state, task, who, is_absent)
@@ -156,7 +163,7 @@ def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
 
 
 def _pause(ctx: Context, who: bytes, role: str) -> None:
-    """Take an absent worker out of all draws, if its release can resume."""
+    """Pause an absent worker's ask, so that an outage costs it no further jobs, if its release can resume."""
     worker = workers.require_worker(ctx.state, who, role)
     if worker.capacity and consent.can_resume(ctx.state, who, role):
         ctx.consume(change_weight(ctx.state, role))
@@ -171,10 +178,16 @@ def end_refuted(
 ) -> tuple[Task, Spoils]:  # fmt: skip
     """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
 
-    The ``winners`` share at most half. The rest pays, as far as it reaches: the audits that are ``owed``; what the
-    ``pot`` is due for them; the submitter's profile and, for a solver, the task's value; and the treasury. All of these
-    accounts may be the worker's own, so the refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake`
-    is large enough that the audits do not.
+    The stake pays, in this order and as far as it reaches:
+
+    1. the ``winners``, who share at most half (`spoils_share`);
+    2. the audits that are ``owed``, as (verifier, fee);
+    3. the jackpot pool, which is due ``pot``;
+    4. the submitter, for the task's profile and, if the worker is the solver, for `Options.value`;
+    5. the treasury.
+
+    Winners, verifiers and submitter may all be the worker's accomplices, and a sham dispute must still lose. So the
+    refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake` is large enough that the audits do not.
     """
     stake = workers.locked(ctx.state, who, task_id(task.spec))
     share = spoils_share(stake, len(winners)) if winners else 0
@@ -191,18 +204,23 @@ def end_refuted(
 
 
 class Spoils(NamedTuple):
-    """The result of a slash: the amount ``taken``, each winner's ``share``, the audits ``repaid``, and the treasury's
-    part."""
+    """How a slashed stake was divided."""
 
     taken: int
+    """The whole slash."""
     share: int
+    """What each winner received."""
     repaid: int
+    """What verifiers received for their audits, together."""
     to_treasury: int
+    """What was left for the treasury."""
 
 
 def spoils_share(stake: int, count: int) -> int:
-    """Return what each of ``count`` winners earns: half of the stake over 2^(count - 1), so Sybil accounts gain
-    nothing."""
+    """Return what each of ``count`` winners earns of a slashed stake: (stake / 2) / 2^(count - 1).
+
+    Each further winner halves the share, so a challenger gains nothing by posing as several accounts.
+    """
     return stake // 2 >> (count - 1)
 
 
@@ -213,7 +231,7 @@ def spent_in_vain(task: Task) -> int:
 
 
 def pot_budget(task: Task) -> int:
-    """Return what the escrow of an unsettled task still holds for the pot."""
+    """Return what the escrow of an unsettled task still holds for the jackpot pool."""
     profile = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
     return max(task.estimate.jackpot_fee - (task.estimate.escrow - profile - task.escrow), 0)
 
@@ -221,8 +239,10 @@ def pot_budget(task: Task) -> int:
 def _take(
     ctx: Context, task: Task, who: bytes, amount: int, paid: Sequence[tuple[bytes, str, int]], refund: int
 ) -> tuple[Task, int, int]:
-    """Take ``amount`` of a worker's stake and unlock the rest. It goes to those who are ``paid``, then up to ``refund``
-    to the submitter, then to the treasury. Returns the task, what was taken, and the treasury's part."""
+    """Take ``amount`` of a stake and unlock the rest. Return the task, what was taken, and the treasury's part.
+
+    It pays ``paid``, as (account, role, amount), then up to ``refund`` to the submitter, and the rest to the treasury.
+    """
     name, role = task_id(task.spec), _role_of(task, who)
     amount = min(amount, workers.locked(ctx.state, who, name))
     left = amount - sum(one[2] for one in paid)

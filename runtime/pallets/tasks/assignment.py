@@ -1,4 +1,8 @@
-"""Assignment: the hooks that draw workers for waiting tasks, and replace solvers that miss a deadline."""
+"""Assignment: the hooks that draw workers for waiting tasks, and replace solvers that miss a deadline.
+
+A draw takes two visits of `_look_for_worker`. The first finds the task ready, and fixes a future *beacon*, the chain's
+randomness (`system.beacon`). The second draws with that beacon. If nobody qualifies, a later beacon is fixed.
+"""
 
 from __future__ import annotations
 
@@ -47,12 +51,12 @@ from solvent.runtime.weights import CALLS
 
 Draw = Callable[[Context, bytes, Task, bytes], bool]
 DRAWS: dict[str, Draw] = {}
-"""Status in which a task waits -> what draws the worker it waits for with a random string, and says whether there was
-one. Pallets after this one enter themselves."""
+"""Waiting status -> ``draw(ctx, task_id, task, randomness)``, which returns whether it found a worker. The profiles
+pallet registers its own draw here."""
 LOOKED_AT = 256
-"""Tasks that a block looks at which wait for a worker."""
+"""The most items of `LOOKS` that one block handles."""
 LATER_STAGES: list[DeadlineQueue[Any]] = []
-"""The queues of profiles and proofs, which pallets after this one enter."""
+"""The deadline queues of profiles and proofs. Those pallets register them here."""
 MAXIMUM_LAG = 32
 """Blocks by which a queue may be behind. Beyond that the market is full, and admits no more work into it."""
 
@@ -131,8 +135,11 @@ def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
 
 
 def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> None:
-    """Draw if the task is ready. Holders decide when its data are placed, and a verifier may decide whether there are
-    enough verifiers. So its beacon is fixed only once both hold (`DRAWABLE`), and neither can choose it."""
+    """Advance a waiting task by one step: let it wait, end it, fix its beacon, or draw its worker.
+
+    Holders decide when its data are placed, and a verifier may decide whether there are enough verifiers. The beacon is
+    fixed only once both hold (`DRAWABLE`), so that neither can choose a beacon by waiting.
+    """
     state, placed = ctx.state, blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
     if placed != blobs.PLACED:
         DRAWABLE.delete(state, item.task)
@@ -148,6 +155,7 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     elif placed == blobs.FAILED:
         ctx.deposit(Cancelled(task=item.task, refund=finish(ctx, task, CANCELLED)[1]))
     elif not DRAWABLE.contains(state, item.task) or not workers.STAKES[role].remembers(state, task.since):
+        # No beacon is fixed yet, or the stakes that belong to it have been pruned.
         _draw_later(ctx, item.task, task, ctx.number, LOOKS)
     else:
         randomness = system.beacon(state, task.since, b"assignment", encode((item.task, task.attempt)))
@@ -169,6 +177,7 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
         return 0
     if ctx.clock < system.beacon_due(state, task.since):
         return system.beacon_due(state, task.since)
+    # While later stages are behind, no more tasks are sent their way.
     is_full = task.status == POOLED and any(queue.lag(state, ctx.clock) > MAXIMUM_LAG for queue in LATER_STAGES)
     return ctx.clock + MAXIMUM_LAG if is_full else 0
 
@@ -176,6 +185,7 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
 def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
     """Fix the beacon after block ``since`` for a task's draw. If it lacks verifiers, look again later instead."""
     state, look = ctx.state, system.beacon_due(ctx.state, since)
+    # On a chain with one author, `_draw_solver` checks the verifiers instead.
     is_checked_now = task.status == POOLED and not system.has_one_author(state)
     needed = _find_needed_verifiers(ctx, task) if is_checked_now else ()
     if needed is None:
@@ -199,6 +209,7 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
     lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
     workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
     GAS.put(ctx.state, (choice.account, name), task.estimate.gas)
+    # A tiny task must still cover its solver's costs, as far as the price limit allows.
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, drawn, deadline)
@@ -211,7 +222,7 @@ DRAWS[POOLED] = _draw_solver
 
 
 def weigh_lot(state: State, name: bytes) -> int:
-    """Return the nanoseconds that a call pays for `is_being_drawn`."""
+    """Return the weight of `is_being_drawn` for the task with the id ``name``, in nanoseconds."""
     task = TASKS.get(state, name)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
@@ -219,8 +230,10 @@ def weigh_lot(state: State, name: bytes) -> int:
 
 
 def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
-    """Return whether anybody can compute which of several solvers a task is about to get. With several validators that
-    is possible before the draw, which waits until the beacon's blocks are final."""
+    """Return whether anybody can already compute which of several solvers a task is about to get.
+
+    With several validators, a beacon is public before the draw, which waits until the beacon's blocks are final.
+    """
     state, needed = ctx.state, DRAWABLE.get(ctx.state, name)
     if needed is None or task.status != POOLED or system.has_one_author(state):
         return False
@@ -242,8 +255,11 @@ def _solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidat
 
 
 def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None:
-    """Return the solvers without which the task would have too few verifiers now, or None if it has too few anyway,
-    or too small a pool: no solver should train what nobody will audit."""
+    """Return the verifiers that a task cannot do without, and that must therefore not be drawn as its solver.
+
+    Return None if it has too few verifiers, or too little stake in their pool: no solver should train what nobody will
+    audit.
+    """
     lock, count = reservation_of(ctx.state, task, workers.VERIFIER), task.spec.verifiers
     verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, (task.submitter, *task.excluded))
     found = verifiers.draw(ctx.parent_hash, count)

@@ -13,16 +13,18 @@ SAMPLED, FULL = "sampled", "full"
 
 
 class Assurance(Record):
-    """A task's assurance. ``level`` is ``sampled`` or ``full``. ``detection`` is the chance, in parts per billion, that
-    honest verifiers catch a single false segment. The solver then loses its fee and its stake, ``loss``. Tampering
-    that is worth up to ``deterred`` loses on average if no verifier colludes; that is 0 in tolerant mode.
-    ``text`` says this in one sentence."""
+    """What a task's audits and its solver's stake promise about a single false segment."""
 
     level: str
+    """``sampled`` or ``full``: whether some segments are audited, or all."""
     detection: U32
+    """The chance, in parts per billion, that honest verifiers catch a single false segment."""
     loss: U63
+    """The stake that a caught solver loses, besides its fee."""
     deterred: U63
+    """Tampering that is worth up to this loses on average if no verifier colludes; 0 in tolerant mode."""
     text: str
+    """The assurance in one sentence."""
 
 
 def compute_deterred_value(stake: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:

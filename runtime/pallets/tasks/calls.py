@@ -93,9 +93,13 @@ class Submit(Record):
     ``start`` has the roots of its start state's tensors, sorted by name."""
 
     spec: bytes
+    """The encoded `TaskSpec`."""
     program: bytes
+    """The encoded program of one training step."""
     init_program: bytes
+    """The encoded program of the initialisation; empty if the spec names none."""
     start: tuple[Hash, ...]
+    """The roots of the start state's tensors, in the order of their names."""
 
 
 class PlaceData(Record):
@@ -103,33 +107,41 @@ class PlaceData(Record):
     over."""
 
     task: Hash
+    """The task's id."""
     data_size: U63
+    """The size of the samples' blob, in bytes."""
 
 
 class Accept(Record):
     """Accept an assignment. The training deadline starts."""
 
     task: Hash
+    """The task's id."""
 
 
 class Decline(Record):
     """Decline an assignment."""
 
     task: Hash
+    """The task's id."""
 
 
 class Heartbeat(Record):
     """Report the steps done so far, and the latest loss as the bits of an f32."""
 
     task: Hash
+    """The task's id."""
     step: U63
+    """The number of steps done. It may not decrease."""
     loss_bits: U32
+    """The latest loss, as the bits of an f32."""
 
 
 class Cancel(Record):
     """Cancel a task that no solver has accepted."""
 
     task: Hash
+    """The task's id."""
 
 
 class SubmitCounted(Record):
@@ -137,7 +149,9 @@ class SubmitCounted(Record):
     weight, so a model with many equal layers pays less. The call fails if there are more than ``distinct_nodes``."""
 
     submission: Submit
+    """The task."""
     distinct_nodes: U32
+    """The most distinct nodes that its programs have together, derived programs included."""
 
 
 def weigh_submission(args: Submit, distinct: int | None = None) -> int:
@@ -158,6 +172,7 @@ def most_distinct(args: Submit) -> int:
 
 
 def _may_derive(args: Submit) -> bool:
+    """Return whether a submission may be tolerant, without decoding its spec."""
     return TOLERANT.encode() in args.spec
 
 
@@ -179,7 +194,10 @@ def submit_counted(ctx: Context, origin: AccountId, args: SubmitCounted) -> None
 
 
 def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options: Options = NO_OPTIONS) -> bytes:
-    """Store and queue a new task, and return its id."""
+    """Validate and price a new task, hold its escrow, store and queue it, and return its id.
+
+    :param distinct: the number of distinct nodes whose check the call has paid for.
+    """
     network, rules = system.parameters(ctx.state), system.RUNTIME_VERSION.get(ctx.state)
     market, carried = network.market, carried_bytes(network.block)
     given = args.spec, args.program, args.init_program
@@ -266,8 +284,11 @@ def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
 
 
 def awaits_solver(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Return a test of whether a task with that status waits for the signer, its solver. Such calls are operational, or
-    an account that fills blocks could make every solver miss its deadline."""
+    """Return a predicate for whether a call's task has this status, and its signer is the solver.
+
+    Such calls are operational: they may use a block's reserved share. Otherwise an account that fills blocks could make
+    every solver miss its deadline.
+    """
 
     def is_awaited(state: State, origin: bytes, args: Any) -> bool:
         task = TASKS.get(state, args.task)
@@ -321,8 +342,10 @@ def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
     if origin != task.submitter:
         raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED, ASSIGNED)
+    # Once a verifier is drawn, the profiles pallet keeps the deadline, and the task has none.
     if task.status == PROFILING and not task.deadline:
         raise WrongStatus("a verifier is profiling the task: cancel it when that is done")
+    # A submitter that knows the outcome could otherwise reject a solver without compensating it.
     if is_being_drawn(ctx, args.task, task):
         raise WrongStatus("the task's solver is being drawn: cancel it once the solver is assigned")
     if task.status == ASSIGNED:

@@ -46,15 +46,15 @@ class Candidates:
         self._stakes = workers.STAKES[role].committed(ctx.state, since, self._job.allowlist)
 
     def count(self) -> int:
-        """Return how many asked at most the task's limit, whether they qualify or not."""
+        """Return how many workers asked at most the task's price limit, whether they qualify or not."""
         return self._stakes.total(self._job.price_limit)[1]
 
     def draw(self, randomness: bytes, count: int) -> tuple[bytes, ...]:
-        """Return up to ``count`` verifiers."""
+        """Draw up to ``count`` qualifying workers, weighted by stake."""
         return self._stakes.draw(self._ctx, randomness, count, self.qualifies, self._job.price_limit)
 
     def auction(self, randomness: bytes) -> workers.Choice | None:
-        """Return the solver and its price."""
+        """Draw the solver and its price, or return None if none is found (`workers.auction`)."""
         limit = self._job.price_limit
         return draw_solver(self._ctx, self._stakes, limit, randomness, self.qualifies, self._committed_stake)
 
@@ -100,6 +100,7 @@ class Candidates:
         return build_pool(portions, sampled=True)
 
     def _count_unlisted(self) -> Portion:
+        """Return the stake of the workers that are not on a private task's allowlist."""
         all_stake, all_count = workers.STAKES[self._job.role].committed(self._ctx.state, self._since).total()
         listed_stake, listed_count = self._stakes.total()
         return Portion(Reason.ALLOWLIST, all_stake - listed_stake, (all_count - listed_count) * PARTS)
@@ -109,6 +110,7 @@ class Candidates:
 
 
 def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> Job:
+    """Collect what a task requires of a worker in ``role``."""
     state = ctx.state
     name = task_id(task.spec)
     rules = needed_rules(state, name)

@@ -22,7 +22,9 @@ class AttachLosses(Record):
     """Name the blob that holds the loss of each of the task's steps, as little-endian f32."""
 
     task: Hash
+    """The task's id."""
     blob: Hash
+    """The root of the blob with the losses."""
 
 
 @PALLET.call(weight=CALLS["tasks.attach_losses"])

@@ -1,8 +1,13 @@
 """Deadlines of every role, and the penalty for missing each.
 
 **An unchallenged worker loses at most the fee of the job whose deadline it missed**, since an outage only delays
-others. A worker that a bonded party has challenged must defend its claim, or loses its whole stake. `accounting`
-applies the penalties.
+others. Such a deadline is a `Duty`, and `accounting.end_silent` takes its fine from the job's stake.
+
+A worker that a bonded party has challenged must defend its claim, or loses its whole stake (`accounting.end_refuted`).
+Such a deadline is a `Defence`.
+
+This module is only the table. `assignment.process_turns` enforces a solver's duties, and the proofs and profiles
+pallets enforce a verifier's.
 """
 
 from __future__ import annotations
@@ -18,25 +23,35 @@ Parts = Callable[[MarketParameters], int]
 
 
 class Duty(NamedTuple):
-    """A deadline of an unchallenged worker: ``who`` must do ``deed`` within ``blocks``, plus the time for ``besides``.
-    Missing it costs ``parts`` of the job's fee, and events give ``missed`` as the reason."""
+    """A deadline of an unchallenged worker. Missing it costs a fine."""
 
     who: str
+    """The role that must act."""
     deed: str
+    """What it must do."""
     blocks: Blocks
+    """Reads the base time from the network's parameters, in clock blocks."""
     besides: str
+    """The work for which time is added to the base, in words; empty for none."""
     parts: Parts
+    """Reads the fine from the market's parameters, in parts per billion of the job's fee."""
     missed: str
+    """The reason that events give if the deadline is missed."""
 
 
 class Defence(NamedTuple):
-    """A deadline of a challenger, or of a challenged worker. Missing it costs ``stake``."""
+    """A deadline of a challenger, or of a challenged party. Missing it forfeits a stake or a bond."""
 
     who: str
+    """The role that must act."""
     deed: str
+    """What it must do."""
     blocks: Blocks
+    """Reads the base time from the network's parameters, in clock blocks."""
     besides: str
+    """The work for which time is added to the base, in words; empty for none."""
     stake: str
+    """What is lost if the deadline is missed, in words."""
 
 
 ACCEPT_TASK = Duty(
@@ -101,4 +116,4 @@ DEFENCES = (
     Defence("holder", "post a chunk that is challenged",
             lambda network: network.blobs.challenge_blocks, "", "what its seat locks"),
 )  # fmt: skip
-"""With `DUTIES`, every moment at which somebody is waited for. docs/design/incentives.md shows them all."""
+"""Together with `DUTIES`, the rows of the table "Missed deadlines" in docs/design/incentives.md."""

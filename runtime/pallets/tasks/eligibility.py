@@ -51,23 +51,30 @@ class Reason(StrEnum):
 
 
 class Job(NamedTuple):
-    """What a task asks of a worker in ``role``.
-
-    The job locks up to ``stake`` and needs ``least`` of free bond. ``size`` compares it with a worker's other jobs.
-    ``allowlist`` is None for a public task. A job that ``leaves_half`` locks at most half of a bond.
-    """
+    """What a task requires of a worker in one role."""
 
     role: str
+    """Solver or verifier."""
     submitter: bytes | None
+    """The task's submitter; None in an estimate that does not name one."""
     price_limit: int
+    """The highest ask that qualifies, per gas."""
     stake: int
+    """The most that the job locks as stake."""
     least: int
+    """The spare bond that a worker needs."""
     size: int
+    """The measure that compares it with a worker's other jobs: gas for a solver, stake for a verifier."""
     rules: int
+    """The earliest runtime version that a worker may have declared."""
     footprint: Footprint | None
+    """The memory and disk that the task needs; None if they are unknown."""
     options: Options
+    """The task's options, whose challenge window and minimum speed a worker's terms must allow."""
     allowlist: Collection[bytes] | None
+    """The accounts that may be drawn for a private task; None for a public one."""
     leaves_half: bool
+    """Whether the job must leave half of a bond unlocked (`Eligibility.spare`)."""
 
 
 SpareBond = Callable[[State, bytes, str], int]
@@ -135,8 +142,11 @@ class Eligibility:
         return None if self._has_capacity(worker) else Reason.BUSY
 
     def spare(self, worker: workers.Worker) -> int:
-        """Return how much of a worker's bond the job may lock. A private task names its verifiers, and costs next to
-        nothing if they decline. So it leaves half of a bond, or it could keep chosen verifiers out of another draw."""
+        """Return how much of a worker's bond the job may lock.
+
+        A private task names its verifiers, and costs next to nothing if they decline. So it must leave half of a bond,
+        or it could keep chosen verifiers out of another draw.
+        """
         spare = self._spare_bond(self.state, worker.account, worker.role)
         return min(spare, worker.bond // 2 - worker.locked) if self.job.leaves_half else spare
 
@@ -154,8 +164,10 @@ class Eligibility:
         return len(worker.jobs) < self._market.maximum_capacity and self._outweighs_jobs(worker)
 
     def _outweighs_jobs(self, worker: workers.Worker) -> bool:
-        """Return whether a worker takes a job beyond its capacity: if that is larger than all its jobs together, of
-        which a public job counts only public ones. Otherwise tiny or private tasks could keep it out of a draw."""
+        """Return whether this job is larger than all of a worker's jobs together, so that it may exceed its capacity.
+
+        Against a public job, only public ones count. Otherwise tiny or private tasks could keep a worker out of a draw.
+        """
         if not consent.can_resume(self.state, worker.account, worker.role):
             return False
         left = self.job.size

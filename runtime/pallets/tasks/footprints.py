@@ -25,9 +25,9 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import require_schedule
 
 FILE_HEADER = 1024 * 1024
-"""Bytes that a file of tensors may have besides them."""
+"""The allowance for the header of a file of tensors, in bytes."""
 STEP_COPIES = 3
-"""Times that a step's values may be in memory: for training, and twice for the trace of a step in a dispute."""
+"""Copies of a step's values that may be in memory: one for training, and two for its trace in a dispute."""
 STATE_COPIES = 3
 """With a schedule, the copies of a state besides the resident one: a segment's start, the state before a disputed
 step, and one that is being hashed or saved. Frozen weights need one fewer, or none if they are uploaded."""
@@ -38,11 +38,14 @@ LAUNCH_BYTES, NODE_BYTES, BUFFER_BYTES = 2048, 3072, 8 * 1024 * 1024
 
 
 class Footprint(Record):
-    """Bytes of ``memory`` and of ``disk`` for everybody who computes a task; its solver keeps ``checkpoints``, too."""
+    """The most memory and disk that a task needs, in bytes."""
 
     memory: U63
+    """The memory of any worker that computes the task."""
     disk: U63
+    """The disk for its samples, step scalars and start state."""
     checkpoints: U63
+    """The further disk in which the solver keeps all checkpoints."""
 
     def of(self, role: str) -> workers.Limits:
         """Return the least limits with which a worker can do the task in that role."""
@@ -51,7 +54,7 @@ class Footprint(Record):
 
 
 FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
-"""Task -> what it takes; none for those that were submitted under runtime version 1."""
+"""Task -> its footprint. Tasks that were submitted under runtime version 1 have none."""
 
 
 def compute_footprint(
@@ -74,6 +77,7 @@ def compute_footprint(
 def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     """Return the memory of a worker that follows the schedules of a training program and of its init program."""
     train, first = programs[0], programs[-1]
+    # A tensor is frozen if a step returns its input. It is uploaded if the first program does so too.
     frozen = {name for (name, old, _), (_, new, _) in zip(train.start_state, train.state, strict=True) if old == new}
     inputs = len(first.program.inputs)
     mapped = {value: kind.bytes for name, value, kind in first.state if name in frozen and value < inputs}

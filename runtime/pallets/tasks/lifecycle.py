@@ -1,8 +1,7 @@
-"""Task state machine: into the pool, to a solver, back, and to the end.
+"""The transitions of a task's state machine. The package's docstring has them as a table.
 
-Each function takes the task as it is, stores the next one and returns it. Whatever
-ends a task refunds what is left of its escrow (`accounting`), so that the escrow of a task that is over is always
-empty.
+Each takes a task, stores its next state, and returns that. Every end goes through `finish`, so the escrow of a task
+that is over is always empty.
 """
 
 from __future__ import annotations
@@ -98,7 +97,7 @@ __all__ = [
 """With what programs of release 0.1.0 import from here."""
 
 MOST_DECLINED = 64
-"""Workers that a task has been through, when it is given up because one more declines it."""
+"""A task that is passed on expires if its ``excluded`` and ``reviewers`` have this many accounts together."""
 
 
 def require_task(state: State, task: bytes) -> Task:
@@ -125,8 +124,11 @@ def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
 def put_task(
     state: State, task: Task, deadline: int | None = None, look: int | None = None, queue: DeadlineQueue[Look] = LOOKS
 ) -> Task:
-    """Store a task with its next turn, and schedule its ``deadline``. A task that waits for a worker is scheduled in
-    ``queue`` at ``look`` instead."""
+    """Store a task with its next turn, which makes all its queued items stale, and schedule its next visit.
+
+    :param deadline: the clock height at which its status times out. Without one, nothing is scheduled.
+    :param look: for a task that waits for a worker, the clock height at which ``queue`` visits it, if that is earlier.
+    """
     changed = replace(task, turn=task.turn + 1, deadline=deadline or 0)
     name = task_id(task.spec)
     TASKS.put(state, name, changed)
@@ -149,7 +151,7 @@ def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
-    """Let the task wait for a solver."""
+    """Let a task wait for a solver, and discard the progress that an earlier one reported."""
     for reported in (PROGRESS, CURVES):
         reported.delete(ctx.state, task_id(task.spec))
     waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
@@ -158,8 +160,12 @@ def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Task], reason: str) -> Task:
-    """Requeue a task that a worker has declined. It expires after `MOST_DECLINED` workers, at the cost of the listing
-    fee, so rivals need that many bonds to kill it."""
+    """Requeue a task that a worker has passed on, or let it expire after `MOST_DECLINED` workers.
+
+    Expiry costs the submitter the listing fee, and rivals need that many bonds to cause it.
+
+    :param line: `enter_pool` or `seek_profile`.
+    """
     if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
         return line(ctx, task, reason)
     over, refund = finish(ctx, task, EXPIRED)
@@ -168,16 +174,17 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
 
 
 def _wait_in_line(ctx: Context, task: Task) -> Task:
-    """Let the task wait for a draw. Its time begins when the clock, which may be far behind, reaches this block. A
-    single author chooses every beacon anyway, so there the beacon of this block will do."""
+    """Queue a task for a draw, and start the time after which it expires."""
     if system.has_one_author(ctx.state):
+        # A single author chooses every beacon anyway, so the beacon of this block will do.
         DRAWABLE.put(ctx.state, task_id(task.spec), ())
+    # Counted from the block number: the time begins when the clock, which may be far behind, reaches this block.
     deadline = ctx.number + workers.parameters(ctx.state).pool_blocks
     return put_task(ctx.state, replace(task, since=ctx.number, pooled=ctx.number), deadline, look=ctx.number)
 
 
 def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
-    """End this attempt: unlock and exclude its solver, and draw another unless the attempts are used up."""
+    """End this attempt: unlock and exclude its solver. The task is pooled again, or fails after its last attempt."""
     workers.unlock(ctx, task.solver, task_id(task.spec))
     left = replace(task, excluded=(*task.excluded, task.solver))
     if task.attempt >= workers.parameters(ctx.state).maximum_attempts:
@@ -198,7 +205,7 @@ def penalise_solver(ctx: Context, task: Task, parts: int) -> tuple[Task, int]:
 
 
 def set_status(ctx: Context, task: Task, status: str) -> Task:
-    """Move a task between the statuses whose deadlines the proofs pallet keeps."""
+    """Set a task to proved, auditing or disputed. In these statuses, the proofs pallet keeps the deadlines."""
     if task.status == status:
         return task
     ctx.deposit(StatusChanged(task=task_id(task.spec), before=task.status, after=status))
@@ -206,8 +213,7 @@ def set_status(ctx: Context, task: Task, status: str) -> Task:
 
 
 def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
-    """End a task: keep the listing fee of one that was never trained, refund what is left, free the solver's bond.
-    Returns the task and the refund."""
+    """End a task with a final ``status``, unlock its solver and empty its escrow. Return the task and the refund."""
     if task.status in WITH_SOLVER:
         workers.unlock(ctx, task.solver, task_id(task.spec), completed=status == SETTLED)
     if status in (CANCELLED, EXPIRED) or (status == FAILED and task.status in (ASSIGNED, TRAINING)):
@@ -233,10 +239,13 @@ def settle(
     ctx: Context, task: Task, audits: list[tuple[bytes, int]], final_root: bytes, witnessed: int | None = None,
     due: int = 0,
 ) -> Task:  # fmt: skip
-    """Pay for a proof that stood: the solver for all gas, each verifier for the gas it replayed, and the treasury.
+    """Pay for a proof that stood, and end the task.
 
-    The pot is paid for the ``witnessed`` gas (by default that of all audits), and at least what it is ``due`` for the
-    jackpots that were offered, also those of verifiers that left. Workers are also paid for a longer `window`.
+    :param audits: each verifier that is paid, and the gas that it replayed.
+    :param witnessed: the gas that verifiers' witnesses cover, which sets the jackpot pool's share; by default that of
+        all audits.
+    :param due: the least that the jackpot pool is owed for the jackpots that were offered, also on the audits of
+        verifiers that left.
     """
     budget = pot_budget(task)
     solver_paid = task.estimate.gas * task.price

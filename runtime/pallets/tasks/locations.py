@@ -1,7 +1,7 @@
 """URLs of a task's data and start state. They are hints: the chain neither fetches nor checks them.
 
 The spec names the content by its root, so a URL may change, be wrong or be dead. Each worker decides which URLs it
-follows (``solvent.reach``).
+follows (`solvent.downloads.url_policy`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ class Locate(Record):
     """Replace the URLs of the task's samples, step scalars and start state."""
 
     task: Hash
+    """The task's id."""
     locations: tuple[Location, ...]
+    """The new URLs, at most `MAXIMUM_LOCATIONS`."""
 
 
 @PALLET.call(weight=CALLS["tasks.locate"])

@@ -1,7 +1,7 @@
 """Minimum prices: a job must pay at least its worker's transaction fees, however small it is.
 
 For a tiny task the draw raises the price per gas, up to the submitter's limit
-(`solvent.runtime.pallets.tasks.assignment`). Clients set no limit below that (`solvent.ml.submitter.terms`).
+(`solvent.runtime.pallets.tasks.assignment`). Clients set no limit below that (`least_limit`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ from solvent.runtime.parameters import PARTS, FeeParameters
 from solvent.runtime.weights import CALLS
 
 SOLVING = ("tasks.accept", "tasks.heartbeat", "tasks.heartbeat", "proofs.register")
+"""The calls whose fees a solver's price must cover."""
 VERIFYING = ("proofs.accept_audit", "proofs.submit_verdict", "proofs.open_witness")
+"""The calls whose fees a verifier's price must cover."""
 CALL_BYTES = 1000
 """The bytes of one such call, signature and checkpoints included. Few have more."""
 

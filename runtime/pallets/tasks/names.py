@@ -11,10 +11,11 @@ from solvent.runtime.state import Map
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_NAME = 48
-"""Characters; fewer than an id has, so that no name can be taken for one."""
+"""The most characters of a name. An id in hexadecimal has more, so no name can pose as one."""
 NAMES_SINCE = 2
 """The first runtime version that has names."""
 NAMES: Map[bytes, str] = PALLET.map("names", Hash, str)
+"""Task -> its name, if it has one."""
 
 
 @PALLET.event
@@ -22,7 +23,9 @@ class Named(Record):
     """The task was given a ``name``, which replaces any earlier one."""
 
     task: Hash
+    """The task's id."""
     name: str
+    """The label: 1 to `MAXIMUM_NAME` printable ASCII characters."""
 
 
 @PALLET.error
@@ -34,7 +37,9 @@ class Name(Record):
     """Set a task's public name."""
 
     task: Hash
+    """The task's id."""
     name: str
+    """The label: 1 to `MAXIMUM_NAME` printable ASCII characters."""
 
 
 def is_name(text: str) -> bool:

@@ -16,7 +16,9 @@ class SubmitWithOptions(Record):
     """Submit a public or private task with ``options``."""
 
     submission: SubmitCounted | SubmitFor
+    """The public or private task."""
     options: Options
+    """What the submitter asks for besides the spec."""
 
 
 class SubmitWithRequirements(Record):
@@ -24,8 +26,11 @@ class SubmitWithRequirements(Record):
     ``requirements``."""
 
     submission: SubmitCounted | SubmitFor
+    """The public or private task."""
     options: Options
+    """What the submitter asks for besides the spec."""
     requirements: Requirements
+    """What it requires of the task's workers."""
 
 
 def weigh_options(submission: Submit, options: Options) -> int:

@@ -27,27 +27,32 @@ POOLS_PER_BLOCK = 3
 
 
 class Exclusion(Record):
-    """The verifiers that one ``reason`` keeps out of a pool, and their ``stake``."""
+    """The verifiers that one reason keeps out of a pool."""
 
     reason: str
+    """A value of `eligibility.Reason`."""
     verifiers: U32
+    """How many it keeps out."""
     stake: U63
+    """The sum of their bonds."""
 
 
 class Pool(Record):
-    """The ``verifiers`` that could be drawn for an audit and their ``stake``, of all that have a bond. ``exclusions``
-    account for the rest.
-
-    On a network with more than 256 verifiers, the chain's record is ``sampled``: it leaves paused verifiers out of the
-    totals, and a public task's figures are extrapolated from 256 verifiers that were drawn by stake.
-    """
+    """The verifiers that could be drawn for an audit, compared with all that have a bond."""
 
     verifiers: U32
+    """How many could be drawn."""
     stake: U63
+    """The sum of their bonds."""
     all_verifiers: U32
+    """How many verifiers there are."""
     all_stake: U63
+    """The sum of all verifiers' bonds."""
     exclusions: tuple[Exclusion, ...]
+    """The verifiers outside the pool, by reason."""
     sampled: bool = False
+    """Whether the chain took a sample, as it does above 256 verifiers. The totals then leave out paused verifiers, and
+    a public task's numbers are extrapolated from 256 verifiers that were drawn by stake."""
 
     @property
     def share(self) -> int:
@@ -61,26 +66,30 @@ class Pool(Record):
 
 
 class PoolEstimate(Record):
-    """The ``pool`` that a task would have now, and its ``bonds``, the largest first.
-
-    ``floor`` is the ``pool_stake`` that a submitter should require, and ``wait_blocks`` how long a proof would wait for
-    it; 0 if the chain takes no requirements. ``undeclared`` is the stake in the pool that cannot demand a withheld
-    checkpoint: that of releases before runtime version 4, on a network without holders.
-    """
+    """The pool that a task would have now, and what its submitter should require."""
 
     pool: Pool
+    """The verifiers that could be drawn."""
     bonds: tuple[U63, ...]
+    """Their bonds, the largest first."""
     floor: U63
+    """The ``pool_stake`` that the submitter should require."""
     wait_blocks: U63
+    """How long a proof would wait for that stake; 0 if the chain takes no requirements."""
     undeclared: U63 = 0
+    """The stake in the pool that cannot demand a withheld checkpoint: that of releases before runtime version 4, on a
+    network without holders."""
 
 
 class Portion(NamedTuple):
-    """Some verifier stake, and why it is not in the pool; None if it is. ``verifiers`` is in parts per billion."""
+    """Some verifier stake that is in the pool, or outside it for one reason."""
 
     reason: Reason | None
+    """Why it is not in the pool; None if it is."""
     stake: int
+    """The stake, in units."""
     verifiers: int = PARTS
+    """How many verifiers it stands for, in parts per billion: a sample gives fractions."""
 
 
 def draw_budget(state: State) -> int:

@@ -1,12 +1,12 @@
 """Pricing: a task's gas, fees, stakes and deadlines, computed from its spec and programs before anything is paid.
 
-Gas is thousands of scalar operations, rounded up once for each job. The *solver fee* pays the initialisation and all
-training steps at the price limit; each verifier's fee pays the most that its draw of segments can cost. In tolerant
-mode that is the exact replay, the perturbed ones and the comparison of each, also of those that every verifier must
-audit (`proofs.draw`); the *profile fee* pays the verifier that measures the task's noise before
-(`solvent.runtime.pallets.profiles`). The treasury's share comes on top, and so do the *jackpot fee*, for the pot that
-pays whistleblowers, and the *listing fee*, which the treasury keeps where no solver trains the task. The escrow
-is their sum: whatever is not needed goes back.
+Start with `estimate`; its result, `Estimate`, explains each amount. Gas is thousands of scalar operations, rounded up
+once for each job. The escrow covers the worst case, and whatever is not needed is refunded::
+
+    escrow = solver_fee + verifiers * verifier_fee + profile_fee + treasury_fee + jackpot_fee + listing_fee
+
+A longer challenge window adds to that (`window`). In tolerant mode, the audit of a segment is an exact replay, the
+perturbed ones and their comparison, and every verifier has some required segments too (`proofs.draw`).
 """
 
 from __future__ import annotations
@@ -48,13 +48,16 @@ FETCHED_BYTES = 2 * LINE_SPEED
 
 
 class AuditWork(NamedTuple):
-    """What auditing a segment takes besides the exact replay, in scalar operations: for each of its steps, and once.
-    The times say how long it takes, the others what is paid (`solvent.runtime.vm.gas.step_time`)."""
+    """The work of auditing a segment besides its exact replay, in scalar operations."""
 
     noise: int = 0
+    """The paid work of all perturbed replays of one step."""
     distance: int = 0
+    """The paid work of comparing the segment's end states."""
     noise_time: int = 0
+    """What deadlines count for ``noise`` (`solvent.runtime.vm.gas.step_time`)."""
     distance_time: int = 0
+    """What deadlines count for ``distance``."""
 
 
 EXACTLY = AuditWork()
@@ -62,46 +65,62 @@ EXACTLY = AuditWork()
 
 
 class Estimate(Record):
-    """The price of a task at its limit, part by part, in units; gas in thousands of scalar operations.
-
-    ``program_gas`` and ``init_gas`` are the Merkle-sum roots over the nodes of each program, whose sums are the scalar
-    operations of one step; those of a continued task's initialisation are 0. ``noise_operations`` is what the perturbed
-    replays of an audited step take besides the exact one, and ``distance_operations`` what comparing a segment's ends
-    takes; 0 in exact mode. ``audit_gas`` and ``verifier_fee`` are the most for one verifier. ``profile_gas`` and
-    ``profile_fee`` are for profiling a tolerant task, and ``profile_blocks`` is how long its profile can be disputed; 0
-    in exact mode. ``training_blocks`` is the least that a solver gets, whatever the spec says, to train and to move
-    its checkpoints.
-    """
+    """A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
+    operations."""
 
     program_gas: GasNode
+    """The Merkle-sum root over the training program's nodes. Its sum is the scalar operations of one step."""
     init_gas: GasNode
+    """The Merkle-sum root over the init program's nodes. Its sum is 0 if there is no init program."""
     noise_operations: U63
+    """The scalar operations of the perturbed replays of one audited step; 0 in exact mode."""
     distance_operations: U63
+    """The scalar operations of comparing a segment's end states; 0 in exact mode."""
     gas: U63
+    """The solver's gas: the initialisation and all training steps."""
     audit_gas: U63
+    """The most gas that one verifier's segments can take."""
     profile_gas: U63
+    """The gas of measuring a tolerant task's noise; 0 in exact mode."""
     solver_fee: U63
+    """``gas`` at the price limit. The auction may lower the price."""
     verifier_fee: U63
+    """``audit_gas`` at the price limit."""
     profile_fee: U63
+    """``profile_gas`` at the price limit."""
     treasury_fee: U63
+    """The treasury's share, on top of all workers' fees."""
     jackpot_fee: U63
+    """The most that the escrow pays into the jackpot pool, which rewards whistleblowers."""
     listing_fee: U63
+    """What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline."""
     escrow: U63
+    """What is held of the submitter: all fees, and the pay for a longer challenge window."""
     solver_lock: U63
+    """The solver's stake."""
     verifier_lock: U63
+    """Each verifier's stake."""
     training_blocks: U63
+    """The least time that a solver gets to train and to upload its checkpoints, whatever the spec says."""
     verdict_blocks: U63
+    """A verifier's time to fetch its states, replay its segments and give its verdict."""
     challenge_blocks: U63
+    """The length of the challenge window."""
     profile_blocks: U63
+    """How long the profile can be disputed; 0 in exact mode."""
 
 
 class Times(NamedTuple):
     """The deadlines that follow from a task's work, in blocks (`Estimate`)."""
 
     training: int
+    """The time to train and to upload the checkpoints."""
     verdict: int
+    """The time for one verifier's audit."""
     challenge: int
+    """The challenge window, unless the task asks for a longer one."""
     profile: int
+    """The time to dispute a profile; 0 in exact mode."""
 
 
 def segment_gas(
@@ -193,6 +212,7 @@ def checkpoint_bytes(program: CheckedProgram, init: CheckedProgram | None, optio
     if not options.recompute and not options.minimum_speed:
         return state_bytes(program)
     first = init or program
+    # A program's inputs are its first values, so these tensors come unchanged from the start state.
     given = {name for name, value, _ in first.state if value < len(first.program.inputs)}
     pairs = zip(program.start_state, program.state, strict=True)
     return sum(kind.bytes for (name, old, kind), (_, new, _) in pairs if old != new or name not in given)
@@ -209,8 +229,13 @@ def scalar_bytes(spec: TaskSpec) -> int:
 
 
 def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int:
-    """Return blocks that it takes to fetch a task's samples and scalars, and the ``start`` bytes of the state that it
-    starts from, where workers move ``carried`` bytes in one. Only networks with holders limit these sizes."""
+    """Return the blocks that it takes to fetch a task's samples, step scalars and start state.
+
+    The result is capped, because only networks with holders limit these sizes.
+
+    :param start: the bytes of the start state.
+    :param carried: the bytes that workers transfer per block.
+    """
     return min((sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried, MAXIMUM_BLOCKS)
 
 
@@ -237,6 +262,7 @@ def estimate(
     treasury_fee = parts_of(fees + profile_fee, parameters.treasury_share)
     solver_lock = solver_stake(solver_fee, fees, *coverage_of(spec, options), parameters)
     verifier_lock = parts_of(verifier_fee, parameters.verifier_lock)
+    # Only a sample of a full audit is rechecked, or the jackpot fee would cost several trainings.
     witnessed = min(spec.audits, audited) * longest if options.full_audit else audit_gas
     jackpot_fee = spec.verifiers * parts_of(witnessed * spec.price_limit, parameters.jackpot_share)
     escrow = fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee

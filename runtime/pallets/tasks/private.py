@@ -1,8 +1,7 @@
 """Private tasks, which only an allowlist of accounts can read (`solvent.runtime.pallets.groups`).
 
-Such a spec names its samples twice, as any other does: by the root of the plain samples, which replays and disputes
-decide about, and by that of their blob, which is encrypted here. Workers of version 1 could not open that, so that none
-is drawn.
+Every spec names its samples twice: by the root of the plain samples, which replays and disputes use, and by the root of
+their blob. A private task's blob is encrypted. Workers of runtime version 1 cannot decrypt it, so they are not drawn.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
 from solvent.runtime.state import State
 
 CLOSED_SINCE = 2
-"""The first runtime version that has such tasks."""
+"""The first runtime version that has private tasks."""
 
 
 class SubmitFor(Record):
@@ -27,10 +26,15 @@ class SubmitFor(Record):
     encrypts states for holders."""
 
     counted: SubmitCounted
+    """The task."""
     group: str
+    """The group that the other readers must belong to; empty for none."""
     keys: tuple[groups.SealedKeys, ...]
+    """The task's key, encrypted for each reader."""
     start: tuple[Item, ...]
+    """The encrypted blobs of the start state."""
     public: Hash
+    """The public key of the secret with which states are encrypted for holders."""
 
 
 def weigh_private(args: SubmitFor) -> int:

@@ -19,14 +19,15 @@ from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
 from solvent.runtime.weights import CALLS
 
 CACHE_BYTES = 2 * 1024 * 1024
-"""Canonical bytes. Twice as many of checked programs are kept, which is more than one block has room to check."""
+"""Half of the cache's size, in bytes of encoded programs. The cache holds more than one block can check."""
 
 SHORTEST_NODE = len(encode(Node(op="", attributes=(), inputs=())))
-"""Bytes that no node falls short of."""
+"""The size of the shortest encoded node, in bytes."""
 SHORT_RECORD = 24
 """The weight of a byte is that of programs whose records have at most this many. Further bytes, such as those of
 tensors' names, take less than an eighth of it."""
 _TAGS = (encode(Input(kind="", name="", dtype="", shape=()))[1:6], encode(Named(name="", value=0))[1:6])
+"""The bytes that mark an encoded `Input` or `Named`, by which these are counted without decoding."""
 
 
 def state_root_of(program: CheckedProgram, roots: Sequence[bytes]) -> bytes:
@@ -54,6 +55,7 @@ class ProgramCache:
             oldest = next(iter(self._kept))
             del self._kept[oldest]
             self._bytes -= len(oldest)
+        # Also on a cache hit: whether a call fails must not depend on what a node has cached.
         require_distinct(found.distinct_nodes, most_distinct)
         return found
 
@@ -64,7 +66,7 @@ class ProgramCache:
 
     @property
     def size(self) -> int:
-        """Canonical bytes of what is kept."""
+        """The encoded size of all cached programs, in bytes."""
         return self._bytes
 
 
@@ -78,7 +80,7 @@ def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
 
 
 def check_weight(length: int, distinct: int | None = None) -> int:
-    """Return nanoseconds of checking a program of so many bytes and distinct nodes; without their number, at most."""
+    """Return the nanoseconds of checking a program of ``length`` bytes; without ``distinct`` nodes, the worst case."""
     if distinct is None:
         distinct = length // SHORTEST_NODE
     return CALLS["tasks.submit.byte"] * length + CALLS["tasks.submit.node"] * distinct
@@ -94,7 +96,7 @@ def weigh_schedules(programs: Sequence[bytes]) -> int:
 
 
 def put_program(state: State, data: bytes) -> CheckedProgram:
-    """Keep a program for disputes about what it leaves, with what it weighs to check."""
+    """Check and store a program, with the number of its distinct nodes, which later checks are weighed by."""
     checked = check_bytes(data)
     PROGRAMS.put(state, checked.root, data)
     DISTINCT.put(state, checked.root, checked.distinct_nodes)
@@ -109,13 +111,12 @@ def drop_program(state: State, root: bytes) -> None:
 
 
 def keep_program(ctx: Context, program: Program) -> bytes:
-    """Keep a program that follows from one that a task named; returns its root. The call that needs it pays for the
-    check."""
+    """Store a program that is derived from a task's, and return its root. The running call pays for the check."""
     return put_program(ctx.state, encode(program)).root
 
 
 def weigh_program(state: State, program: bytes) -> int:
-    """Return the nanoseconds of checking a program that some task named; 0 where none did."""
+    """Return the nanoseconds of checking the stored program with this root; 0 if there is none."""
     data = PROGRAMS.get(state, program)
     return 0 if data is None else check_weight(len(data), DISTINCT.get(state, program) or bound_distinct(data))
 

@@ -42,20 +42,20 @@ from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
 FORGETTERS: list[Callable[[State, bytes, Task], None]] = []
-"""What removes the traces of a task from other pallets, the last one first. Those after this one enter themselves."""
+"""Functions that delete a task's entries in other pallets, which register them here. The last one runs first."""
 OLD: Sweep[bytes, Task] = Sweep(PALLET, TASKS)
 """The sweep over the tasks of runtime version 1, which counted no programs and pruned nothing."""
 
 
 def programs_of(state: State, name: bytes, spec: TaskSpec) -> tuple[bytes, ...]:
-    """Return the roots of all programs that a task names, or that are derived for it."""
+    """Return the roots of all programs of the task with the id ``name``, derived ones included."""
     audits = AUDIT_PROGRAMS.get(state, name)
     derived = (DERIVED.get(state, name), *((audits.perturbed, audits.distance) if audits else ()))
     return tuple(root for root in (spec.program, spec.init_program, *derived) if root)
 
 
 def use_programs(state: State, name: bytes, spec: TaskSpec) -> None:
-    """Count a task that names its programs, once: the sweep counts those that it has still to come to."""
+    """Raise the reference count of a task's programs, unless the sweep will still reach the task and do so."""
     if OLD.is_ahead(state, name):
         return
     for root in programs_of(state, name, spec):
@@ -63,7 +63,7 @@ def use_programs(state: State, name: bytes, spec: TaskSpec) -> None:
 
 
 def use_derived(state: State, name: bytes, program: bytes) -> None:
-    """Count the program that disputes about the magnitudes of a task run, once."""
+    """Record and count the program that disputes about a task's magnitudes run, unless it has one already."""
     if not DERIVED.contains(state, name):
         DERIVED.put(state, name, program)
         if not OLD.is_ahead(state, name):
@@ -75,7 +75,7 @@ def _count(state: State, program: bytes) -> None:
 
 
 def leave_programs(state: State, name: bytes, spec: TaskSpec) -> None:
-    """Drop the programs that no other task names."""
+    """Lower the reference count of a task's programs, and delete those that no other task uses."""
     for root in programs_of(state, name, spec):
         left = (USES.get(state, root) or 1) - 1
         if left:
@@ -96,7 +96,7 @@ def forget_tasks(ctx: Context) -> None:
         if task.status in OVER:
             ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=task.turn))
     if old:
-        return  # who uses which program is known when all have been counted
+        return  # reference counts are incomplete until the sweep has ended
     for item in ENDED.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["tasks.deadline"])
         found = TASKS.get(ctx.state, item.task)
@@ -111,13 +111,14 @@ def count_demands_to_check(task: Task) -> int:
 
 
 def _forget(state: State, name: bytes, task: Task) -> None:
+    """Delete a task's entries in all pallets. A settled task keeps a shortened record."""
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
     for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
         needed.delete(state, name)
     if task.status == SETTLED:
-        # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.
+        # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         told = tuple(one for one in task.payments if one.role in (PaymentRole.CHALLENGER, PaymentRole.WHISTLEBLOWER))
         TASKS.put(state, name, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=told))
         return

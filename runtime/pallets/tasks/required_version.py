@@ -27,12 +27,14 @@ class Form(NamedTuple):
     """A feature of a spec, and a test of whether a spec uses it."""
 
     part: Part
+    """The feature's name, and the first runtime version that has it."""
     is_used: Callable[[TaskSpec], bool]
+    """Returns whether a spec uses the feature."""
 
 
 BROUGHT = Part(2, "a start from uploaded weights")
 FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
-"""What specs can ask for since a later runtime version than the first."""
+"""The features of specs that runtime version 1 lacks."""
 RECOMPUTE = Part(4, "the recomputation of activations")
 SPEED = Part(4, "a minimum speed")
 REFERENCE = Part(4, "a base model by reference")

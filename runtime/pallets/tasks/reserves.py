@@ -22,19 +22,24 @@ from solvent.runtime.vm.check import CheckedProgram
 
 
 class Reserves(Record):
-    """What the duties of a task's ``solver`` and of each ``verifier`` can cost. ``demands`` is the part of the solver's
-    that its verifiers can bring about though it does nothing wrong: the holders' pay for all states that they draw."""
+    """What the duties of a task's workers can cost, in units."""
 
     solver: U63
+    """The solver's reserve."""
     verifier: U63
+    """Each verifier's reserve."""
     demands: U63
+    """The part of the solver's reserve that verifiers can make an honest solver spend: the holders' pay for all states
+    that their audits need."""
 
 
 class Reservation(NamedTuple):
     """What a job locks of a bond."""
 
     stake: int
+    """The part that backs the worker's claims, and can be slashed."""
     reserve: int
+    """The part that covers the costs of its duties."""
 
     @property
     def total(self) -> int:
@@ -54,15 +59,14 @@ def dispute_bond(network: Parameters, replaying: int) -> int:
 
 
 def longest_replay(spec: TaskSpec, estimate: Estimate) -> int:
-    """Return the gas of auditing the segment that takes most."""
+    """Return the gas of auditing a task's most expensive segment."""
     return max(replayed_gas(spec, estimate, (segment,)) for segment in (0, 1))
 
 
 def compute_reserves(
     spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters, options: Options = NO_OPTIONS
 ) -> Reserves:
-    """Return a task's reserves. A verifier disputes a segment that it fails; in a tolerant task that can only be the
-    initialisation. A tolerant solver disputes each verifier that accuses it. Any solver places each state once."""
+    """Return what the duties of a task's solver and verifiers can cost."""
     dispute = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
     state = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
     is_tolerant, states = spec.mode == TOLERANT, segment_count(spec)
@@ -73,7 +77,10 @@ def compute_reserves(
 
 
 def require_paying(estimate: Estimate, reserves: Reserves) -> None:
-    """Raise `InvalidSpec` if verifiers' demands could cost an honest solver more than its fee plus a listing fee."""
+    """Raise `InvalidSpec` if verifiers' demands could cost an honest solver more than its fee plus a listing fee.
+
+    Otherwise a submitter's own verifiers and holders could profit from the solver.
+    """
     if (least := reserves.demands - estimate.listing_fee) > estimate.solver_fee:
         raise InvalidSpec(
             f"demanded states could cost the solver {reserves.demands:,} units in holders' fees, "

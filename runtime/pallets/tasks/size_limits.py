@@ -25,7 +25,7 @@ def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParam
 
 
 def sealed_sizes(program: CheckedProgram) -> list[int]:
-    """Return the most bytes that each tensor of a state takes with its holders."""
+    """Return the size of each tensor of a state once it is encrypted, which is the most that holders store of it."""
     return [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
 
 

@@ -27,17 +27,20 @@ from solvent.runtime.vm.types import TensorType
 
 
 class Mode(StrEnum):
-    """How a task's proof is judged: replays must be bit-identical (``exact``), or states may differ as much as ordinary
-    arithmetic makes them (``tolerant``, see `tasks.tolerance`)."""
+    """How a task's proof is judged."""
 
     EXACT = "exact"
+    """A replay must match bit for bit."""
     TOLERANT = "tolerant"
+    """States may differ from a replay as much as rounding makes them (`tasks.tolerance`)."""
 
 
 EXACT, TOLERANT = map(str, Mode)
 """The values as plain strings, as records store them."""
 MAXIMUM_RANK = 8
+"""The most dimensions of a sample's field."""
 MAXIMUM_NAME = 256
+"""The most characters in the name of a field or a step scalar."""
 
 
 class SpecError(ProgramError):
@@ -45,75 +48,82 @@ class SpecError(ProgramError):
 
 
 class TaskSpec(Record):
-    """One training task. Its canonical bytes are hashed into the task id; ``salt`` tells equal tasks apart.
-
-    It begins with the state ``start``: that in which the settled task ``base`` ended or, where ``base`` is empty, what
-    the submitter uploads, possibly nothing. ``init_program`` makes the first checkpoint of it; empty, it is the first
-    checkpoint. ``first_step`` is the step of its schedule (the row of scalars, the place in the order of the samples)
-    that comes next: 0 without a base.
-
-    ``data_blob`` and ``scalars_blob`` are the blob roots of the packed samples and of the table of step scalars. The
-    audit draws ``audits`` segments besides the initialisation for each of ``verifiers`` verifiers. ``price_limit``
-    is the most that is paid for a unit of gas; ``training_blocks`` is the time from acceptance to the proof.
-
-    In mode ``tolerant``, ``precision`` is that of the solver's products (`solvent.runtime.vm.tolerance.PRECISIONS`),
-    and ``tau_max`` the most that a segment's end may be off, in parts of the way that the state moved in it. In mode
-    ``exact`` they are empty and 0.
-    """
+    """The description of one training task. The hash of its canonical bytes is the task's id."""
 
     salt: Hash
+    """Any 32 bytes, which give otherwise equal tasks different ids."""
     program: Hash
+    """The root of the program of one training step."""
     init_program: bytes
+    """The root of the program that turns ``start`` into the first checkpoint; empty if ``start`` is that checkpoint."""
     base: bytes
+    """The id of the settled task that this one continues; empty for none."""
     start: Hash
+    """The root of the start state: the base's final state, or else what the submitter uploads, possibly nothing."""
     first_step: U63
+    """The first step's position in the schedule, which selects its scalars and its samples; 0 without a base."""
     seed: U64
+    """The seed of the programs' random numbers."""
     data: DataSource
+    """The commitment to the samples, with their fields and how they are batched."""
     data_blob: Hash
+    """The blob root of the packed samples."""
     scalar_names: tuple[str, ...]
+    """The names of the step scalars: values, such as the learning rate, that a table gives for each step."""
     scalars_root: Hash
+    """The commitment to that table, against which disputes prove a scalar."""
     scalars_blob: Hash
+    """The blob root of that table."""
     scalar_rows: U63
+    """The rows of that table; at least ``first_step + steps``."""
     steps: U63
+    """The number of training steps."""
     checkpoint_interval: U63
+    """The steps of a segment. The last one may have fewer."""
     mode: str
+    """``exact`` or ``tolerant``."""
     precision: str
+    """The precision of the solver's matmuls (`solvent.runtime.vm.tolerance.PRECISIONS`); empty in exact mode."""
     tau_max: U32
+    """The largest error of a segment's end, in parts per billion of the size of its update; 0 in exact mode."""
     audits: U32
+    """The segments that are drawn for each verifier, besides the initialisation. In a full audit, the size of the
+    sample on which a verifier is checked."""
     verifiers: U32
+    """The number of verifiers that audit a proof."""
     price_limit: U63
+    """The most that is paid per gas, in units."""
     training_blocks: U63
+    """The time from acceptance to the proof, unless the estimate's ``training_blocks`` is longer."""
 
 
 class Options(Record):
-    """What a submitter may ask for besides the spec (`tasks.options`). They are not part of the task's id.
-
-    ``value`` is what the submitter loses if the proof is refuted, such as the tasks that have started from it. The
-    solver's stake grows to cover it, and a slashed solver pays it (`accounting.end_refuted`). It comes from that stake
-    alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed
-    (`proofs.shares`), and the stake is raised until tampering that is worth ``deterred`` loses on average (`stakes`).
-    ``challenge_blocks`` is a longer challenge window, and ``minimum_speed`` shortens deadlines (`speed`).
-
-    With ``recompute``, the footprint and the deadlines assume the programs' schedules (`solvent.runtime.vm.schedule`).
-
-    ``base_url`` is a published safetensors file, or the index of several, that has tensors of the start state. It is
-    the submitter's hint, which the chain neither fetches nor checks. Workers check each tensor against its root.
-    """
+    """What a submitter may ask for besides the spec (`tasks.options`). Options are not part of the task's id."""
 
     value: U63 = 0
+    """What the submitter loses if the proof is refuted, such as the tasks that have started from it. The solver's stake
+    grows to cover it, and a slashed solver pays it (`accounting.end_refuted`). It comes from that stake alone, so a
+    solver and a submitter that collude only lose."""
     full_audit: bool = False
+    """Whether every segment is replayed (`proofs.shares`)."""
     challenge_blocks: U63 = 0
+    """A longer challenge window (`window`); 0 for the default."""
     minimum_speed: U63 = 0
+    """The gas per block that workers must promise, which shortens deadlines (`speed`); 0 for the default."""
     recompute: bool = False
+    """Whether footprint and deadlines assume that activations are recomputed (`solvent.runtime.vm.schedule`)."""
     deterred: U63 = 0
+    """The solver's stake is raised until tampering that is worth this much loses on average (`stakes`)."""
     base_url: str = ""
+    """A published safetensors file, or the index of several, that has tensors of the start state. It is a hint, which
+    the chain neither fetches nor checks. Workers check each tensor against its root."""
 
 
 NO_OPTIONS = Options()
 OPTIONS_SINCE = 4
 """The first runtime version in which a task can have options."""
 MAXIMUM_BASE_URL = 512
-"""Characters, all of them printable ASCII."""
+"""The most characters of `Options.base_url`, all of them printable ASCII."""
 
 
 def validate_options(spec: TaskSpec, options: Options) -> None:
@@ -137,8 +147,7 @@ def task_id(spec: TaskSpec) -> bytes:
 
 
 def first_segment(spec: TaskSpec) -> int:
-    """Return the first segment that a proof has to answer for: 0, the initialisation, or 1 where the start is
-    proven."""
+    """Return the first segment of a task's proof: 0, the initialisation, or 1 if it has no init program."""
     return 0 if spec.init_program else 1
 
 
@@ -274,6 +283,7 @@ def _layout(entries: Sequence[StateEntry]) -> list[tuple[str, TensorType]]:
 
 
 def _compare_layouts(what: str, left: list[tuple[str, TensorType]], read: list[tuple[str, TensorType]]) -> None:
+    """Raise `SpecError` unless the state that a program leaves has the tensors that training reads."""
     lefts, reads = frozenset(left), frozenset(read)
     differing = [entry for entry in left if entry not in reads] + [entry for entry in read if entry not in lefts]
     for name, tensor in differing[:1]:

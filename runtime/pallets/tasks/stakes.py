@@ -1,16 +1,22 @@
 """Solver stakes: the stake at which every cheat loses on average, and the audits that keep it small.
 
-P is what the task pays the solver, C what honest work costs it (at most P, and P is what is counted here), G what
-somebody outside might pay it for a tampered model, S its stake. Each of v verifiers replays q of n segments and notices
-a bad one with chance h. Cheating in k of the n segments saves k C / n and gains G, and with the chance D(k) loses P and
-the stake. A caught cheat may win back half of its stake by a challenge of its own, so only half of it counts. No number
-of segments may pay::
+=======  ==============================================================================================
+P        the solver's fee, ``price`` below
+C        the cost of honest training. It is at most P, and the code uses P
+G        the ``gain``: what an outsider might pay for a tampered model
+S        the solver's stake
+v, q, n  each of v ``verifiers`` replays q (``audits``) of n ``segments``
+h        the chance that a verifier notices a false segment which it replays (``catch_chance``)
+D(k)     the chance that at least one of k false segments is detected
+=======  ==============================================================================================
+
+Cheating in k segments saves k C / n and gains G. With chance D(k) it loses the fee and the stake. A caught cheat can
+win back half of its stake by challenging itself, so only half counts. No k may pay::
 
     D(k) (P + S / 2) > k C / n + G        for k = 1 .. n
 
-More bad segments are found sooner, but each adds less to the chance than the one before: D is concave in k, the right
-side is a straight line, so if no cheat pays in one segment and none in all of them, none pays in between. That gives S.
-Asking for fewer audits is allowed; the solver then has to lock more.
+D is concave in k and the right side is linear, so it is enough to check k = 1 and k = n. That gives S. A task may ask
+for fewer audits; its solver then locks more.
 """
 
 from __future__ import annotations
@@ -18,7 +24,7 @@ from __future__ import annotations
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 
 UNRECOVERABLE = 10
-"""One part in so many of a slash goes to the pot or the treasury, whoever else has a claim."""
+"""At least 1 / `UNRECOVERABLE` of a slash goes to the jackpot pool or the treasury, and so to no accomplice."""
 
 
 def covering_stake(amount: int) -> int:
@@ -54,6 +60,7 @@ def _list_cheats(segments: int, audits: int, verifiers: int, market: MarketParam
 
 
 def _stake_against(gain: int, price: int, segments: int, cheats: list[tuple[int, int]]) -> int:
+    """Solve the module's inequality for S, for the worst of these ``cheats``."""
     wanted = ((-(-bad * price // segments) + gain, detection) for bad, detection in cheats)
     return 2 * max(0, *(-(-amount * PARTS // detection) - price for amount, detection in wanted))
 

@@ -1,12 +1,11 @@
 """Start states: the final state of a settled task, the *base*, or uploaded tensors.
 
-The submitter names the roots of that state's tensors. Together with the names, dtypes and shapes that the first program
-reads they must hash to the root in the spec, which is the one that the chain has settled if there is a base. So a
-program that does not fit is refused, and only this state can be placed with
-holders and fetched by workers.
+The submitter gives the root of each tensor, and the first program gives their names, dtypes and shapes. Together these
+must hash to `TaskSpec.start`, which must be the base's final root if there is a base. So a program that does not fit
+the state is refused, and holders and workers are asked for no other tensors.
 
-What the base has proven is all that is known of the start: a base in tolerant mode was off by no more than its own
-tolerance allowed, and a task in exact mode that continues it proves exactly what it made of that.
+A task proves only what it made of its start. If an exact task continues a tolerant one, that start is still known only
+within the base's tolerance.
 """
 
 from __future__ import annotations

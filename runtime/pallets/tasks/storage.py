@@ -1,4 +1,7 @@
-"""Records, storage, events and errors of the tasks pallet."""
+"""Records, storage, events and errors of the tasks pallet.
+
+Amounts are in units. A *clock height* is a value of `system.CLOCK`, the block count that deadlines use.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,30 @@ PALLET = Pallet("tasks")
 
 
 class TaskStatus(StrEnum):
-    """The stage of a task between its submission and its end."""
+    """The stage of a task between its submission and its end. The package's docstring has the transitions."""
 
     PROFILING = "profiling"
+    """A tolerant task waits for a verifier's measurement of its rounding noise, the *profile*."""
     POOLED = "pooled"
+    """It waits for a solver to be drawn."""
     ASSIGNED = "assigned"
+    """A solver was drawn, and must accept or decline."""
     TRAINING = "training"
+    """The solver has accepted, and must register its proof."""
     PROVED = "proved"
+    """The proof is registered, and no verifier has been drawn for it."""
     AUDITING = "auditing"
+    """Verifiers were drawn. The task keeps this status during the challenge window."""
     DISPUTED = "disputed"
+    """A claim of the solver or of a verifier is contested."""
     SETTLED = "settled"
+    """The proof stood, and the workers are paid."""
     FAILED = "failed"
+    """Its attempts are used up, or its profile found it unfit for tolerant mode."""
     CANCELLED = "cancelled"
+    """The submitter cancelled it, or holders did not sign for its data."""
     EXPIRED = "expired"
+    """No worker was drawn in time, or too many passed it on."""
 
 
 PROFILING, POOLED, ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED, SETTLED, FAILED, CANCELLED, EXPIRED = map(
@@ -38,25 +52,34 @@ PROFILING, POOLED, ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED, SETTLED, FAIL
 """The values as plain strings, as records store them."""
 
 WITH_SOLVER = (ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED)
-"""A solver's bond is locked in these."""
+"""The statuses in which a solver's stake is locked."""
 LIVE = (PROFILING, POOLED, *WITH_SOLVER)
-"""The escrow is held in these."""
+"""The statuses in which the escrow is held."""
 OVER = (SETTLED, FAILED, CANCELLED, EXPIRED)
-"""Nothing more happens to a task in these."""
+"""The final statuses."""
 
 
 class PaymentRole(StrEnum):
     """The purpose of a `Payment`."""
 
     SOLVER = "solver"
+    """The solver's pay, from the escrow."""
     VERIFIER = "verifier"
+    """The pay for an audit or a profile, from the escrow."""
     TREASURY = "treasury"
+    """The treasury's share on top of the workers' pay, from the escrow."""
     JACKPOT = "jackpot"
+    """A payment into the jackpot pool, from the escrow or from a slash."""
     LISTING = "listing"
+    """The treasury's fee for a task that ended without a proof, from the escrow."""
     REFUND = "refund"
+    """The rest of the escrow, or the submitter's compensation from a slash."""
     CHALLENGER = "challenger"
+    """A winner's share of a solver's slash."""
     WHISTLEBLOWER = "whistleblower"
+    """A winner's share of a verifier's slash."""
     AUDIT_REPAID = "audit_repaid"
+    """The pay for the audit of a void proof, from the solver's slash."""
 
 
 class Payment(Record):
@@ -68,91 +91,118 @@ class Payment(Record):
     """
 
     account: AccountId
+    """Who received the amount or, in the list of slashes, lost it."""
     role: str
+    """The purpose of the payment or, in the list of slashes, the worker's role."""
     amount: U63
+    """The amount, in units."""
 
 
 class Task(Record):
-    """One task. ``solver`` and ``final_root`` are empty while there is none; ``price`` is for a unit of gas: that of
-    the solver or, before there is one, of the verifier that profiles the task.
-
-    ``attempt`` counts assignments; ``turn`` counts changes, so that a deadline made stale by one is recognised.
-    ``since`` is the block whose beacon draws next; ``deadline`` is the clock height at which the status times out
-    (0: another pallet keeps the time). ``excluded`` may never work on the task again; ``reviewers`` have verified or
-    challenged it and may not solve it. ``escrow`` is what is still held of the submitter.
-    """
+    """A training task on chain."""
 
     submitter: AccountId
+    """The account that pays for the task."""
     spec: TaskSpec
+    """What is to be trained. Its hash is the task's id."""
     estimate: Estimate
+    """The fees, stakes and deadlines that were computed at submission."""
     status: str
+    """A value of `TaskStatus`."""
     attempt: U32
+    """The number of solvers drawn so far, without those that passed the task on (`lifecycle.pass_on`)."""
     turn: U32
+    """A counter that `lifecycle.put_task` raises. A queued item with another turn is stale, and is ignored."""
     solver: bytes
+    """The solver's account; empty while there is none."""
     price: U63
+    """The solver's pay per gas. It is the price limit during profiling, and 0 while the task is pooled."""
     since: U63
+    """The block whose stakes, and the beacon after it, decide the draw of the solver or of the profiling verifier."""
     pooled: U63
+    """The block in which the task last began to wait for such a draw."""
     deadline: U63
+    """The clock height at which the status times out; 0 if another pallet keeps the time, or the task is over."""
     excluded: tuple[AccountId, ...]
+    """Earlier solvers, and verifiers whose profile was refuted. They are never drawn for the task again."""
     reviewers: tuple[AccountId, ...]
+    """Accounts that were drawn to profile it, audited a void proof, or refuted a claim. They may not solve it."""
     escrow: U63
+    """What is still held of the submitter's balance."""
     final_root: bytes
+    """The root of the trained state; empty until the task settles."""
     payments: tuple[Payment, ...]
+    """What was paid for the task, in order."""
     slashes: tuple[Payment, ...]
+    """The fines and slashes of its workers, in order."""
 
 
 class Progress(Record):
-    """The solver's latest heartbeat: steps done, the loss as f32 bits, the block it came in."""
+    """The solver's latest heartbeat."""
 
     step: U63
+    """The number of steps done."""
     loss_bits: U32
+    """The latest loss, as the bits of an f32."""
     block: U63
+    """The block that included the heartbeat."""
 
 
 class AuditPrograms(Record):
     """The roots of the two programs that are derived for a tolerant task (`tolerance`)."""
 
     perturbed: Hash
+    """The training program with added rounding noise."""
     distance: Hash
+    """The program that compares the end states of a segment."""
 
 
 class Location(Record):
-    """A URL that may serve a task's data outside the nodes' stores. It is a hint: bytes count only if they hash to
-    ``root``. That is a blob's root, or a state's, which the URL then serves as one safetensors file."""
+    """A URL that may serve a task's data outside the nodes' stores. It is only a hint."""
 
     root: Hash
+    """What the content must hash to: a blob's root, or a state's, which is served as one safetensors file."""
     url: str
+    """Where to download it."""
 
 
 class Turn(Record):
-    """A deadline: look at the task again if it is still at this turn."""
+    """A queue item that refers to a task, as long as the task has not moved on."""
 
     task: Hash
+    """The task's id."""
     turn: U32
+    """The `Task.turn` for which the item was scheduled."""
 
 
 class Look(Record):
-    """A scheduled attempt to draw a worker. It has the task's price ``limit``, the ``role`` and the times, so that a
-    task which no ask meets can be postponed without reading it."""
+    """A scheduled attempt to draw a worker.
+
+    It repeats some of the task's fields, so that a task which no ask meets can be postponed without reading it.
+    """
 
     task: Hash
+    """The task's id."""
     turn: U32
+    """The `Task.turn` for which the item was scheduled."""
     role: str
+    """The role of the worker that the task waits for."""
     limit: U63
+    """The task's price limit."""
     pooled: U63
+    """The block in which the task began to wait."""
     deadline: U63
+    """The clock height at which the task expires."""
 
 
 class Requirements(Record):
-    """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
-
-    ``pool_stake`` is the least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn,
-    and a proof waits (`proofs.pools`). With ``slashable``, a solver must have declared a runtime version under which
-    it loses its stake for any state that it withholds.
-    """
+    """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`)."""
 
     pool_stake: U63 = 0
+    """The least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn, and a proof waits
+    (`proofs.pools`)."""
     slashable: bool = False
+    """Whether the solver must have declared a runtime version under which withholding any state costs its stake."""
 
 
 NO_REQUIREMENTS = Requirements()
@@ -162,16 +212,17 @@ REQUIREMENTS_SINCE = 5
 # --- storage
 
 TASKS: Map[bytes, Task] = PALLET.map("tasks", Hash, Task)
+"""Task id -> the task."""
 PROGRAMS: Map[bytes, bytes] = PALLET.map("programs", Hash, bytes)
-"""Program hash -> canonical bytes, of every program that a task has named."""
+"""Program hash -> its canonical bytes, while a task that is not pruned uses it."""
 DISTINCT: Map[bytes, int] = PALLET.map("distinct", Hash, U32)
 """Program hash -> how many distinct nodes it has; none for those that were named under runtime version 1."""
 RECOMPUTATION: Map[bytes, int] = PALLET.map("recomputation", Hash, U63)
 """Program hash -> its `recomputation_time`, if a task has named it with `Options.recompute`."""
 AUDIT_PROGRAMS: Map[bytes, AuditPrograms] = PALLET.map("audit_programs", Hash, AuditPrograms)
-"""What the audits of each tolerant task run besides its training program."""
+"""Tolerant task -> the programs that its audits run besides the training program."""
 DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)
-"""Task -> what a dispute about its solver's magnitudes runs, if there was one."""
+"""Task -> the root of the program that disputes about its solver's magnitudes run, once there is such a dispute."""
 NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
 """Task -> the runtime version that its workers must know, where that is not the first one."""
 OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
@@ -179,6 +230,7 @@ OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
 REQUIREMENTS: Map[bytes, Requirements] = PALLET.map("requirements", Hash, Requirements)
 """Task -> its requirements, if it has any (`requirements_of`)."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
+"""Task -> its solver's latest heartbeat."""
 CURVES: Map[bytes, bytes] = PALLET.map("curves", Hash, Hash)
 """Task -> the blob with the loss of every step, if its solver has attached one (`curves`)."""
 LOCATIONS: Map[bytes, tuple[Location, ...]] = PALLET.map("locations", Hash, tuple[Location, ...])
@@ -189,17 +241,20 @@ DRAWABLE: Map[bytes, tuple[bytes, ...]] = PALLET.map("drawable", Hash, tuple[Acc
 """Waiting task whose beacon is fixed -> the verifiers that it cannot do without, which may therefore not solve it. A
 waiting task without an entry lacks its data or its verifiers."""
 TURNS: DeadlineQueue[Turn] = DeadlineQueue(PALLET, "turns", Turn)
+"""Draws that are due, and solvers' deadlines (`assignment.process_turns`)."""
 LOOKS: DeadlineQueue[Look] = DeadlineQueue(PALLET, "looks", Look)
+"""Waiting tasks, which move to `TURNS` once an ask meets their price limit or they expire
+(`assignment.process_looks`)."""
 RETRIES: DeadlineQueue[Look] = DeadlineQueue(PALLET, "retries", Look)
 """Tasks for which a draw has found nobody: they come after all others."""
 USES: Map[bytes, int] = PALLET.map("uses", Hash, U32)
-"""Program hash -> tasks that name the program, or for which it was derived."""
+"""Program hash -> its reference count: how many tasks name the program, or have it derived."""
 ENDED: DeadlineQueue[Turn] = DeadlineQueue(PALLET, "ended", Turn)
 """Tasks that are over, to be pruned (`pruning`)."""
 RETENTION = 300_000
-"""Blocks of the clock from their end until then: a week on a live network."""
+"""Clock blocks from a task's end until it is pruned: a week on a live network."""
 SWEPT = 16
-"""Entries of the first runtime version that a block takes over."""
+"""How many entries from runtime version 1 a sweep migrates in one block."""
 
 
 def options_of(state: State, task: bytes) -> Options:
@@ -225,12 +280,19 @@ class Submitted(Record):
     """A task entered the chain with its price at the limit and its escrow."""
 
     task: Hash
+    """The task's id."""
     submitter: AccountId
+    """The account that pays for the new task."""
     gas: U63
+    """The gas of the initialisation and all training steps."""
     solver_fee: U63
+    """The solver's fee at the price limit."""
     verifier_fee: U63
+    """The largest fee of one verifier."""
     treasury_fee: U63
+    """The treasury's largest share."""
     escrow: U63
+    """What is held of the submitter's balance."""
 
 
 @PALLET.event
@@ -238,8 +300,11 @@ class Continued(Record):
     """Task ``successor`` was submitted, which starts from the final state of this settled ``task``."""
 
     task: Hash
+    """The id of the settled task."""
     successor: Hash
+    """The id of the new task."""
     submitter: AccountId
+    """The account that pays for the new task."""
 
 
 @PALLET.event
@@ -247,8 +312,11 @@ class ProfileSought(Record):
     """The tolerant task waits for a verifier that measures its noise, until ``deadline``; ``reason`` says why."""
 
     task: Hash
+    """The task's id."""
     reason: str
+    """Why the task waits, such as "submitted"."""
     deadline: U63
+    """The clock height at which the task expires."""
 
 
 @PALLET.event
@@ -256,9 +324,13 @@ class Pooled(Record):
     """The task waits for a solver until ``deadline``, after ``attempt`` earlier ones; ``reason`` says why."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The number of attempts used so far."""
     reason: str
+    """Why the task waits, such as "submitted"."""
     deadline: U63
+    """The clock height at which the task expires."""
 
 
 @PALLET.event
@@ -266,12 +338,19 @@ class Assigned(Record):
     """A solver was drawn of ``candidates``; it is paid ``price`` for a unit of gas, ``lock`` of its bond is locked."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     attempt: U32
+    """The number of this attempt, from 1."""
     candidates: U32
+    """How many solvers asked at most the price limit, whether they qualified or not."""
     price: U63
+    """The solver's pay per gas."""
     lock: U63
+    """The solver's stake, without its reserve."""
     deadline: U63
+    """The clock height by which the solver must accept."""
 
 
 @PALLET.event
@@ -279,8 +358,11 @@ class Accepted(Record):
     """The solver trains; its proof is due by ``deadline``."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     deadline: U63
+    """The clock height by which the solver must register its proof."""
 
 
 @PALLET.event
@@ -288,8 +370,11 @@ class Progressed(Record):
     """A heartbeat of the solver: steps done, and the loss as the bits of an f32."""
 
     task: Hash
+    """The task's id."""
     step: U63
+    """The number of steps done."""
     loss_bits: U32
+    """The latest loss, as the bits of an f32."""
 
 
 @PALLET.event
@@ -297,8 +382,11 @@ class AcceptanceMissed(Record):
     """The solver missed the deadline to accept, and was fined ``penalty``."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     penalty: U63
+    """The fine that was taken from its stake."""
 
 
 @PALLET.event
@@ -306,8 +394,11 @@ class TrainingMissed(Record):
     """The solver delivered no proof in time and lost ``penalty``."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     penalty: U63
+    """The fine that was taken from its stake."""
 
 
 @PALLET.event
@@ -315,16 +406,21 @@ class Located(Record):
     """The URLs of the task's data and start state were replaced by ``urls`` new ones."""
 
     task: Hash
+    """The task's id."""
     urls: U32
+    """The number of URLs that the task has now."""
 
 
 @PALLET.event
 class StatusChanged(Record):
-    """The task moved between proved, auditing and disputed."""
+    """The task became proved, auditing or disputed."""
 
     task: Hash
+    """The task's id."""
     before: str
+    """The previous `TaskStatus`."""
     after: str
+    """The new `TaskStatus`."""
 
 
 @PALLET.event
@@ -332,9 +428,13 @@ class Paid(Record):
     """A task moved money: to ``account`` in ``role``, see `Payment`."""
 
     task: Hash
+    """The task's id."""
     account: AccountId
+    """The recipient."""
     role: str
+    """A value of `PaymentRole`."""
     amount: U63
+    """What was paid."""
 
 
 @PALLET.event
@@ -342,13 +442,21 @@ class Settled(Record):
     """The task settled: its final state root, and what each party received from the escrow."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     final_root: Hash
+    """The root of the trained state."""
     solver_paid: U63
+    """The solver's pay for its gas, without that for a longer challenge window."""
     verifiers_paid: U63
+    """All verifiers' pay for their audits, without that for a longer challenge window."""
     treasury_paid: U63
+    """The treasury's share on top of these two."""
     jackpot_paid: U63
+    """The share of the jackpot pool."""
     refund: U63
+    """The rest of the escrow, which went back to the submitter."""
 
 
 @PALLET.event
@@ -356,8 +464,11 @@ class Failed(Record):
     """The task ended without a model: ``reason`` says why."""
 
     task: Hash
+    """The task's id."""
     reason: str
+    """Why the last solver was dropped, or why the task is unfit for tolerant mode."""
     refund: U63
+    """The rest of the escrow, which went back to the submitter."""
 
 
 @PALLET.event
@@ -365,7 +476,9 @@ class Cancelled(Record):
     """The task was cancelled before training began."""
 
     task: Hash
+    """The task's id."""
     refund: U63
+    """The rest of the escrow, which went back to the submitter."""
 
 
 @PALLET.event
@@ -373,7 +486,9 @@ class Expired(Record):
     """The task expired: no solver, or too few verifiers, took it at its price limit."""
 
     task: Hash
+    """The task's id."""
     refund: U63
+    """The rest of the escrow, which went back to the submitter."""
 
 
 # --- errors

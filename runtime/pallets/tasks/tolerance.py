@@ -23,18 +23,21 @@ from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
 from solvent.runtime.vm.tolerance import distance_program, perturb_program
 
 DERIVED_BYTES = 4
-"""The derived programs together have at most so many bytes for each byte of the training program, and `DERIVED_SLACK`:
-their check is part of the submission's weight, which is known from its arguments alone."""
+"""The most bytes of both derived programs for each byte of the training program. They need a bound because their check
+is part of the submission's weight, which must follow from its arguments alone."""
 DERIVED_SLACK = 16 * 1024
+"""The bytes that the derived programs may have beyond that bound."""
 DERIVED_NODES = 8
-"""Likewise the distinct nodes that they have at most for each node of the training program, and for one more."""
+"""A submission pays for ``DERIVED_NODES * (nodes + 1)`` distinct nodes of derived programs, unless it counts them."""
 
 
 class Derived(NamedTuple):
-    """Canonical bytes of the derived programs; none in exact mode."""
+    """The encoded programs that are derived for a tolerant task."""
 
     perturbed: bytes
+    """The training program with added rounding noise."""
     distance: bytes
+    """The program that compares the end states of a segment."""
 
     @property
     def checked(self) -> tuple[CheckedProgram, CheckedProgram]:

@@ -15,8 +15,8 @@ from solvent.runtime.pallets.tasks.spec import Options, SpecError
 WAIT_RATE = 500
 """Parts of a stake that one block of the window pays: 2.2 % a day with two-second blocks."""
 LEAST_STAKE = 16
-"""A smaller stake is paid as one of so many listing fees. On a live network, filling all 64 jobs of a worker then costs
-as much as locking the minimum bond."""
+"""The wait is paid for a stake of at least this many listing fees. On a live network, filling all 64 jobs of a worker
+then costs as much as locking the minimum bond."""
 
 
 def wait_pay(options: Options, stake: int, listing_fee: int) -> int:

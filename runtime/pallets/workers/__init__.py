@@ -1,7 +1,39 @@
 """Workers pallet: the asks of solvers and verifiers, and the bonds that back their jobs.
 
-`storage` declares records, storage, events and errors, and `calls` the extrinsics. `bonds` locks, unlocks and slashes,
-`consent` has the workers' terms, and `auction` selects a solver and its price.
+An account registers in a *role* with a *bond*, which is held of its balance, and an *ask*: a price per gas, and a
+capacity. A *job* is one worker's part in one task, and is identified by the task's id. It locks a *stake*, which can be
+slashed, and a *reserve* for the costs of its duties. Other pallets decide when to lock, unlock and slash.
+
+**Start with** `storage.Worker`, then `lock`, `unlock` and `slash` in `bonds`. `auction` draws a solver and its price.
+
+Storage
+-------
+- By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`, `PAUSED`
+  and `DOWNGRADED`.
+- By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, and a solver's `GAS`.
+- By role: the `ROSTER` of accounts, and the `STAKES` that draws go by.
+
+Calls
+-----
+- The bond: ``register``, ``bond_more``, ``unbond`` and ``withdraw`` (`calls`).
+- The offer: ``set_ask``, ``declare`` and ``set_limits`` (`calls`), ``set_terms`` (`consent`).
+
+States
+------
+A worker has no status field. It is *paused* while its capacity is 0, which its own ask or a missed acceptance causes
+(`consent`). Its tokens move as follows:
+
+==========  ==========  ==================================================================================
+from        to          when
+==========  ==========  ==================================================================================
+free        spare bond  ``register``, ``bond_more``
+spare bond  locked      it is drawn for a job (`bonds.lock`)
+locked      spare bond  the job ends (`bonds.unlock`), or a duty uses its reserve (`bonds.unlock_reserve`)
+locked      (lost)      it is fined or slashed (`bonds.slash`)
+spare bond  unbonding   ``unbond``
+unbonding   free        ``withdraw``, after ``unbonding_blocks``
+spare bond  free        it pays for a duty, or a larger bond evicts it (`bonds.free_spare`)
+==========  ==========  ==================================================================================
 """
 
 # Every import is a re-export.

@@ -40,11 +40,12 @@ from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_PRICE = 2**63 - 1
-"""Where nobody asks."""
+"""The `lowest_ask` of a role in which nobody has an ask."""
 ROSTER_ENTRY_BYTES = 34
 """The encoded size of an account."""
 CREDIT_DIVISOR = 10
-"""A job's credit is its reserve and one part in so many of its stake, which even a slash gives to no accomplice."""
+"""A job's *credit*, the most fees of its own calls that may go on its tab, is its reserve plus its stake divided by
+this. Even a slash gives that part of the stake to no accomplice."""
 RESERVING_VERSION = 4
 """The only runtime version in which a cap keeps fees back: for each job, those of so many calls of this size."""
 RESERVED_CALLS = 256
@@ -148,7 +149,7 @@ def can_owe(state: State, who: bytes, job: bytes, fee: int, parts: int = PARTS) 
 
 
 def owe(state: State, who: bytes, job: bytes, calls: int = 0, moves: int = 0) -> None:
-    """Put fees on the tab of a job, if the account has that job. So a duty needs no free balance, yet is paid."""
+    """Put fees on a job's tab, if the account has that job. So a duty is paid for without a free balance."""
     if (calls or moves) and LOCKS.contains(state, (who, job)):
         tab = TABS.get(state, (who, job)) or Tab()
         TABS.put(state, (who, job), Tab(calls=tab.calls + calls, moves=tab.moves + moves))
@@ -180,6 +181,7 @@ def _pay_tab(ctx: Context, who: bytes, role: str, job: bytes, unlocked: int) -> 
 
 
 def _count_locked(state: State, who: bytes) -> int:
+    """Return how much of an account's bonds its jobs lock, in both roles."""
     return sum(worker.locked for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
 
 
@@ -283,9 +285,9 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
 
 
 def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequence[tuple[bytes, int]] = ()) -> int:
-    """Take up to ``amount`` from a job's lock and pay it out; returns what was taken.
+    """Take up to ``amount`` from a job's stake, and return what was taken. The job stays open.
 
-    The beneficiaries are served in their order as far as it goes, and the treasury keeps the rest.
+    :param beneficiaries: (account, amount), paid in this order as far as the slash reaches. The treasury gets the rest.
     """
     found = LOCKS.get(ctx.state, (who, job))
     taken = min(amount, found.amount) if found else 0
@@ -321,6 +323,7 @@ def put_worker(state: State, worker: Worker) -> None:
 
 
 def _stake(worker: Worker) -> int:
+    """Return a worker's weight in draws: its bond, or 0 if its ask is paused."""
     return worker.bond if worker.capacity else 0
 
 

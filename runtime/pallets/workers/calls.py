@@ -55,52 +55,69 @@ class Register(Record):
     """Offer to work in ``role`` with a bond; ``price`` is for a unit of gas, ``capacity`` the jobs held at once."""
 
     role: str
+    """``solver`` or ``verifier``."""
     bond: U63
+    """The units to hold as a bond; at least ``minimum_bond``."""
     price: U63
+    """The least pay per gas, in units; at least 1."""
     capacity: U32
+    """How many jobs to hold at once; at most ``maximum_capacity``."""
 
 
 class SetAsk(Record):
     """Ask for another price or capacity. A capacity of 0 pauses."""
 
     role: str
+    """``solver`` or ``verifier``."""
     price: U63
+    """The least pay per gas, in units; at least 1."""
     capacity: U32
+    """How many jobs to hold at once; at most ``maximum_capacity``."""
 
 
 class Declare(Record):
     """Declare the latest runtime version that this worker supports in ``role``."""
 
     role: str
+    """``solver`` or ``verifier``."""
     rules: U32
+    """The runtime version."""
 
 
 class SetLimits(Record):
     """Be drawn in ``role`` only for tasks that take at most so many bytes of ``memory`` and of ``disk``."""
 
     role: str
+    """``solver`` or ``verifier``."""
     memory: U63
+    """The most memory that a task may need, in bytes."""
     disk: U63
+    """The most disk that a task may need, in bytes."""
 
 
 class BondMore(Record):
     """Add ``amount`` to the bond."""
 
     role: str
+    """``solver`` or ``verifier``."""
     amount: U63
+    """The units to add."""
 
 
 class Unbond(Record):
     """Take ``amount`` out of the bond, down to the minimum or to nothing."""
 
     role: str
+    """``solver`` or ``verifier``."""
     amount: U63
+    """The units to unbond, which no job may lock."""
 
 
 class Withdraw(Record):
     """Withdraw all unbonded tokens whose waiting period is over."""
 
     role: str
+    """``solver`` or ``verifier``."""
 
 
 def weigh_place(state: State, args: Register | BondMore) -> int:
@@ -156,6 +173,7 @@ def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
 def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
     """Declare the latest runtime version that this worker supports. The default is version 1."""
     require_worker(ctx.state, origin, args.role)
+    # A downgrade must not withdraw consent from jobs in progress (`consent.has_declared`).
     if args.rules < consent.CONSENT_SINCE and consent.can_resume(ctx.state, origin, args.role):
         consent.DOWNGRADED.put(ctx.state, (origin, args.role), ctx.number)
     KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(rules=args.rules, since=ctx.number))
@@ -221,9 +239,11 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 
 
 def _take_place(ctx: Context, role: str, bond: int) -> None:
-    """Make room in a full role: of `EVICTION_WINDOW` workers that differ from block to block, evict the smallest idle
-    one for a larger bond, and release its bond at once. Otherwise minimum bonds could keep everybody else out. Raises
-    `RosterFull`."""
+    """If a role is full, evict a worker to make room for a larger ``bond``. Raises `RosterFull`.
+
+    Otherwise minimum bonds could keep everybody else out. It looks at `EVICTION_WINDOW` workers, which the parent's
+    hash picks, and evicts the smallest without a job. That bond is released at once.
+    """
     most = parameters(ctx.state).maximum_workers
     if roster_size(ctx.state, role) < most:
         return

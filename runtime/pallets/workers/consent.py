@@ -31,14 +31,18 @@ ANY_WINDOW = 2**63 - 1
 
 
 class Terms(Record):
-    """What a worker agreed to in block ``since``: the largest stake on one job, whether it takes private tasks, the
-    longest challenge window that a submitter may ask for, in blocks, and its ``speed`` on a job, in gas per block."""
+    """The risks that a worker has agreed to."""
 
     maximum_stake: U63
+    """The largest stake of one job, in units."""
     private: bool
+    """Whether it takes private tasks."""
     since: U63
+    """The block in which it stated these terms. Draws that go by an earlier block skip it."""
     longest_window: U63 = 0
+    """The longest challenge window that a submitter may ask for, in blocks."""
     speed: U63 = 0
+    """The speed that it promises on a job, in gas per block."""
 
 
 class SetTerms(Record):
@@ -47,10 +51,15 @@ class SetTerms(Record):
     ``speed`` gas per block."""
 
     role: str
+    """``solver`` or ``verifier``."""
     maximum_stake: U63
+    """The largest stake of one job, in units."""
     private: bool
+    """Whether it takes private tasks."""
     longest_window: U63 = 0
+    """The longest challenge window that a submitter may ask for, in blocks."""
     speed: U63 = 0
+    """The speed that it promises on a job, in gas per block."""
 
 
 TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str], Terms)

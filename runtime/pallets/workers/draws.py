@@ -12,21 +12,27 @@ from solvent.runtime.random_draws import derive_number, draw_several, find_ticke
 from solvent.runtime.trees import hash_tagged
 
 ELIGIBLE = 5
+"""The fewest asks in the first round of a solver's draw, if there are that many."""
 
 
 class Ask(Record):
     """One standing offer: the price of a unit of gas, and the stake that weighs in a draw."""
 
     price: U63
+    """The least pay that the worker asks per gas."""
     account: AccountId
+    """The worker's account."""
     stake: U63
+    """Its bond, which is its weight in the draw."""
 
 
 class Choice(Record):
     """The outcome of a draw: who works, at which price for a unit of gas."""
 
     account: AccountId
+    """The worker's account."""
     price: U63
+    """What the worker is paid per gas."""
 
 
 def rank_asks(asks: Sequence[Ask], limit: int, randomness: bytes) -> list[Ask]:

@@ -1,9 +1,7 @@
-"""Records, storage, events and errors of the workers pallet.
+"""Records, storage, events and errors of the workers pallet. Amounts are in units.
 
-A worker registers for a *role* with a *bond*, a held sum. Its *ask* is the price of a unit of gas and a *capacity*,
-the jobs it will hold at once. A job *locks* part of the bond until nobody can dispute it any more; a *slash* takes from
-that lock. Only what no job locks can be unbonded, and it can still not be withdrawn for longer than any window. A draw
-goes by the bonds and asks that were committed before its beacon, and skips workers that have changed theirs since.
+A job locks part of a bond until nobody can dispute it any more. Only what no job locks can be unbonded. A draw goes by
+the bonds and asks that were committed before its beacon, and skips workers that have changed theirs since.
 """
 
 from __future__ import annotations
@@ -25,7 +23,9 @@ class Role(StrEnum):
     """What a worker offers to do."""
 
     SOLVER = "solver"
+    """Train tasks, and register their proofs."""
     VERIFIER = "verifier"
+    """Audit proofs, and profile tolerant tasks."""
 
 
 ROLES = SOLVER, VERIFIER = tuple(map(str, Role))
@@ -35,56 +35,75 @@ MAXIMUM_CHUNKS = 16
 
 
 class Worker(Record):
-    """One account in one role. ``since`` is the block of the last change of its ask, bond or limits; ``jobs`` are
-    the task ids that lock ``locked`` of ``bond``; ``faults`` counts slashes and ``slashed`` sums them."""
+    """One account in one role."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     price: U63
+    """The least pay that it asks per gas."""
     capacity: U32
+    """How many jobs it offers to hold at once; 0 if its ask is paused."""
     bond: U63
+    """Its bond, with the locked part and without what is unbonding. This is its weight in draws."""
     locked: U63
+    """The stakes and reserves of its jobs, together."""
     since: U63
+    """The block in which it last changed its ask, bond or limits. Draws that go by an earlier block skip it."""
     jobs: tuple[Hash, ...]
+    """The ids of the tasks that lock part of its bond."""
     completed: U63
+    """How many jobs it has completed."""
     faults: U63
+    """How often it was fined or slashed."""
     slashed: U63
+    """The sum of those fines and slashes."""
 
 
 class Lock(Record):
-    """The part of a worker's bond that backs one job."""
+    """A job's stake: the part of a worker's bond that can be slashed for it."""
 
     role: str
+    """The worker's `Role`."""
     amount: U63
+    """What is left of the stake."""
 
 
 class Tab(Record):
-    """The fees that a worker owes for a job: those of its own ``calls``, and of the ``moves`` in disputes that it has
-    opened. An opponent can cause the moves, so they use up none of the job's credit."""
+    """The transaction fees that a worker owes for a job, and pays when the job ends."""
 
     calls: U63 = 0
+    """The fees of its own calls, which the job's credit limits (`bonds.can_owe`)."""
     moves: U63 = 0
+    """The fees of moves in disputes that it has opened. An opponent can cause these, so they use up no credit."""
 
 
 class Chunk(Record):
-    """Unbonded money, to be withdrawn from clock height ``release`` on."""
+    """Tokens that are unbonding."""
 
     amount: U63
+    """What was taken out of the bond."""
     release: U63
+    """The clock height from which it can be withdrawn."""
 
 
 class Knowledge(Record):
-    """The latest runtime version that a worker supports, declared in block ``since``."""
+    """A worker's declaration of the latest runtime version that it supports."""
 
     rules: U32
+    """The runtime version."""
     since: U63
+    """The block of the declaration."""
 
 
 class Limits(Record):
     """Bytes of memory and of disk that a worker gives to its tasks."""
 
     memory: U63
+    """The most memory that a task may need."""
     disk: U63
+    """The most disk that a task may need."""
 
     def covers(self, needed: Limits) -> bool:
         """Return whether these limits cover the ``needed`` memory and disk."""
@@ -94,6 +113,7 @@ class Limits(Record):
 # --- storage
 
 WORKERS: Map[tuple[bytes, str], Worker] = PALLET.map("workers", tuple[AccountId, str], Worker)
+"""(account, role) -> the worker."""
 ROSTER: Map[str, tuple[bytes, ...]] = PALLET.map("roster", str, tuple[AccountId, ...])
 """The accounts with a bond in each role, for clients. Draws do not read it."""
 STAKES = {role: Sortition(PALLET, f"{role}_stakes") for role in ROLES}
@@ -107,10 +127,11 @@ TABS: Map[tuple[bytes, bytes], Tab] = PALLET.map("tabs", tuple[AccountId, Hash],
 GAS: Map[tuple[bytes, bytes], int] = PALLET.map("gas", tuple[AccountId, Hash], U63)
 """(solver, job) -> the gas of its training. Jobs from before runtime version 4 have no entry."""
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])
+"""(account, role) -> the tokens that it has unbonded and not yet withdrawn, the oldest first."""
 KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[AccountId, str], Knowledge)
-"""What workers have said that they know. Those without an entry know runtime version 1."""
+"""(account, role) -> its declared runtime version. Without an entry, that is version 1."""
 LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, str], Limits)
-"""What workers have stated. Those without an entry stand for tasks of every size."""
+"""(account, role) -> its memory and disk. Without an entry, it is drawn for tasks of any size."""
 
 # --- events
 
@@ -120,10 +141,15 @@ class Registered(Record):
     """A worker registered in a role."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     bond: U63
+    """Its bond."""
     price: U63
+    """The least pay that it asks per gas."""
     capacity: U32
+    """How many jobs it offers to hold at once; 0 if its ask is paused."""
 
 
 @PALLET.event
@@ -131,9 +157,13 @@ class AskChanged(Record):
     """A worker asks for another price, or for more or fewer jobs."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     price: U63
+    """The least pay that it asks per gas."""
     capacity: U32
+    """How many jobs it offers to hold at once; 0 if its ask is paused."""
 
 
 @PALLET.event
@@ -141,9 +171,13 @@ class Bonded(Record):
     """A worker added to its bond."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     amount: U63
+    """What was added to the bond."""
     bond: U63
+    """Its bond after the change."""
 
 
 @PALLET.event
@@ -151,10 +185,15 @@ class Unbonded(Record):
     """Part of a bond backs no more jobs, and can be withdrawn from ``release`` on."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     amount: U63
+    """What was taken out of the bond."""
     bond: U63
+    """Its bond after the change."""
     release: U63
+    """The clock height from which it can be withdrawn."""
 
 
 @PALLET.event
@@ -162,8 +201,11 @@ class Withdrawn(Record):
     """Unbonded money is free again."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     amount: U63
+    """What went back to the free balance."""
 
 
 @PALLET.event
@@ -171,9 +213,13 @@ class BondLocked(Record):
     """A job took part of a bond as security."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     job: Hash
+    """The task's id."""
     amount: U63
+    """The job's stake and reserve."""
 
 
 @PALLET.event
@@ -181,9 +227,13 @@ class BondUnlocked(Record):
     """A job is over for this worker: what was left of its lock backs nothing any more."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     job: Hash
+    """The task's id."""
     amount: U63
+    """What was left of the job's stake and reserve."""
 
 
 @PALLET.event
@@ -191,10 +241,15 @@ class Slashed(Record):
     """Part of a lock was taken; ``to_treasury`` of it went to the treasury, the rest to those who had a claim."""
 
     account: AccountId
+    """The worker's account."""
     role: str
+    """The worker's `Role`."""
     job: Hash
+    """The task's id."""
     amount: U63
+    """What was taken from the job's stake."""
     to_treasury: U63
+    """The part that went to the treasury."""
 
 
 # --- errors
