@@ -27,6 +27,8 @@ def draw_several(stakes: Sequence[tuple[bytes, int]], count: int, randomness: by
     left = list(stakes)
     chosen: list[bytes] = []
     while left and len(chosen) < count:
-        ticket = derive_number(randomness, label + len(chosen).to_bytes(4, "big"), sum(stake for _, stake in left))
-        chosen.append(left.pop(find_ticket([stake for _, stake in left], ticket))[0])
+        weights = [stake for _, stake in left]
+        ticket = derive_number(randomness, label + len(chosen).to_bytes(4, "big"), sum(weights))
+        account, _ = left.pop(find_ticket(weights, ticket))
+        chosen.append(account)
     return tuple(chosen)

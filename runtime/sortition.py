@@ -98,7 +98,8 @@ class Stakes:
     """Stakes as they were committed, laid end to end by price. Each unit of stake is a ticket."""
 
     def __init__(self, root: Node, read: Callable[[int], Node] = lambda _: ()) -> None:
-        self._root, self._read = root, read
+        self._root = root
+        self._read = read
         self._nodes: dict[int, Node] = {}
 
     @classmethod
@@ -119,12 +120,18 @@ class Stakes:
 
     def total(self, limit: int = ANY_PRICE) -> tuple[int, int]:
         """Return the sum and the number of the stakes whose price is at most ``limit``."""
-        node, stake, count = self._root, 0, 0
-        while within := [entry for entry in node if entry.price <= limit]:
+        node = self._root
+        stake = 0
+        count = 0
+        while True:
+            within = [entry for entry in node if entry.price <= limit]
+            if not within:
+                return stake, count
+            # Only the last subtree can also hold prices above the limit, so descend into that.
             whole = within[:-1] if within[-1].child else within
-            stake, count = stake + sum(one.stake for one in whole), count + sum(one.count for one in whole)
+            stake += sum(entry.stake for entry in whole)
+            count += sum(entry.count for entry in whole)
             node = self._child(within[-1])
-        return stake, count
 
     def price_reaching(self, stake: int, count: int, limit: int) -> int:
         """Return the lowest price up to which there are ``count`` accounts and ``stake`` units, or ``limit``
@@ -132,7 +139,9 @@ class Stakes:
         all_stake, all_count = self.total(limit)
         if all_stake < stake or all_count < count:
             return limit
-        return max(self._find(stake - 1)[1].price, self._find(count - 1, by_count=True)[1].price)
+        _, reaching_stake = self._find(stake - 1)
+        _, reaching_count = self._find(count - 1, by_count=True)
+        return max(reaching_stake.price, reaching_count.price)
 
     def order(self, randomness: bytes, limit: int = ANY_PRICE) -> Iterator[Entry]:
         """Yield every account whose price is at most ``limit``, sampled by stake without replacement."""
@@ -165,12 +174,18 @@ class Stakes:
 
     def entries(self, node: Node | None = None) -> Iterator[Entry]:
         """Yield every account, cheapest first."""
-        for entry in self._root if node is None else node:
-            yield from self.entries(self._child(entry)) if entry.child else (entry,)
+        if node is None:
+            node = self._root
+        for entry in node:
+            if entry.child:
+                yield from self.entries(self._child(entry))
+            else:
+                yield entry
 
     def _find(self, position: int, by_count: bool = False) -> tuple[int, Entry]:
         """Return the account that holds the ticket at ``position``, or has that rank, and where its tickets start."""
-        node, start = self._root, 0
+        node = self._root
+        start = 0
         while True:
             for entry in node:
                 size = entry.count if by_count else entry.stake
@@ -231,11 +246,10 @@ class Sortition:
 
     def update(self, state: State, block: int, account: bytes, stake: int, price: int = 0) -> None:
         """Commit an account's stake and price from ``block`` on; a stake of 0 removes it. Migrations give block 0."""
-        offers, versions = self.offers.get(state, account) or (), self.versions.get(state)
-        old, new = (
-            offers[-1] if offers else Offer(block=0, price=0, stake=0),
-            Offer(block=block, price=price if stake else 0, stake=stake),
-        )
+        offers = self.offers.get(state, account) or ()
+        versions = self.versions.get(state)
+        old = offers[-1] if offers else Offer(block=0, price=0, stake=0)
+        new = Offer(block=block, price=price if stake else 0, stake=stake)
         if (old.price, old.stake) == (new.price, new.stake):
             return
         last = versions[-1]
@@ -246,9 +260,11 @@ class Sortition:
             root = edit.apply(root, Entry(price=old.price, account=account, stake=0, count=1, child=0))
         if stake:
             root = edit.apply(root, Entry(price=price, account=account, stake=stake, count=1, child=0))
-        earlier = versions[:-1] if last.block == block else versions
-        self.versions.put(state, (*earlier, Version(block=block, root=root, first=edit.first)))
-        self.offers.put(state, account, (*(offers[:-1] if old.block == block else offers), new))
+        # Only the last update of a block is kept.
+        earlier_versions = versions[:-1] if last.block == block else versions
+        self.versions.put(state, (*earlier_versions, Version(block=block, root=root, first=edit.first)))
+        earlier_offers = offers[:-1] if old.block == block else offers
+        self.offers.put(state, account, (*earlier_offers, new))
         if block:
             self.obsolete.schedule(
                 state, block + HISTORY, Obsolete(block=block, account=account, nodes=tuple(edit.replaced))
@@ -261,7 +277,8 @@ class Sortition:
 
     def check(self, state: State, expected: Iterable[tuple[int, bytes, int]]) -> None:
         """Raise `InvariantBroken` unless the present stakes are the ``expected`` (price, account, stake)."""
-        stakes, wanted = self.committed(state, self.versions.get(state)[-1].block), Stakes.priced(expected)
+        stakes = self.committed(state, self.versions.get(state)[-1].block)
+        wanted = Stakes.priced(expected)
         if list(stakes.entries()) != list(wanted.entries()) or stakes.total() != wanted.total():
             raise InvariantBroken(f"{self.nodes.name} holds {stakes.total()} (stake, accounts), not {wanted.total()}")
 
@@ -271,7 +288,8 @@ class Sortition:
         for item in items:
             for number in item.nodes:
                 self.nodes.delete(state, number)
-            self.versions.put(state, tuple(one for one in self.versions.get(state) if one.block >= item.block))
+            versions = tuple(version for version in self.versions.get(state) if version.block >= item.block)
+            self.versions.put(state, versions)
             offers = tuple(one for one in self.offers.get(state, item.account) or () if one.block >= item.block)
             if any(one.stake for one in offers):
                 self.offers.put(state, item.account, offers)
@@ -287,7 +305,9 @@ class _Edit:
     """One update of a tree. Nodes from ``first`` on belong to this block alone, and are deleted when replaced."""
 
     def __init__(self, tree: Sortition, state: State, first: int) -> None:
-        self.tree, self.state, self.first = tree, state, first
+        self.tree = tree
+        self.state = state
+        self.first = first
         self.replaced: list[int] = []
 
     def apply(self, root: int, entry: Entry) -> int:
@@ -321,5 +341,6 @@ class _Edit:
         number = self.tree.next_node.get(self.state)
         self.tree.next_node.put(self.state, number + 1)
         self.tree.nodes.put(self.state, number, node)
-        stake, count = sum(one.stake for one in node), sum(one.count for one in node)
+        stake = sum(one.stake for one in node)
+        count = sum(one.count for one in node)
         return Entry(price=node[0].price, account=node[0].account, stake=stake, count=count, child=number)

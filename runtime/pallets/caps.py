@@ -158,7 +158,10 @@ def on_earned(state: State, who: bytes, amount: int) -> None:
 
 def _signing(ctx: Context, who: bytes) -> Proxy | None:
     """Return the proxy that signed the running extrinsic for this account, or None."""
-    return find(ctx.state, who, ctx.proxy[1]) if ctx.proxy is not None and ctx.proxy[0] == who else None
+    if ctx.proxy is None:
+        return None
+    account, budget = ctx.proxy
+    return find(ctx.state, who, budget) if account == who else None
 
 
 def _add_loss(state: State, who: bytes, budget: bytes, amount: int) -> None:

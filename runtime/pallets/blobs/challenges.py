@@ -116,7 +116,16 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     CHALLENGES.put(ctx.state, key, Challenge(challenger=origin, bond=figures.challenge_bond, deadline=deadline))
     CHALLENGED.put(ctx.state, args.placement, count + 1)
     ANSWERS.schedule(ctx.state, deadline, key)
-    ctx.deposit(ChunkChallenged(*_fields(key), origin, deadline))
+    ctx.deposit(
+        ChunkChallenged(
+            placement=key.placement,
+            holder=key.holder,
+            item=key.item,
+            chunk=key.chunk,
+            challenger=origin,
+            deadline=deadline,
+        )
+    )
 
 
 def _require_chunk(state: State, placement: bytes, item: int, chunk: int) -> Item:
@@ -162,7 +171,7 @@ def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
     balances.move_held(ctx, challenge.challenger, challenge_reason(key), treasury.ACCOUNT, challenge.bond - reward)
     balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, reward)
     _forget(ctx, key)
-    ctx.deposit(ChunkPosted(*_fields(key), reward))
+    ctx.deposit(ChunkPosted(placement=key.placement, holder=key.holder, item=key.item, chunk=key.chunk, bond=reward))
 
 
 @PALLET.on_initialize
@@ -181,8 +190,19 @@ def process_answers(ctx: Context) -> None:
         if placement is None or Seat(holder=key.holder, signed=True) not in placement.seats:
             continue
         drop_seat(ctx, key.placement, placement, key.holder)
+        # A validator's seat locks nothing, so there is nothing to slash.
         reward = 0 if asked_validators(ctx.state, key.placement) else _slash(ctx, key, placement, challenge.challenger)
-        ctx.deposit(ChunkRefused(*_fields(key), challenge.challenger, placement.lock, reward))
+        ctx.deposit(
+            ChunkRefused(
+                placement=key.placement,
+                holder=key.holder,
+                item=key.item,
+                chunk=key.chunk,
+                challenger=challenge.challenger,
+                slashed=placement.lock,
+                reward=reward,
+            )
+        )
 
 
 def _slash(ctx: Context, key: ChallengeKey, before: Placement, challenger: bytes) -> int:
@@ -194,10 +214,6 @@ def _slash(ctx: Context, key: ChallengeKey, before: Placement, challenger: bytes
         balances.move_hold(ctx, key.holder, HOLDER_REASON, default_reason(key.placement), kept)
         DEFAULTERS.put(ctx.state, key.placement, key.holder)
     return slash_seat(ctx, key.holder, before.lock, challenger, kept)
-
-
-def _fields(key: ChallengeKey) -> tuple[bytes, bytes, int, int]:
-    return key.placement, key.holder, key.item, key.chunk
 
 
 def _forget(ctx: Context, key: ChallengeKey) -> None:
@@ -219,9 +235,10 @@ def check(state: State) -> None:
     waiting = {(due.placement, due.status, due.committees) for _, due in DUES.pending(state)}
     behind = any(block <= now for block, _ in (*DUES.pending(state), *ANSWERS.pending(state)))
     for name, placement in PLACEMENTS.items(state):
-        for seat in () if asked_validators(state, name) else placement.seats:
-            locks[seat.holder] = locks.get(seat.holder, 0) + placement.lock
-            seats[seat.holder] = seats.get(seat.holder, 0) + 1
+        if not asked_validators(state, name):
+            for seat in placement.seats:
+                locks[seat.holder] = locks.get(seat.holder, 0) + placement.lock
+                seats[seat.holder] = seats.get(seat.holder, 0) + 1
         is_open = placement.status in OPEN
         if balances.held(state, placement.payer, pot_reason(name)) != (placement.pot if is_open else 0):
             raise InvariantBroken(f"the pot of {placement} is not what is held")

@@ -103,8 +103,11 @@ balances.AT_WORK.append(_count_locked)
 
 def list_candidates(state: State, lock: int, before: int, excluded: frozenset[bytes]) -> list[tuple[bytes, int]]:
     """List (account, bond) of all holders that `can_sit`. It scans every holder, so it is for clients only."""
-    able = (one for one in ROSTER.get(state) if one not in excluded and can_sit(state, one, lock, before))
-    return [(account, require_holder(state, account).bond) for account in able]
+    return [
+        (account, require_holder(state, account).bond)
+        for account in ROSTER.get(state)
+        if account not in excluded and can_sit(state, account, lock, before)
+    ]
 
 
 def take_seat(ctx: Context, account: bytes, lock: int) -> None:
@@ -131,9 +134,11 @@ def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes, kept:
     HOLDERS.put(ctx.state, account, replace(holder, locked=holder.locked - lock))  # or the payments would cut a pledge
     balances.move_held(ctx, account, HOLDER_REASON, challenger, reward)
     balances.move_held(ctx, account, HOLDER_REASON, treasury.ACCOUNT, lock - reward - kept)
-    left = {"bond": holder.bond - lock, "faults": holder.faults + 1, "slashed": holder.slashed + lock}
     ctx.consume(CALLS["sortition.update"])
-    _put(ctx, replace(holder, leaving=True, **left))
+    changed = replace(
+        holder, leaving=True, bond=holder.bond - lock, faults=holder.faults + 1, slashed=holder.slashed + lock
+    )
+    _put(ctx, changed)
     leave_seat(ctx, account, lock)
     return reward
 

@@ -130,7 +130,8 @@ def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, .
     release(ctx, name)
     if not pot_is_held and not defaulter:
         balances.hold(ctx, payer, pot_reason(name), compute_pot(ctx.state, items))
-    _await_draw(ctx, name, _open(ctx, name, defaulter or payer, items), ctx.number)
+    placement = _open(ctx, name, defaulter or payer, items)
+    _await_draw(ctx, name, placement, ctx.number)
 
 
 def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
@@ -146,11 +147,13 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
 
 def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
     """Store a new placement's blobs, and return its record, which the caller stores."""
-    figures, pot = parameters(ctx.state), balances.held(ctx.state, payer, pot_reason(name))
+    figures = parameters(ctx.state)
+    pot = balances.held(ctx.state, payer, pot_reason(name))
     ITEMS.put(ctx.state, name, items)
     ctx.deposit(
         PlacementOpened(placement=name, payer=payer, items=len(items), size=sum(item.size for item in items), pot=pot)
     )
+    pay_per_seat = pot // (COMMITTEES * figures.committee)
     return Placement(
         payer=payer,
         status=DRAWING,
@@ -159,7 +162,7 @@ def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> P
         deadline=0,
         seats=(),
         pot=pot,
-        pay=pot // (COMMITTEES * figures.committee),
+        pay=pay_per_seat,
         lock=figures.lock,
     )
 
@@ -184,7 +187,8 @@ def weigh_holders(state: State) -> int:
 
 def require_size(state: State, items: Sequence[Item]) -> None:
     """Raise `PlacementTooLarge` if a placement is empty or exceeds the limits."""
-    figures, size = parameters(state), sum(item.size for item in items)
+    figures = parameters(state)
+    size = sum(item.size for item in items)
     if not 0 < len(items) <= figures.maximum_items or not 0 < size <= figures.maximum_bytes:
         raise PlacementTooLarge(
             f"{len(items)} blobs of {size} bytes; at most {figures.maximum_items} of {figures.maximum_bytes}"
@@ -193,7 +197,8 @@ def require_size(state: State, items: Sequence[Item]) -> None:
 
 def require_holders(state: State) -> None:
     """Raise `NotEnoughHolders` if no committee could ever sign enough receipts."""
-    count, needed = len(ROSTER.get(state)), parameters(state).receipts
+    count = len(ROSTER.get(state))
+    needed = parameters(state).receipts
     if count < needed:
         raise NotEnoughHolders(f"{count} holders are registered; {needed} receipts are needed")
 
@@ -231,10 +236,8 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
 
 def _is_asked(state: State, origin: bytes, args: SignReceipt) -> bool:
     """Return whether the signer owes a receipt now, and so may use a block's reserved share."""
-    placement, seat = (
-        PLACEMENTS.get(state, args.placement),
-        Seat(holder=seat_owner(state, args.placement, origin), signed=False),
-    )
+    placement = PLACEMENTS.get(state, args.placement)
+    seat = Seat(holder=seat_owner(state, args.placement, origin), signed=False)
     return placement is not None and seat in placement.seats and system.CLOCK.get(state) < placement.deadline
 
 
@@ -250,7 +253,8 @@ def _weigh_receipt(state: State, args: SignReceipt) -> int:
 @PALLET.call(weight=CALLS["blobs.sign_receipt"], operational=_is_asked, load=_weigh_receipt, free=_is_free)
 def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
     """Sign for a seat; with enough receipts the blobs are available."""
-    placement, holder = PLACEMENTS.get(ctx.state, args.placement), seat_owner(ctx.state, args.placement, origin)
+    placement = PLACEMENTS.get(ctx.state, args.placement)
+    holder = seat_owner(ctx.state, args.placement, origin)
     if placement is None or Seat(holder=holder, signed=False) not in placement.seats or ctx.clock >= placement.deadline:
         raise NotAsked(f"no receipt of placement {args.placement.hex()} is asked of this account now")
     seats = tuple(Seat(holder=holder, signed=True) if seat.holder == holder else seat for seat in placement.seats)
@@ -318,7 +322,8 @@ def _await_draw(ctx: Context, name: bytes, placement: Placement, since: int) -> 
 
 def _draw(ctx: Context, due: Due, placement: Placement) -> None:
     """Draw a committee. If too few holders have room, a state goes to the validators, and data wait for a new draw."""
-    name, figures = due.placement, parameters(ctx.state)
+    name = due.placement
+    figures = parameters(ctx.state)
     randomness = system.beacon(ctx.state, placement.since, b"committee", encode((name, placement.committees)))
     if randomness is None:  # left from an earlier placement of this name
         DUES.schedule(ctx.state, max(system.beacon_due(ctx.state, placement.since), ctx.clock + 1), due)
@@ -344,7 +349,8 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
 def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
     """Seat a committee, and start its time for receipts."""
     deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
-    deadline += REPORT_BLOCKS if asked_validators(ctx.state, name) else 0
+    if asked_validators(ctx.state, name):
+        deadline += REPORT_BLOCKS
     seats = (*placement.seats, *(Seat(holder=account, signed=False) for account in committee))
     PLACEMENTS.put(ctx.state, name, replace(placement, status=PLACING, seats=seats, deadline=deadline))
     DUES.schedule(ctx.state, deadline, Due(placement=name, status=PLACING, committees=placement.committees))
@@ -368,14 +374,16 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     _free_seats(ctx, name, unsigned, placement.lock)
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
     PLACEMENTS.put(ctx.state, name, left)
-    if placement.status == PLACING and _is_last_round(ctx.state, name, left):
+    if placement.status != PLACING:
+        return
+    if _is_last_round(ctx.state, name, left):
         ctx.deposit(PlacementFailed(placement=name, receipts=count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
         PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
-    elif placement.status == PLACING and FALLBACKS.contains(ctx.state, name):
+    elif FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, name, left)
-    elif placement.status == PLACING:
+    else:
         _await_draw(ctx, name, left, ctx.number)
 
 

@@ -65,8 +65,11 @@ def asked_validators(state: State, name: bytes) -> tuple[Member, ...]:
 
 def list_validator_seats(state: State, signers: Collection[bytes]) -> list[bytes]:
     """List the placements that a validator with one of these accounts or session keys was asked to hold. For nodes."""
-    listed = FALLBACKS.items(state)
-    return [name for name, one in listed if any(v.key in signers or v.account in signers for v in one.validators)]
+    return [
+        name
+        for name, fallback in FALLBACKS.items(state)
+        if any(validator.key in signers or validator.account in signers for validator in fallback.validators)
+    ]
 
 
 def seat_owner(state: State, name: bytes, signer: bytes) -> bytes:
@@ -111,15 +114,15 @@ def receipts_needed(state: State, name: bytes) -> int:
 
 def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
     """Return whether the signer acts for a validator that has neither signed nor reported, in the reporting period."""
-    placement, fallback = PLACEMENTS.get(state, args.placement), FALLBACKS.get(state, args.placement)
+    placement = PLACEMENTS.get(state, args.placement)
+    fallback = FALLBACKS.get(state, args.placement)
     if placement is None or placement.status != PLACING or fallback is None or not fallback.validators:
         return False
-    account, left = seat_owner(state, args.placement, origin), placement.deadline - system.CLOCK.get(state)
-    return (
-        0 < left <= REPORT_BLOCKS
-        and Seat(holder=account, signed=False) in placement.seats
-        and account not in fallback.reporters
-    )
+    account = seat_owner(state, args.placement, origin)
+    blocks_left = placement.deadline - system.CLOCK.get(state)
+    if not 0 < blocks_left <= REPORT_BLOCKS:
+        return False
+    return Seat(holder=account, signed=False) in placement.seats and account not in fallback.reporters
 
 
 @PALLET.call(weight=CALLS["blobs.report_missing"], operational=may_report, free=may_report)

@@ -115,7 +115,8 @@ def create(ctx: Context, origin: AccountId, args: Create) -> None:
 @PALLET.call(weight=CALLS["groups.ask"])
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
     """Ask to join a group. A deposit is held until the request is answered or withdrawn."""
-    group, request = require_group(ctx.state, args.group), Request(group=args.group, account=origin)
+    group = require_group(ctx.state, args.group)
+    request = Request(group=args.group, account=origin)
     if origin in group.members or REQUESTS.contains(ctx.state, request):
         raise AlreadyMember(f"this account is already a member of group {args.group!r}, or has asked to join")
     balances.hold(ctx, origin, request_reason(args.group), DEPOSIT)

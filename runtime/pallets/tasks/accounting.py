@@ -137,10 +137,15 @@ def end_silent(
     :param accepted: whether a verifier had accepted the job; for a solver, the task's status tells. The ask of a worker
         that had not is paused.
     """
-    is_absent = parts > 0 and (not accepted or (who == task.solver and task.status == ASSIGNED))
+    never_accepted = not accepted or (who == task.solver and task.status == ASSIGNED)
+    is_absent = parts > 0 and never_accepted
     fee = _fee_at_risk(ctx.state, task, who, is_absent)
+    # Since runtime version 4 a fine refunds nothing, or a submitter could earn from a solver's outage through a
+    # verifier of its own.
     refund = spent_in_vain(task) if predates_upgrade(ctx.state, task) else 0
-    task, taken, _ = _take(ctx, task, who, min(max(parts_of(fee, parts), refund if repays else 0), fee), (), refund)
+    least_fine = refund if repays else 0
+    fine = min(max(parts_of(fee, parts), least_fine), fee)
+    task, taken, _ = _take(ctx, task, who, fine, (), refund)
     if is_absent:
         _pause(ctx, who, _role_of(task, who))
     return task, taken
@@ -152,7 +157,9 @@ def _role_of(task: Task, who: bytes) -> str:
 
 def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
     """Return the fee that a fine is a part of, or 0 if the worker is not at fault."""
-    name, role, fee = task_id(task.spec), _role_of(task, who), fee_of(task, who)
+    name = task_id(task.spec)
+    role = _role_of(task, who)
+    fee = fee_of(task, who)
     readers = groups.READERS.get(state, name)
     if readers is not None and (is_absent or len(readers.publics) > 1):
         return 0  # the submitter picked an absent worker, or changed the keys, perhaps to unusable ones
@@ -173,9 +180,14 @@ def _pause(ctx: Context, who: bytes, role: str) -> None:
 
 
 def end_refuted(
-    ctx: Context, task: Task, who: bytes, winners: Sequence[bytes], owed: Sequence[tuple[bytes, int]] = (),
-    *, pot: int = 0,
-) -> tuple[Task, Spoils]:  # fmt: skip
+    ctx: Context,
+    task: Task,
+    who: bytes,
+    winners: Sequence[bytes],
+    owed: Sequence[tuple[bytes, int]] = (),
+    *,
+    pot: int = 0,
+) -> tuple[Task, Spoils]:
     """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
 
     The stake pays, in this order and as far as it reaches:
@@ -189,18 +201,30 @@ def end_refuted(
     Winners, verifiers and submitter may all be the worker's accomplices, and a sham dispute must still lose. So the
     refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake` is large enough that the audits do not.
     """
-    stake = workers.locked(ctx.state, who, task_id(task.spec))
+    name = task_id(task.spec)
+    is_solver = who == task.solver
+    stake = workers.locked(ctx.state, who, name)
+
     share = spoils_share(stake, len(winners)) if winners else 0
-    role = PaymentRole.CHALLENGER if who == task.solver else PaymentRole.WHISTLEBLOWER
-    left, paid = stake - share * len(winners), [(winner, role, share) for winner in winners]
-    for account, wanted in owed:
-        paid.append((account, PaymentRole.AUDIT_REPAID, min(wanted, left)))
-        left -= min(wanted, left)
-    paid.append((treasury.POT, PaymentRole.JACKPOT, min(pot, left)))
-    value = options_of(ctx.state, task_id(task.spec)).value if who == task.solver else 0
-    refund = min(spent_in_vain(task) + value, max(left - stake // UNRECOVERABLE, 0))
-    task, taken, kept = _take(ctx, task, who, stake, paid, refund)
-    return task, Spoils(taken, share, stake - share * len(winners) - left, kept)
+    winner_role = PaymentRole.CHALLENGER if is_solver else PaymentRole.WHISTLEBLOWER
+    payouts = [(winner, winner_role, share) for winner in winners]
+    remaining = stake - share * len(winners)
+
+    repaid = 0
+    for verifier, audit_fee in owed:
+        amount = min(audit_fee, remaining)
+        payouts.append((verifier, PaymentRole.AUDIT_REPAID, amount))
+        repaid += amount
+        remaining -= amount
+
+    # The jackpot pool's payment counts towards the unrecoverable part, so it is not deducted from `remaining`.
+    payouts.append((treasury.POT, PaymentRole.JACKPOT, min(pot, remaining)))
+    refundable = max(remaining - stake // UNRECOVERABLE, 0)
+    value = options_of(ctx.state, name).value if is_solver else 0
+    refund = min(spent_in_vain(task) + value, refundable)
+
+    task, taken, to_treasury = _take(ctx, task, who, stake, payouts, refund)
+    return task, Spoils(taken=taken, share=share, repaid=repaid, to_treasury=to_treasury)
 
 
 class Spoils(NamedTuple):
@@ -221,19 +245,25 @@ def spoils_share(stake: int, count: int) -> int:
 
     Each further winner halves the share, so a challenger gains nothing by posing as several accounts.
     """
-    return stake // 2 >> (count - 1)
+    return (stake // 2) >> (count - 1)
 
 
 def spent_in_vain(task: Task) -> int:
     """Return what the submitter of an unsettled task has paid for its profile, less refunds."""
-    spent = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
-    return max(spent - sum(one.amount for one in task.payments if one.role == PaymentRole.REFUND), 0)
+    refunded = sum(payment.amount for payment in task.payments if payment.role == PaymentRole.REFUND)
+    return max(_profile_cost(task) - refunded, 0)
 
 
 def pot_budget(task: Task) -> int:
     """Return what the escrow of an unsettled task still holds for the jackpot pool."""
-    profile = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
-    return max(task.estimate.jackpot_fee - (task.estimate.escrow - profile - task.escrow), 0)
+    already_paid = task.estimate.escrow - _profile_cost(task) - task.escrow
+    return max(task.estimate.jackpot_fee - already_paid, 0)
+
+
+def _profile_cost(task: Task) -> int:
+    """Return what an unsettled task has paid to verifiers and the treasury, which can only be for its profile."""
+    roles = (PaymentRole.VERIFIER, PaymentRole.TREASURY)
+    return sum(payment.amount for payment in task.payments if payment.role in roles)
 
 
 def _take(
@@ -243,9 +273,10 @@ def _take(
 
     It pays ``paid``, as (account, role, amount), then up to ``refund`` to the submitter, and the rest to the treasury.
     """
-    name, role = task_id(task.spec), _role_of(task, who)
+    name = task_id(task.spec)
+    role = _role_of(task, who)
     amount = min(amount, workers.locked(ctx.state, who, name))
-    left = amount - sum(one[2] for one in paid)
+    left = amount - sum(units for _, _, units in paid)
     refund = min(refund, left)
     everybody = [*paid, (task.submitter, PaymentRole.REFUND, refund)]
     taken = workers.slash(ctx, who, name, amount, [(account, units) for account, _, units in everybody])

@@ -88,7 +88,8 @@ def process_looks(ctx: Context) -> None:
 @PALLET.on_initialize
 def process_turns(ctx: Context) -> None:
     """Process the tasks that are due: draw workers for waiting ones, and enforce missed deadlines."""
-    market, before = workers.parameters(ctx.state), ctx.weight
+    market = workers.parameters(ctx.state)
+    before = ctx.weight
     for item in TURNS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state)):
         ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
@@ -101,17 +102,31 @@ def process_turns(ctx: Context) -> None:
             continue
         ctx.consume(CALLS["tasks.deadline"])
         if task.status == ASSIGNED:
-            task, taken = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
-            ctx.deposit(AcceptanceMissed(task=item.task, solver=task.solver, penalty=taken))
-            # Where holders keep the data, nobody but the solver is at fault: rivals cannot use up a task's attempts.
-            is_to_be_had = blobs.status(ctx.state, item.task) == blobs.PLACED
-            (pass_on if is_to_be_had else drop_solver)(ctx, task, ACCEPT_TASK.missed)
+            _on_acceptance_missed(ctx, item.task, task, market)
         elif task.status == TRAINING:
-            task, taken = end_silent(ctx, task, task.solver, TRAIN.parts(market), repays=True)
-            ctx.deposit(TrainingMissed(task=item.task, solver=task.solver, penalty=taken))
-            drop_solver(ctx, task, TRAIN.missed)
-    if (left := market.deadline_weight - (ctx.weight - before)) > 0:
-        _retry(ctx, market, left)
+            _on_training_missed(ctx, item.task, task, market)
+    weight_left = market.deadline_weight - (ctx.weight - before)
+    if weight_left > 0:
+        _retry(ctx, market, weight_left)
+
+
+def _on_acceptance_missed(ctx: Context, name: bytes, task: Task, market: MarketParameters) -> None:
+    """Fine and replace a solver that neither accepted nor declined in time."""
+    task, fine = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
+    ctx.deposit(AcceptanceMissed(task=name, solver=task.solver, penalty=fine))
+    if blobs.status(ctx.state, name) == blobs.PLACED:
+        # Holders have the data, so only the solver is at fault. If this used up an attempt, rivals could make a task
+        # fail by ignoring it.
+        pass_on(ctx, task, ACCEPT_TASK.missed)
+    else:
+        drop_solver(ctx, task, ACCEPT_TASK.missed)
+
+
+def _on_training_missed(ctx: Context, name: bytes, task: Task, market: MarketParameters) -> None:
+    """Fine and drop a solver that registered no proof in time."""
+    task, fine = end_silent(ctx, task, task.solver, TRAIN.parts(market), repays=True)
+    ctx.deposit(TrainingMissed(task=name, solver=task.solver, penalty=fine))
+    drop_solver(ctx, task, TRAIN.missed)
 
 
 def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
@@ -140,7 +155,8 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     Holders decide when its data are placed, and a verifier may decide whether there are enough verifiers. The beacon is
     fixed only once both hold (`DRAWABLE`), so that neither can choose a beacon by waiting.
     """
-    state, placed = ctx.state, blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
+    state = ctx.state
+    placed = blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
     if placed != blobs.PLACED:
         DRAWABLE.delete(state, item.task)
     is_over = ctx.clock >= task.deadline or placed == blobs.FAILED
@@ -151,9 +167,11 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     ctx.consume(CALLS["tasks.deadline"])
     role = workers.SOLVER if task.status == POOLED else workers.VERIFIER
     if ctx.clock >= task.deadline:
-        ctx.deposit(Expired(task=item.task, refund=finish(ctx, task, EXPIRED)[1]))
+        _, refund = finish(ctx, task, EXPIRED)
+        ctx.deposit(Expired(task=item.task, refund=refund))
     elif placed == blobs.FAILED:
-        ctx.deposit(Cancelled(task=item.task, refund=finish(ctx, task, CANCELLED)[1]))
+        _, refund = finish(ctx, task, CANCELLED)
+        ctx.deposit(Cancelled(task=item.task, refund=refund))
     elif not DRAWABLE.contains(state, item.task) or not workers.STAKES[role].remembers(state, task.since):
         # No beacon is fixed yet, or the stakes that belong to it have been pruned.
         _draw_later(ctx, item.task, task, ctx.number, LOOKS)
@@ -184,7 +202,8 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
 
 def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
     """Fix the beacon after block ``since`` for a task's draw. If it lacks verifiers, look again later instead."""
-    state, look = ctx.state, system.beacon_due(ctx.state, since)
+    state = ctx.state
+    look = system.beacon_due(ctx.state, since)
     # On a chain with one author, `_draw_solver` checks the verifiers instead.
     is_checked_now = task.status == POOLED and not system.has_one_author(state)
     needed = _find_needed_verifiers(ctx, task) if is_checked_now else ()
@@ -206,15 +225,25 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
     choice = solvers.auction(randomness)
     if choice is None:
         return False
-    lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
-    workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
+    lock = reservation_of(ctx.state, task, workers.SOLVER)
+    deadline = accept_by(ctx, task, ACCEPT_TASK)
+    workers.lock(ctx, choice.account, workers.SOLVER, name, lock.stake, lock.reserve)
     GAS.put(ctx.state, (choice.account, name), task.estimate.gas)
     # A tiny task must still cover its solver's costs, as far as the price limit allows.
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, drawn, deadline)
-    figures = (drawn.attempt, solvers.count(), price, lock.stake, deadline)
-    ctx.deposit(Assigned(name, choice.account, *figures))
+    ctx.deposit(
+        Assigned(
+            task=name,
+            solver=choice.account,
+            attempt=drawn.attempt,
+            candidates=solvers.count(),
+            price=price,
+            lock=lock.stake,
+            deadline=deadline,
+        )
+    )
     return True
 
 
@@ -234,7 +263,8 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
 
     With several validators, a beacon is public before the draw, which waits until the beacon's blocks are final.
     """
-    state, needed = ctx.state, DRAWABLE.get(ctx.state, name)
+    state = ctx.state
+    needed = DRAWABLE.get(ctx.state, name)
     if needed is None or task.status != POOLED or system.has_one_author(state):
         return False
     has_data = not blobs.is_on(state) or blobs.status(state, name) == blobs.PLACED
@@ -244,7 +274,8 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
 
 def _least_price(state: State, task: Task) -> int:
     """Return the price per gas at which a task covers its solver's transaction fees and holders' fees."""
-    prices, multiplier = system.parameters(state).fees, transaction_payment.MULTIPLIER.get(state)
+    prices = system.parameters(state).fees
+    multiplier = transaction_payment.MULTIPLIER.get(state)
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
@@ -260,7 +291,8 @@ def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None
     Return None if it has too few verifiers, or too little stake in their pool: no solver should train what nobody will
     audit.
     """
-    lock, count = reservation_of(ctx.state, task, workers.VERIFIER), task.spec.verifiers
+    lock = reservation_of(ctx.state, task, workers.VERIFIER)
+    count = task.spec.verifiers
     verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, (task.submitter, *task.excluded))
     found = verifiers.draw(ctx.parent_hash, count)
     if len(found) < count:
@@ -269,4 +301,7 @@ def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None
     if required and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required:
         return None
     solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
-    return solvers if solvers and len(verifiers.draw(ctx.parent_hash, count + 1)) == count else ()
+    if not solvers:
+        return ()
+    has_just_enough = len(verifiers.draw(ctx.parent_hash, count + 1)) == count
+    return solvers if has_just_enough else ()

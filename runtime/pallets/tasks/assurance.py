@@ -9,7 +9,8 @@ from solvent.runtime.pallets.tasks.pricing import Estimate, coverage_of
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec
 from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain, deterring_stake
 
-SAMPLED, FULL = "sampled", "full"
+SAMPLED = "sampled"
+FULL = "full"
 
 
 class Assurance(Record):
@@ -34,23 +35,34 @@ def compute_deterred_value(stake: int, price: int, coverage: tuple[int, int, int
     a solver that trains nothing is caught only as often as in a task of one segment.
     """
     _, _, verifiers = coverage
-    return min(deterred_gain(stake, price, *coverage, market), deterred_gain(stake, price, 1, 1, verifiers, market))
+    without_collusion = deterred_gain(stake, price, *coverage, market)
+    with_collusion = deterred_gain(stake, price, segments=1, audits=1, verifiers=verifiers, market=market)
+    return min(without_collusion, with_collusion)
 
 
 def compute_deterring_stake(value: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:
     """Return the least stake whose `compute_deterred_value` is ``value`` or more."""
     _, _, verifiers = coverage
-    return max(deterring_stake(value, price, *coverage, market), deterring_stake(value, price, 1, 1, verifiers, market))
+    without_collusion = deterring_stake(value, price, *coverage, market)
+    with_collusion = deterring_stake(value, price, segments=1, audits=1, verifiers=verifiers, market=market)
+    return max(without_collusion, with_collusion)
 
 
 def assurance_of(
     spec: TaskSpec, estimate: Estimate, market: MarketParameters, options: Options = NO_OPTIONS
 ) -> Assurance:
     """Return the assurance of a task with this price."""
-    coverage, stake = coverage_of(spec, options), estimate.solver_lock
+    coverage = coverage_of(spec, options)
+    stake = estimate.solver_lock
     deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market)
-    figures = detection_of_one(*coverage, PARTS), stake, deterred
-    return Assurance(FULL if options.full_audit else SAMPLED, *figures, describe_assurance(spec.mode, *figures))
+    detection = detection_of_one(*coverage, PARTS)
+    return Assurance(
+        level=FULL if options.full_audit else SAMPLED,
+        detection=detection,
+        loss=stake,
+        deterred=deterred,
+        text=describe_assurance(spec.mode, detection, stake, deterred),
+    )
 
 
 def describe_assurance(mode: str, detection: int, loss: int, deterred: int) -> str:

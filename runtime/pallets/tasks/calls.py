@@ -198,17 +198,21 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
 
     :param distinct: the number of distinct nodes whose check the call has paid for.
     """
-    network, rules = system.parameters(ctx.state), system.RUNTIME_VERSION.get(ctx.state)
-    market, carried = network.market, carried_bytes(network.block)
-    given = args.spec, args.program, args.init_program
-    spec, priced = validate_submission(*given, market, rules, distinct, carried, options)
+    network = system.parameters(ctx.state)
+    rules = system.RUNTIME_VERSION.get(ctx.state)
+    market = network.market
+    carried = carried_bytes(network.block)
+    spec, priced = validate_submission(
+        args.spec, args.program, args.init_program, market, rules, distinct, carried, options
+    )
     name = task_id(spec)
     if TASKS.contains(ctx.state, name):
         raise DuplicateTask(f"task {name.hex()} exists already: change its salt")
     require_room(ctx)
     if spec.base:
         groups.require_reader(ctx, spec.base, origin)
-    program, init = check_bytes(args.program), check_bytes(args.init_program) if spec.init_program else None
+    program = check_bytes(args.program)
+    init = check_bytes(args.init_program) if spec.init_program else None
     require_keepable(spec, program, network.blobs)
     if options != NO_OPTIONS:
         OPTIONS.put(ctx.state, name, options)
@@ -228,8 +232,17 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     use_programs(ctx.state, name, spec)
     keep_terms(ctx.state, name)
     note_needs(ctx.state, spec, program, init, derived)
-    fees = (priced.solver_fee, priced.verifier_fee, priced.treasury_fee, priced.escrow)
-    ctx.deposit(Submitted(name, origin, priced.gas, *fees))
+    ctx.deposit(
+        Submitted(
+            task=name,
+            submitter=origin,
+            gas=priced.gas,
+            solver_fee=priced.solver_fee,
+            verifier_fee=priced.verifier_fee,
+            treasury_fee=priced.treasury_fee,
+            escrow=priced.escrow,
+        )
+    )
     if spec.base:
         ctx.deposit(Continued(task=spec.base, successor=name, submitter=origin))
     task = Task(
@@ -251,7 +264,10 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         payments=(),
         slashes=(),
     )
-    (seek_profile if spec.mode == TOLERANT else enter_pool)(ctx, task, "submitted")
+    if spec.mode == TOLERANT:
+        seek_profile(ctx, task, "submitted")
+    else:
+        enter_pool(ctx, task, "submitted")
     return name
 
 
@@ -274,12 +290,9 @@ def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
     if origin != task.submitter:
         raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED)
-    table = scalar_bytes(task.spec)
-    given = (
-        blobs.Item(root=task.spec.data_blob, size=args.data_size),
-        blobs.Item(root=task.spec.scalars_blob, size=table),
-    )
-    items = (*given, *start_items(ctx.state, args.task))
+    samples = blobs.Item(root=task.spec.data_blob, size=args.data_size)
+    scalars = blobs.Item(root=task.spec.scalars_blob, size=scalar_bytes(task.spec))
+    items = (samples, scalars, *start_items(ctx.state, args.task))
     blobs.open_placement(ctx, args.task, origin, tuple(item for item in items if item.size))
 
 
@@ -350,7 +363,8 @@ def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
         raise WrongStatus("the task's solver is being drawn: cancel it once the solver is assigned")
     if task.status == ASSIGNED:
         parts = min(TRAIN.parts(workers.parameters(ctx.state)), PARTS)
-        task = pay(ctx, task, task.solver, workers.SOLVER, parts_of(fee_of(task, task.solver), parts))
+        compensation = parts_of(fee_of(task, task.solver), parts)
+        task = pay(ctx, task, task.solver, workers.SOLVER, compensation)
     _, refund = finish(ctx, task, CANCELLED)
     ctx.deposit(Cancelled(task=args.task, refund=refund))
 
@@ -399,8 +413,9 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     try:
         validate_programs(spec, program, init)
         derived = derive_programs(spec, program, market.noise_replays)
-        for data in derived or ():
-            distinct -= check_bytes(data, distinct).distinct_nodes
+        if derived is not None:
+            for data in derived:
+                distinct -= check_bytes(data, distinct).distinct_nodes
         require_rules(newest_part(spec, program, init, derived, options), rules)
         return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried, options)
     except ProgramError as error:

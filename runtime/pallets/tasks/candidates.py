@@ -80,12 +80,15 @@ class Candidates:
             self._ctx.consume_normal(CALLS["sortition.candidate"])
             worker = workers.WORKERS.get(state, (account, role))
             if worker is None:
-                return Portion(Reason.CHANGED, stake or 0, verifiers)
+                return Portion(reason=Reason.CHANGED, stake=stake or 0, verifiers=verifiers)
+            reason: Reason | None
             if account in replaced:
-                reason: Reason | None = Reason.REPLACED
+                reason = Reason.REPLACED
+            elif account in drawn:
+                reason = None
             else:
-                reason = None if account in drawn else self._eligibility.find_reason(worker)
-            return Portion(reason, worker.bond if stake is None else stake, verifiers)
+                reason = self._eligibility.find_reason(worker)
+            return Portion(reason=reason, stake=worker.bond if stake is None else stake, verifiers=verifiers)
 
         def judge_sample() -> Iterator[Portion]:
             for account, represented, stake in sample_stakes(self._stakes, b"pool" + randomness):
@@ -103,7 +106,9 @@ class Candidates:
         """Return the stake of the workers that are not on a private task's allowlist."""
         all_stake, all_count = workers.STAKES[self._job.role].committed(self._ctx.state, self._since).total()
         listed_stake, listed_count = self._stakes.total()
-        return Portion(Reason.ALLOWLIST, all_stake - listed_stake, (all_count - listed_count) * PARTS)
+        return Portion(
+            reason=Reason.ALLOWLIST, stake=all_stake - listed_stake, verifiers=(all_count - listed_count) * PARTS
+        )
 
     def _committed_stake(self, account: bytes) -> int:
         return workers.STAKES[self._job.role].offer(self._ctx.state, self._since, account).stake

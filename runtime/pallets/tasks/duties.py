@@ -55,65 +55,117 @@ class Defence(NamedTuple):
 
 
 ACCEPT_TASK = Duty(
-    "solver", "accept a task",
-    lambda network: network.market.acceptance_blocks, "fetching the data",
-    lambda market: market.acceptance_penalty, "acceptance missed",
-)  # fmt: skip
+    who="solver",
+    deed="accept a task",
+    blocks=lambda network: network.market.acceptance_blocks,
+    besides="fetching the data",
+    parts=lambda market: market.acceptance_penalty,
+    missed="acceptance missed",
+)
 TRAIN = Duty(
-    "solver", "register its proof",
-    lambda network: network.market.minimum_training_blocks, "the training and its checkpoints",
-    lambda market: market.training_penalty, "training missed",
-)  # fmt: skip
+    who="solver",
+    deed="register its proof",
+    blocks=lambda network: network.market.minimum_training_blocks,
+    besides="the training and its checkpoints",
+    parts=lambda market: market.training_penalty,
+    missed="training missed",
+)
 ACCEPT_AUDIT = Duty(
-    "verifier", "accept an audit or a profile",
-    lambda network: network.market.audit_acceptance_blocks, "fetching the data",
-    lambda market: market.silence_penalty, "did not accept",
-)  # fmt: skip
+    who="verifier",
+    deed="accept an audit or a profile",
+    blocks=lambda network: network.market.audit_acceptance_blocks,
+    besides="fetching the data",
+    parts=lambda market: market.silence_penalty,
+    missed="did not accept",
+)
 REPLAY = Duty(
-    "verifier", "give its verdict",
-    lambda network: network.market.verdict_blocks, "the replays and their states",
-    lambda market: market.silence_penalty, "gave no verdict",
-)  # fmt: skip
+    who="verifier",
+    deed="give its verdict",
+    blocks=lambda network: network.market.verdict_blocks,
+    besides="the replays and their states",
+    parts=lambda market: market.silence_penalty,
+    missed="gave no verdict",
+)
 PROFILE = REPLAY._replace(deed="measure a task's noise", missed="gave no report")
 OPEN_WITNESS = Duty(
-    "verifier", "open its witness",
-    lambda network: network.market.dispute_opening_blocks, "",
-    lambda market: market.false_verdict_penalty, "opened no witness",
-)  # fmt: skip
+    who="verifier",
+    deed="open its witness",
+    blocks=lambda network: network.market.dispute_opening_blocks,
+    besides="",
+    parts=lambda market: market.false_verdict_penalty,
+    missed="opened no witness",
+)
 OPEN_SAMPLE = OPEN_WITNESS._replace(deed="open the sample of a full audit", parts=lambda market: PARTS)
 """A verifier that has skipped replays learns whether its sample shows that, so leaving then must cost more."""
 FOLLOW_UP = Duty(
-    "verifier", "dispute a segment that it failed",
-    lambda network: network.market.dispute_opening_blocks, "",
-    lambda market: market.false_verdict_penalty, "did not dispute what it failed",
-)  # fmt: skip
+    who="verifier",
+    deed="dispute a segment that it failed",
+    blocks=lambda network: network.market.dispute_opening_blocks,
+    besides="",
+    parts=lambda market: market.false_verdict_penalty,
+    missed="did not dispute what it failed",
+)
 DUTIES = (ACCEPT_TASK, TRAIN, ACCEPT_AUDIT, PROFILE, REPLAY, OPEN_WITNESS, OPEN_SAMPLE, FOLLOW_UP)
 
 PLACE_STATE = Defence(
-    "solver", "place a state that is demanded",
-    lambda network: network.blobs.answer_blocks, "its other deliveries", "its stake",
-)  # fmt: skip
+    who="solver",
+    deed="place a state that is demanded",
+    blocks=lambda network: network.blobs.answer_blocks,
+    besides="its other deliveries",
+    stake="its stake",
+)
 EXPOSE = Defence(
-    "verifier", "open its forcing secret, if somebody has bet against its witness",
-    lambda network: network.disputes.clock_blocks, "", "its stake",
-)  # fmt: skip
+    who="verifier",
+    deed="open its forcing secret, if somebody has bet against its witness",
+    blocks=lambda network: network.disputes.clock_blocks,
+    besides="",
+    stake="its stake",
+)
 OPEN_BET = Defence(
-    "whistleblower", "open its bet on a witness, once the verifier has",
-    lambda network: network.market.reveal_blocks, "", "what the audit pays",
-)  # fmt: skip
+    who="whistleblower",
+    deed="open its bet on a witness, once the verifier has",
+    blocks=lambda network: network.market.reveal_blocks,
+    besides="",
+    stake="what the audit pays",
+)
 DEFENCES = (
-    Defence("solver", "dispute a report that accuses it",
-            lambda network: network.market.accusation_blocks, "the replays and a challenge window", "its stake"),
+    Defence(
+        who="solver",
+        deed="dispute a report that accuses it",
+        blocks=lambda network: network.market.accusation_blocks,
+        besides="the replays and a challenge window",
+        stake="its stake",
+    ),
     PLACE_STATE,
     EXPOSE,
-    Defence("solver, verifier", "move in a dispute about its word",
-            lambda network: network.disputes.clock_blocks, "the replays", "its stake"),
-    Defence("challenger", "move in a dispute that it began",
-            lambda network: network.disputes.clock_blocks, "the replays", "its bond"),
-    Defence("challenger", "reveal its commitment",
-            lambda network: network.disputes.reveal_blocks, "", "its bond"),
+    Defence(
+        who="solver, verifier",
+        deed="move in a dispute about its word",
+        blocks=lambda network: network.disputes.clock_blocks,
+        besides="the replays",
+        stake="its stake",
+    ),
+    Defence(
+        who="challenger",
+        deed="move in a dispute that it began",
+        blocks=lambda network: network.disputes.clock_blocks,
+        besides="the replays",
+        stake="its bond",
+    ),
+    Defence(
+        who="challenger",
+        deed="reveal its commitment",
+        blocks=lambda network: network.disputes.reveal_blocks,
+        besides="",
+        stake="its bond",
+    ),
     OPEN_BET,
-    Defence("holder", "post a chunk that is challenged",
-            lambda network: network.blobs.challenge_blocks, "", "what its seat locks"),
-)  # fmt: skip
+    Defence(
+        who="holder",
+        deed="post a chunk that is challenged",
+        blocks=lambda network: network.blobs.challenge_blocks,
+        besides="",
+        stake="what its seat locks",
+    ),
+)
 """Together with `DUTIES`, the rows of the table "Missed deadlines" in docs/design/incentives.md."""

@@ -33,8 +33,12 @@ STATE_COPIES = 3
 step, and one that is being hashed or saved. Frozen weights need one fewer, or none if they are uploaded."""
 TREE_SHARE = 64
 """A dispute holds the hashes of two values' chunks, each 1/128 of its bytes."""
-LAUNCH_BYTES, NODE_BYTES, BUFFER_BYTES = 2048, 3072, 8 * 1024 * 1024
-"""A worker's bookkeeping for each kernel call and each node, and its buffers for hashing."""
+LAUNCH_BYTES = 2048
+"""A worker's bookkeeping for each kernel call."""
+NODE_BYTES = 3072
+"""A worker's bookkeeping for each node of a program."""
+BUFFER_BYTES = 8 * 1024 * 1024
+"""A worker's buffers for hashing."""
 
 
 class Footprint(Record):
@@ -71,12 +75,17 @@ def compute_footprint(
     disk = sum(field_bytes(spec)) + FILE_HEADER + table + sum(item.size for item in start)
     init = programs[1] if recompute and len(programs) > 1 else None
     checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + FILE_HEADER
-    return Footprint(*(min(size, MAXIMUM_AMOUNT) for size in (memory, disk, segment_count(spec) * checkpoint)))
+    return Footprint(
+        memory=min(memory, MAXIMUM_AMOUNT),
+        disk=min(disk, MAXIMUM_AMOUNT),
+        checkpoints=min(segment_count(spec) * checkpoint, MAXIMUM_AMOUNT),
+    )
 
 
 def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     """Return the memory of a worker that follows the schedules of a training program and of its init program."""
-    train, first = programs[0], programs[-1]
+    train = programs[0]
+    first = programs[-1]
     # A tensor is frozen if a step returns its input. It is uploaded if the first program does so too.
     frozen = {name for (name, old, _), (_, new, _) in zip(train.start_state, train.state, strict=True) if old == new}
     inputs = len(first.program.inputs)
@@ -88,7 +97,8 @@ def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     for program in programs:
         schedule = require_schedule(program)
         memory += schedule.size + LAUNCH_BYTES * schedule.launches + NODE_BYTES * len(program.program.nodes)
-    return memory + max(kind.bytes for program in programs for kind in dict.fromkeys(program.values)) // TREE_SHARE
+    largest_value = max(kind.bytes for program in programs for kind in dict.fromkeys(program.values))
+    return memory + largest_value // TREE_SHARE
 
 
 def with_room(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:

@@ -152,10 +152,11 @@ def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
 
 def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
     """Let a task wait for a solver, and discard the progress that an earlier one reported."""
-    for reported in (PROGRESS, CURVES):
-        reported.delete(ctx.state, task_id(task.spec))
+    name = task_id(task.spec)
+    PROGRESS.delete(ctx.state, name)
+    CURVES.delete(ctx.state, name)
     waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
-    ctx.deposit(Pooled(task=task_id(task.spec), attempt=task.attempt, reason=reason, deadline=waiting.deadline))
+    ctx.deposit(Pooled(task=name, attempt=task.attempt, reason=reason, deadline=waiting.deadline))
     return waiting
 
 
@@ -214,17 +215,20 @@ def set_status(ctx: Context, task: Task, status: str) -> Task:
 
 def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     """End a task with a final ``status``, unlock its solver and empty its escrow. Return the task and the refund."""
+    name = task_id(task.spec)
     if task.status in WITH_SOLVER:
-        workers.unlock(ctx, task.solver, task_id(task.spec), completed=status == SETTLED)
-    if status in (CANCELLED, EXPIRED) or (status == FAILED and task.status in (ASSIGNED, TRAINING)):
+        workers.unlock(ctx, task.solver, name, completed=status == SETTLED)
+    failed_before_proof = status == FAILED and task.status in (ASSIGNED, TRAINING)
+    if status in (CANCELLED, EXPIRED) or failed_before_proof:
+        # Every node has run this task's draws, so filling the queues must not be free.
         task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.LISTING, min(task.estimate.listing_fee, task.escrow))
-    blobs.release(ctx, task_id(task.spec))
+    blobs.release(ctx, name)
     for stored in (DRAWABLE, LOCATIONS, STARTS):
-        stored.delete(ctx.state, task_id(task.spec))
+        stored.delete(ctx.state, name)
     refund = task.escrow
-    over = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)
-    ended = put_task(ctx.state, replace(over, status=status))
-    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=task_id(task.spec), turn=ended.turn))
+    task = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)
+    ended = put_task(ctx.state, replace(task, status=status))
+    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=ended.turn))
     return ended, refund
 
 
@@ -236,9 +240,13 @@ def fail(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def settle(
-    ctx: Context, task: Task, audits: list[tuple[bytes, int]], final_root: bytes, witnessed: int | None = None,
+    ctx: Context,
+    task: Task,
+    audits: list[tuple[bytes, int]],
+    final_root: bytes,
+    witnessed: int | None = None,
     due: int = 0,
-) -> Task:  # fmt: skip
+) -> Task:
     """Pay for a proof that stood, and end the task.
 
     :param audits: each verifier that is paid, and the gas that it replayed.
@@ -247,25 +255,43 @@ def settle(
     :param due: the least that the jackpot pool is owed for the jackpots that were offered, also on the audits of
         verifiers that left.
     """
-    budget = pot_budget(task)
-    solver_paid = task.estimate.gas * task.price
-    options, priced = options_of(ctx.state, task_id(task.spec)), task.estimate
-    waited = wait_pay(options, priced.solver_lock, priced.listing_fee)
-    paid = pay(ctx, task, task.solver, workers.SOLVER, solver_paid + waited)
-    waited = wait_pay(options, priced.verifier_lock, priced.listing_fee)
+    name = task_id(task.spec)
+    options = options_of(ctx.state, name)
+    estimate = task.estimate
+    jackpot_budget = pot_budget(task)  # derived from the escrow, so it must precede the payments
+
+    solver_paid = estimate.gas * task.price
+    solver_window_pay = wait_pay(options, estimate.solver_lock, estimate.listing_fee)
+    task = pay(ctx, task, task.solver, workers.SOLVER, solver_paid + solver_window_pay)
+
+    verifier_window_pay = wait_pay(options, estimate.verifier_lock, estimate.listing_fee)
     verifiers_paid = 0
     for verifier, gas in audits:
-        amount = gas * task.spec.price_limit
-        paid = pay(ctx, paid, verifier, workers.VERIFIER, amount + waited)
-        verifiers_paid += amount
-    market = terms_of(ctx.state, task_id(task.spec))
-    share = parts_of(solver_paid + verifiers_paid, market.treasury_share)
-    paid = pay(ctx, paid, treasury.ACCOUNT, PaymentRole.TREASURY, min(share, paid.escrow))
-    at_stake = verifiers_paid if witnessed is None else witnessed * task.spec.price_limit
-    for_pot = 0 if groups.is_closed(ctx.state, task_id(task.spec)) else parts_of(at_stake, market.jackpot_share)
-    for_pot = min(max(for_pot, due), budget)
-    paid = pay(ctx, paid, treasury.POT, PaymentRole.JACKPOT, min(for_pot, paid.escrow))
-    over, refund = finish(ctx, replace(paid, final_root=final_root), SETTLED)
-    figures = (solver_paid, verifiers_paid, share, for_pot, refund)
-    ctx.deposit(Settled(task_id(task.spec), task.solver, final_root, *figures))
-    return over
+        audit_fee = gas * task.spec.price_limit
+        task = pay(ctx, task, verifier, workers.VERIFIER, audit_fee + verifier_window_pay)
+        verifiers_paid += audit_fee
+
+    market = terms_of(ctx.state, name)
+    treasury_share = parts_of(solver_paid + verifiers_paid, market.treasury_share)
+    task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.TREASURY, min(treasury_share, task.escrow))
+
+    witnessed_fees = verifiers_paid if witnessed is None else witnessed * task.spec.price_limit
+    # A private task has no jackpots, which its workers could collect for each other (`groups.readers`).
+    jackpot_share = 0 if groups.is_closed(ctx.state, name) else parts_of(witnessed_fees, market.jackpot_share)
+    jackpot_share = min(max(jackpot_share, due), jackpot_budget)
+    task = pay(ctx, task, treasury.POT, PaymentRole.JACKPOT, min(jackpot_share, task.escrow))
+
+    settled, refund = finish(ctx, replace(task, final_root=final_root), SETTLED)
+    ctx.deposit(
+        Settled(
+            task=name,
+            solver=task.solver,
+            final_root=final_root,
+            solver_paid=solver_paid,
+            verifiers_paid=verifiers_paid,
+            treasury_paid=treasury_share,
+            jackpot_paid=jackpot_share,
+            refund=refund,
+        )
+    )
+    return settled

@@ -40,9 +40,12 @@ def weigh_options(submission: Submit, options: Options) -> int:
 
 
 def _weigh(args: SubmitWithOptions | SubmitWithRequirements) -> int:
-    given = args.submission
-    counted = given.counted if isinstance(given, SubmitFor) else given
-    weight = weigh_private(given) if isinstance(given, SubmitFor) else weigh_counted(given)
+    if isinstance(args.submission, SubmitFor):
+        counted = args.submission.counted
+        weight = weigh_private(args.submission)
+    else:
+        counted = args.submission
+        weight = weigh_counted(counted)
     return weight + weigh_options(counted.submission, args.options)
 
 

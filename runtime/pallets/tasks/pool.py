@@ -171,7 +171,7 @@ def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool)
     for account in workers.roster(state, workers.VERIFIER):
         worker = workers.require_worker(state, account, workers.VERIFIER)
         reason = eligibility.find_reason(worker)
-        portions.append(Portion(reason, worker.bond))
+        portions.append(Portion(reason=reason, stake=worker.bond))
         if reason is None and not has_holders and not consent.can_resume(state, account, workers.VERIFIER):
             undeclared += worker.bond
     bonds = sorted((portion.stake for portion in portions if portion.reason is None), reverse=True)

@@ -40,11 +40,12 @@ MAXIMUM_VALUE = 32
 MAXIMUM_BLOCKS = 2**40
 """Longest time for a verdict or for fetching data: far beyond any use, and far below what a height can hold."""
 
-LINE_SPEED, MACHINE_SPEED = 512 * 1024, 16 * 1024 * 1024
-"""Bytes a second that every line can surely carry, and every disk: where one author makes all blocks, workers are near
-it."""
+LINE_SPEED = 512 * 1024
+"""The bandwidth that deadlines assume, in bytes per second."""
+MACHINE_SPEED = 16 * 1024 * 1024
+"""The bandwidth on a chain with one author, whose workers are near it: that of a slow disk."""
 FETCHED_BYTES = 2 * LINE_SPEED
-"""What a line carries in a block of two seconds."""
+"""The bytes that a worker transfers in a block of two seconds."""
 
 
 class AuditWork(NamedTuple):
@@ -135,7 +136,7 @@ def segment_gas(
 def replayed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
     """Return the gas of auditing several segments."""
     operations = estimate.program_gas.gas, estimate.init_gas.gas
-    work = AuditWork(estimate.noise_operations, estimate.distance_operations)
+    work = AuditWork(noise=estimate.noise_operations, distance=estimate.distance_operations)
     return sum(segment_gas(spec, *operations, segment, work) for segment in segments)
 
 
@@ -162,33 +163,51 @@ def carried_bytes(block: BlockParameters) -> int:
 
 
 def minimum_training_blocks(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
+    spec: TaskSpec,
+    program: CheckedProgram,
+    init: CheckedProgram | None,
+    parameters: MarketParameters,
     options: Options = NO_OPTIONS,
-) -> int:  # fmt: skip
+) -> int:
     """Return the shortest training deadline that a spec may set: it leaves a slow solver the time to compute."""
-    time = gas_units(
-        (step_time(init, options.recompute) if init else 0) + step_time(program, options.recompute) * spec.steps
-    )
+    init_time = step_time(init, options.recompute) if init else 0
+    time = gas_units(init_time + step_time(program, options.recompute) * spec.steps)
     speed = at_speed(parameters, options.minimum_speed).training_gas_per_block
     return parameters.minimum_training_blocks + -(-time // speed)
 
 
 def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
-    work: AuditWork, audited: int, carried: int, options: Options,
-) -> Times:  # fmt: skip
+    spec: TaskSpec,
+    program: CheckedProgram,
+    init: CheckedProgram | None,
+    parameters: MarketParameters,
+    work: AuditWork,
+    audited: int,
+    carried: int,
+    options: Options,
+) -> Times:
     """Return the blocks that slow workers need to train the task, audit ``audited`` segments, or challenge one. Raises
     `SpecError` if the spec allows less, or an audit would take too long."""
-    computing, state = minimum_training_blocks(spec, program, init, parameters, options), state_bytes(program)
-    parameters, checkpoint = at_speed(parameters, options.minimum_speed), checkpoint_bytes(program, init, options)
-    publishing = (segment_count(spec) * checkpoint + state - checkpoint) // carried
-    replaying = (step_time(program, options.recompute) + work.noise_time) * segment_steps(spec, 1) + work.distance_time
-    first, later = gas_units(step_time(init, options.recompute)) if init else 0, gas_units(replaying)
-    states = audited * (2 if spec.mode == TOLERANT else 1)
-    verdict = parameters.verdict_blocks + (first + audited * later) // parameters.gas_per_block
-    verdict += states * state // carried
-    challenge = parameters.challenge_blocks + state // carried + max(first, later) // parameters.gas_per_block
-    profile = parameters.profile_blocks + 2 * later // parameters.gas_per_block if spec.mode == TOLERANT else 0
+    is_tolerant = spec.mode == TOLERANT
+    computing = minimum_training_blocks(spec, program, init, parameters, options)
+    parameters = at_speed(parameters, options.minimum_speed)
+
+    state = state_bytes(program)
+    checkpoint = checkpoint_bytes(program, init, options)
+    frozen = state - checkpoint  # what checkpoints leave out is transferred once
+    publishing = (segment_count(spec) * checkpoint + frozen) // carried
+
+    # The time of a replay is in gas. No training segment is longer than segment 1.
+    audited_step = step_time(program, options.recompute) + work.noise_time
+    segment_replay = gas_units(audited_step * segment_steps(spec, 1) + work.distance_time)
+    init_replay = gas_units(step_time(init, options.recompute)) if init else 0
+    speed = parameters.gas_per_block
+
+    fetched_states = audited * (2 if is_tolerant else 1)  # a tolerant audit needs both ends of a segment
+    verdict = parameters.verdict_blocks + (init_replay + audited * segment_replay) // speed
+    verdict += fetched_states * state // carried
+    challenge = parameters.challenge_blocks + state // carried + max(init_replay, segment_replay) // speed
+    profile = parameters.profile_blocks + 2 * segment_replay // speed if is_tolerant else 0
     if verdict > MAXIMUM_BLOCKS:
         raise SpecError(f"an audit would take {verdict} blocks, more than {MAXIMUM_BLOCKS}")
     if computing > spec.training_blocks:
@@ -198,7 +217,7 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
             f"{segment_count(spec)} checkpoints of {checkpoint} bytes would take {publishing} blocks to move, and "
             f"{parameters.maximum_training_blocks} are allowed: make longer segments"
         )
-    return Times(computing + publishing, verdict, challenge, profile)
+    return Times(training=computing + publishing, verdict=verdict, challenge=challenge, profile=profile)
 
 
 def state_bytes(program: CheckedProgram) -> int:
@@ -240,9 +259,14 @@ def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int
 
 
 def estimate(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
-    work: AuditWork = EXACTLY, carried: int = FETCHED_BYTES, options: Options = NO_OPTIONS,
-) -> Estimate:  # fmt: skip
+    spec: TaskSpec,
+    program: CheckedProgram,
+    init: CheckedProgram | None,
+    parameters: MarketParameters,
+    work: AuditWork = EXACTLY,
+    carried: int = FETCHED_BYTES,
+    options: Options = NO_OPTIONS,
+) -> Estimate:
     """Price a task whose spec and programs are validated.
 
     :param work: the extra work of a tolerant task's audits (`tolerance`).
@@ -251,11 +275,13 @@ def estimate(
     """
     program_gas = GasTree(gas_entries(program)).root
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
-    initialising, longest = gas_units(init_gas.gas), segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
+    initialising = gas_units(init_gas.gas)
+    longest = segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
     gas = initialising + gas_units(program_gas.gas * spec.steps)
     audited = count_audited(spec, parameters, options)
     audit_gas = initialising + audited * longest
-    solver_fee, verifier_fee = gas * spec.price_limit, audit_gas * spec.price_limit
+    solver_fee = gas * spec.price_limit
+    verifier_fee = audit_gas * spec.price_limit
     fees = solver_fee + spec.verifiers * verifier_fee
     profile_gas = _profile_gas(spec, program_gas.gas, init_gas.gas, work, parameters)
     profile_fee = profile_gas * spec.price_limit
@@ -311,16 +337,19 @@ def largest_stake(escrow: int, solver_lock: int) -> int:
 
 def _raise_stake(spec: TaskSpec, options: Options, fee: int, escrow: int, stake: int, market: MarketParameters) -> int:
     """Return a solver's ``stake``, raised to deter and to repay what the options state. Raises `SpecError`."""
-    coverage, most = coverage_of(spec, options), largest_stake(escrow, stake)
+    coverage = coverage_of(spec, options)
+    most = largest_stake(escrow, stake)
     deterring = deterring_stake(options.deterred, fee, *coverage, market) if options.deterred else 0
     if deterring > most:
-        stated, allowed = options.deterred, deterred_gain(most, fee, *coverage, market)
+        stated = options.deterred
+        allowed = deterred_gain(most, fee, *coverage, market)
         raise SpecError(
             f"a task of this price and these audits deters tampering worth at most {show_amount(allowed, 'down')}, "
             f"not {show_amount(stated, 'up')}: audit more, or raise the price limit"
         )
     stake = max(stake, deterring)
-    if options.value > (allowed := largest_value(escrow, stake)):
+    allowed = largest_value(escrow, stake)
+    if options.value > allowed:
         stated = options.value
         raise SpecError(f"the value is {show_amount(stated, 'up')}; state at most {show_amount(allowed, 'down')}")
     return stake + covering_stake(options.value)

@@ -51,11 +51,10 @@ def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
 def enter_private(ctx: Context, origin: AccountId, args: SubmitFor, options: Options = NO_OPTIONS) -> bytes:
     """Store a new private task, and return its id."""
     name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options)
-    groups.enter_readers(
-        ctx,
-        name,
-        groups.Readers(submitter=origin, group=args.group, keys=args.keys, start=args.start, publics=(args.public,)),
+    readers = groups.Readers(
+        submitter=origin, group=args.group, keys=args.keys, start=args.start, publics=(args.public,)
     )
+    groups.enter_readers(ctx, name, readers)
     NEEDS.put(ctx.state, name, max(NEEDS.get(ctx.state, name) or 0, CLOSED_SINCE))
     return name
 

@@ -90,9 +90,11 @@ def weigh_schedules(programs: Sequence[bytes]) -> int:
     """Return nanoseconds of computing the schedules of encoded programs, less what their check leaves unused."""
     data = b"".join(programs)
     nodes = bound_distinct(data)
-    long = max(len(data) - SHORT_RECORD * (nodes + sum(map(data.count, _TAGS))), 0)
+    records = nodes + sum(map(data.count, _TAGS))
+    cheap_bytes = max(len(data) - SHORT_RECORD * records, 0)
+    unused = CALLS["tasks.submit.byte"] * cheap_bytes * 7 // 8
     needed = CALLS["tasks.schedule.node"] * nodes + CALLS["tasks.schedule.softmax"] * data.count(b"softmax")
-    return max(needed - CALLS["tasks.submit.byte"] * long * 7 // 8, 0)
+    return max(needed - unused, 0)
 
 
 def put_program(state: State, data: bytes) -> CheckedProgram:

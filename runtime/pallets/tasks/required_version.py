@@ -32,31 +32,43 @@ class Form(NamedTuple):
     """Returns whether a spec uses the feature."""
 
 
-BROUGHT = Part(2, "a start from uploaded weights")
-FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
+BROUGHT = Part(since=2, name="a start from uploaded weights")
+FORMS: tuple[Form, ...] = (Form(part=BROUGHT, is_used=lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
 """The features of specs that runtime version 1 lacks."""
-RECOMPUTE = Part(4, "the recomputation of activations")
-SPEED = Part(4, "a minimum speed")
-REFERENCE = Part(4, "a base model by reference")
+RECOMPUTE = Part(since=4, name="the recomputation of activations")
+SPEED = Part(since=4, name="a minimum speed")
+REFERENCE = Part(since=4, name="a base model by reference")
 
 
 def newest_part(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None,
+    spec: TaskSpec,
+    program: CheckedProgram,
+    init: CheckedProgram | None,
+    derived: Derived | None = None,
     options: Options = NO_OPTIONS,
-) -> Part:  # fmt: skip
+) -> Part:
     """Return the task's feature that requires the latest runtime version."""
-    parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
-    parts += [RECOMPUTE] if options.recompute else []
-    parts += [SPEED] if options.minimum_speed else []
-    parts += [REFERENCE] if options.base_url else []
-    return max(parts + [form.part for form in FORMS if form.is_used(spec)])
+    parts: list[Part] = [checked.newest for checked in list_programs(program, init, derived)]
+    if options.recompute:
+        parts.append(RECOMPUTE)
+    if options.minimum_speed:
+        parts.append(SPEED)
+    if options.base_url:
+        parts.append(REFERENCE)
+    parts += [form.part for form in FORMS if form.is_used(spec)]
+    return max(parts)
 
 
 def list_programs(
     program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> list[CheckedProgram]:
     """Return all programs that a task runs, the training first."""
-    return [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
+    programs = [program]
+    if init is not None:
+        programs.append(init)
+    if derived is not None:
+        programs.extend(derived.checked)
+    return programs
 
 
 def require_rules(part: Part, version: int) -> None:
@@ -87,8 +99,9 @@ def note_needs(
         NEEDS.put(state, name, needed)
     programs = list_programs(program, init, derived)
     FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or (), options.recompute))
-    for one in programs if options.recompute else ():
-        RECOMPUTATION.put(state, one.root, min(recomputation_time(one), MAXIMUM_AMOUNT))
+    if options.recompute:
+        for checked in programs:
+            RECOMPUTATION.put(state, checked.root, min(recomputation_time(checked), MAXIMUM_AMOUNT))
 
 
 def needed_rules(state: State, task: bytes) -> int:

@@ -67,13 +67,28 @@ def compute_reserves(
     spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters, options: Options = NO_OPTIONS
 ) -> Reserves:
     """Return what the duties of a task's solver and verifiers can cost."""
-    dispute = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
-    state = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
-    is_tolerant, states = spec.mode == TOLERANT, segment_count(spec)
-    drawn = min(spec.verifiers * count_audited(spec, network.market, options) * (2 if is_tolerant else 1), states)
-    first = dispute_bond(network, spec.price_limit * replayed_gas(spec, estimate, (0,))) if spec.init_program else 0
-    solver, verifier = (spec.verifiers * dispute, first) if is_tolerant else (0, dispute)
-    return Reserves(*(min(amount, MAXIMUM_AMOUNT) for amount in (solver + states * state, verifier, drawn * state)))
+    is_tolerant = spec.mode == TOLERANT
+    largest_bond = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
+    init_bond = dispute_bond(network, spec.price_limit * replayed_gas(spec, estimate, (0,))) if spec.init_program else 0
+    if is_tolerant:
+        # The solver disputes each verifier that accuses it. A verifier only has to dispute a false initialisation.
+        solver_bonds = spec.verifiers * largest_bond
+        verifier_bond = init_bond
+    else:
+        # A verifier disputes a segment that it fails.
+        solver_bonds = 0
+        verifier_bond = largest_bond
+
+    # A solver may have to place each state with holders once.
+    placement_cost = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
+    states = segment_count(spec)
+    states_per_verifier = count_audited(spec, network.market, options) * (2 if is_tolerant else 1)
+    audited_states = min(spec.verifiers * states_per_verifier, states)
+    return Reserves(
+        solver=min(solver_bonds + states * placement_cost, MAXIMUM_AMOUNT),
+        verifier=min(verifier_bond, MAXIMUM_AMOUNT),
+        demands=min(audited_states * placement_cost, MAXIMUM_AMOUNT),
+    )
 
 
 def require_paying(estimate: Estimate, reserves: Reserves) -> None:
@@ -104,8 +119,8 @@ def reserves_of(state: State, task: Task) -> Reserves:
 def compute_reservation(estimate: Estimate, reserves: Reserves, role: str) -> Reservation:
     """Return what a job in ``role`` locks."""
     if role == workers.SOLVER:
-        return Reservation(estimate.solver_lock, reserves.solver)
-    return Reservation(estimate.verifier_lock, reserves.verifier)
+        return Reservation(stake=estimate.solver_lock, reserve=reserves.solver)
+    return Reservation(stake=estimate.verifier_lock, reserve=reserves.verifier)
 
 
 def reservation_of(state: State, task: Task, role: str) -> Reservation:

@@ -207,7 +207,8 @@ def validate_bounds(spec: TaskSpec, parameters: MarketParameters) -> None:
     most = parameters.maximum_verifiers
     _require(1 <= spec.verifiers <= most, f"{spec.verifiers} verifiers: 1 to {most}")
     _require(spec.price_limit >= 1, "a price limit of 0: set at least 1")
-    low, high = parameters.minimum_training_blocks, parameters.maximum_training_blocks
+    low = parameters.minimum_training_blocks
+    high = parameters.maximum_training_blocks
     _require(low <= spec.training_blocks <= high, f"{spec.training_blocks} training blocks: {low} to {high}")
     last_step = spec.first_step + spec.steps
     _require(spec.scalar_rows >= last_step, f"{spec.scalar_rows} rows of scalars for {last_step} steps")
@@ -260,10 +261,13 @@ def validate_programs(spec: TaskSpec, program: CheckedProgram, init: CheckedProg
     _require(program.root == spec.program, f"the program hashes to {program.root.hex()}, the spec names another")
     for given in program.program.inputs:
         _require(given.kind != "noise", "the program reads noise, which only perturbed replays have")
-    read, left = map(_layout, (program.start_state, program.state))
+    read = _layout(program.start_state)
+    left = _layout(program.state)
     _require(bool(read), "the program reads no state: there is nothing to train")
     _compare_layouts("a training step leaves", left, read)
-    check_job(program, replace(segment_job(spec, (bytes(32), bytes(32)), 1), steps=spec.steps))
+    placeholder_roots = (bytes(32), bytes(32))
+    whole_training = replace(segment_job(spec, placeholder_roots, 1), steps=spec.steps)
+    check_job(program, whole_training)
     if init is not None:
         _validate_init(spec, init, read)
 
@@ -284,7 +288,9 @@ def _layout(entries: Sequence[StateEntry]) -> list[tuple[str, TensorType]]:
 
 def _compare_layouts(what: str, left: list[tuple[str, TensorType]], read: list[tuple[str, TensorType]]) -> None:
     """Raise `SpecError` unless the state that a program leaves has the tensors that training reads."""
-    lefts, reads = frozenset(left), frozenset(read)
+    lefts = frozenset(left)
+    reads = frozenset(read)
     differing = [entry for entry in left if entry not in reads] + [entry for entry in read if entry not in lefts]
-    for name, tensor in differing[:1]:
+    if differing:
+        name, tensor = differing[0]
         raise SpecError(f"{what} another state than the training program reads: see {name!r}, {tensor}")

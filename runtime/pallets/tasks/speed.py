@@ -17,7 +17,8 @@ MAXIMUM_SPEED = 2**63 - 1
 
 def at_speed(market: MarketParameters, speed: int) -> MarketParameters:
     """Return the market parameters that give the deadlines of a task with this minimum speed."""
-    training, replaying = max(market.training_gas_per_block, speed), max(market.gas_per_block, speed)
+    training = max(market.training_gas_per_block, speed)
+    replaying = max(market.gas_per_block, speed)
     return replace(market, training_gas_per_block=training, gas_per_block=replaying) if speed else market
 
 

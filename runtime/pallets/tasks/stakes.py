@@ -39,7 +39,8 @@ def covered_by(stake: int) -> int:
 
 def detection_of_one(segments: int, audits: int, verifiers: int, catch: int) -> int:
     """Return the chance, in parts, that one bad segment of ``segments`` is noticed: 1 - (1 - h q / n)^v."""
-    missed, left = PARTS, PARTS - catch * min(audits, segments) // segments
+    missed = PARTS
+    left = PARTS - catch * min(audits, segments) // segments
     for _ in range(verifiers):
         missed = -(-missed * left // PARTS)
     return PARTS - missed
@@ -55,14 +56,20 @@ def detection_of_all(segments: int, audits: int, verifiers: int, catch: int) -> 
 
 def _list_cheats(segments: int, audits: int, verifiers: int, market: MarketParameters) -> list[tuple[int, int]]:
     """Return the two cheats that decide, as the number of bad segments and the chance of detection in parts."""
-    figures = (segments, audits, verifiers, market.catch_chance)
-    return [(1, max(detection_of_one(*figures), 1)), (segments, max(detection_of_all(*figures), 1))]
+    one_false = detection_of_one(segments, audits, verifiers, market.catch_chance)
+    all_false = detection_of_all(segments, audits, verifiers, market.catch_chance)
+    # At least one part, because `_stake_against` divides by the chance.
+    return [(1, max(one_false, 1)), (segments, max(all_false, 1))]
 
 
 def _stake_against(gain: int, price: int, segments: int, cheats: list[tuple[int, int]]) -> int:
     """Solve the module's inequality for S, for the worst of these ``cheats``."""
-    wanted = ((-(-bad * price // segments) + gain, detection) for bad, detection in cheats)
-    return 2 * max(0, *(-(-amount * PARTS // detection) - price for amount, detection in wanted))
+    half_stake = 0
+    for false_segments, detection in cheats:
+        saved = -(-false_segments * price // segments)
+        deterring_loss = -(-(saved + gain) * PARTS // detection)
+        half_stake = max(half_stake, deterring_loss - price)
+    return 2 * half_stake
 
 
 def required_stake(price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
@@ -82,8 +89,13 @@ def deterring_stake(gain: int, price: int, segments: int, audits: int, verifiers
 def deterred_gain(stake: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
     """Return the largest gain whose `deterring_stake` is at most ``stake``."""
     cheats = _list_cheats(segments, audits, verifiers, market)
-    cases = ((paid, bad, detection) for paid in (0, price) for bad, detection in cheats)
-    return max(min(parts_of(paid + stake // 2, chance) + -bad * paid // segments for paid, bad, chance in cases), 0)
+    gains = []
+    for paid in (0, price):
+        for false_segments, detection in cheats:
+            expected_loss = parts_of(paid + stake // 2, detection)
+            saved = -(-false_segments * paid // segments)
+            gains.append(expected_loss - saved)
+    return max(min(gains), 0)
 
 
 def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
@@ -95,7 +107,8 @@ def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: i
 
 def enough_audits(segments: int, verifiers: int, market: MarketParameters) -> int:
     """Return the fewest audits per verifier at which the minimum stake suffices, or else the most that are allowed."""
-    most, price = min(segments, market.maximum_audits), PARTS
+    most = min(segments, market.maximum_audits)
+    price = PARTS
     for audits in range(1, most):
         if required_stake(price, segments, audits, verifiers, market) <= parts_of(price, market.solver_lock):
             return audits

@@ -30,7 +30,8 @@ def terms_of(state: State, task: bytes) -> MarketParameters:
 
 def change_market(state: State, market: MarketParameters) -> None:
     """Set the market parameters for tasks submitted from now on."""
-    edition, parameters = EDITION.get(state), system.parameters(state)
+    edition = EDITION.get(state)
+    parameters = system.parameters(state)
     FORMER.put(state, edition, parameters.market)
     EDITION.put(state, edition + 1)
     system.PARAMETERS.put(state, replace(parameters, market=market))

@@ -47,7 +47,8 @@ class Derived(NamedTuple):
     @property
     def roots(self) -> AuditPrograms:
         """The roots of both programs."""
-        return AuditPrograms(*(one.root for one in self.checked))
+        perturbed, distance = self.checked
+        return AuditPrograms(perturbed=perturbed.root, distance=distance.root)
 
 
 def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> Derived | None:
@@ -65,7 +66,7 @@ def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> De
             f"the programs that audits run have {len(perturbed)} and {len(distance)} bytes, together over {limit}: "
             "use exact mode, or a model of fewer tensors"
         )
-    return Derived(perturbed, distance)
+    return Derived(perturbed=perturbed, distance=distance)
 
 
 def audit_work(derived: Derived | None, replays: int) -> AuditWork:
@@ -73,4 +74,9 @@ def audit_work(derived: Derived | None, replays: int) -> AuditWork:
     if derived is None:
         return EXACTLY
     perturbed, distance = derived.checked
-    return AuditWork(replays * perturbed.gas, distance.gas, replays * step_time(perturbed), step_time(distance))
+    return AuditWork(
+        noise=replays * perturbed.gas,
+        distance=distance.gas,
+        noise_time=replays * step_time(perturbed),
+        distance_time=step_time(distance),
+    )

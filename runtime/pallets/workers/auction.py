@@ -27,19 +27,28 @@ def draw_solver(
 ) -> Choice | None:
     """Draw the solver and its price, or None if nobody who was looked at qualifies. ``stake_of`` gives an account's
     committed stake."""
-    half = -(-stakes.total(limit)[0] // 2)
-    cheapest = stakes.price_reaching(half, ELIGIBLE, limit)
+    total_stake, _ = stakes.total(limit)
+    # The first round must hold half of the stake, or a few Sybil accounts with low asks could fill it.
+    half_stake = -(-total_stake // 2)
+    first_round_limit = stakes.price_reaching(half_stake, ELIGIBLE, limit)
 
-    def first_of_all() -> tuple[bytes, ...]:
+    def draw_second_round() -> tuple[bytes, ...]:
         return stakes.draw(ctx, b"all" + randomness, 1, qualifies, limit)
 
-    drawn = stakes.draw(ctx, randomness, 1, qualifies, cheapest)
+    drawn = stakes.draw(ctx, randomness, 1, qualifies, first_round_limit)
     if not drawn:
-        drawn = first_of_all() if cheapest < limit else ()
+        if first_round_limit < limit:
+            drawn = draw_second_round()
         return Choice(account=drawn[0], price=limit) if drawn else None
     (winner,) = drawn
-    # With an ask above this price it would have been in the second round only.
-    price = stakes.price_reaching(half + stake_of(winner), ELIGIBLE + 1, limit)
-    if price == limit or stakes.draw(ctx, randomness, 1, lambda who: who != winner and qualifies(who), price):
+
+    def is_rival(account: bytes) -> bool:
+        return account != winner and qualifies(account)
+
+    # With an ask above this price, the winner would have been in the second round only.
+    price = stakes.price_reaching(half_stake + stake_of(winner), ELIGIBLE + 1, limit)
+    if price == limit or stakes.draw(ctx, randomness, 1, is_rival, price):
         return Choice(account=winner, price=price)
-    return Choice(account=winner, price=limit if first_of_all() == drawn else price)
+    # No rival would have won the first round. If the winner takes the second too, any ask up to the limit wins.
+    wins_second_round = draw_second_round() == drawn
+    return Choice(account=winner, price=limit if wins_second_round else price)

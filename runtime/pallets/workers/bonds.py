@@ -77,9 +77,14 @@ def standing_asks(
 ) -> list[Ask]:
     """Return the asks of all who could take a job now, for clients: under the price limit, not excluded, and
     `is_available`."""
-    found = (require_worker(state, account, role) for account in roster(state, role) if account not in excluded)
-    able = (one for one in found if one.price <= limit and is_available(state, one, lock_amount, before, rules))
-    return [Ask(price=worker.price, account=worker.account, stake=worker.bond) for worker in able]
+    asks = []
+    for account in roster(state, role):
+        if account in excluded:
+            continue
+        worker = require_worker(state, account, role)
+        if worker.price <= limit and is_available(state, worker, lock_amount, before, rules):
+            asks.append(Ask(price=worker.price, account=worker.account, stake=worker.bond))
+    return asks
 
 
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
@@ -100,7 +105,8 @@ def lowest_ask(ctx: Context, role: str) -> int:
     """Return the lowest price per gas in a role. For hooks: it is looked up once per block."""
     if role not in ctx.lowest_asks:
         ctx.consume(CALLS["sortition.draw"])
-        ctx.lowest_asks[role] = STAKES[role].committed(ctx.state, ctx.number).price_reaching(1, 1, MAXIMUM_PRICE)
+        stakes = STAKES[role].committed(ctx.state, ctx.number)
+        ctx.lowest_asks[role] = stakes.price_reaching(stake=1, count=1, limit=MAXIMUM_PRICE)
     return ctx.lowest_asks[role]
 
 
@@ -192,9 +198,12 @@ caps.LOCKED.append(_count_locked)
 def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
     """Release up to ``most`` of the bond that backs no job, without unbonding, and return the amount."""
     worker = WORKERS.get(ctx.state, (who, role))
-    if worker is None or not (amount := min(most, worker.bond - worker.locked)):
+    if worker is None:
         return 0
-    ctx.consume(change_weight(ctx.state, role, amount == worker.bond))
+    amount = min(most, worker.bond - worker.locked)
+    if amount == 0:
+        return 0
+    ctx.consume(change_weight(ctx.state, role, joins_or_leaves=amount == worker.bond))
     balances.release(ctx, who, bond_reason(role), amount)
     put_worker(ctx.state, replace(worker, bond=worker.bond - amount, since=ctx.number))
     ctx.deposit(Unbonded(account=who, role=role, amount=amount, bond=worker.bond - amount, release=ctx.clock))
@@ -224,7 +233,8 @@ def change_weight(state: State, role: str, joins_or_leaves: bool = False) -> int
 
 def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: int = 0) -> None:
     """Lock ``amount`` of the bond as a job's stake, and a ``reserve`` for its costs. Raises `BondInUse`."""
-    worker, total = require_worker(ctx.state, who, role), amount + reserve
+    worker = require_worker(ctx.state, who, role)
+    total = amount + reserve
     if LOCKS.contains(ctx.state, (who, job)) or spare_bond(ctx.state, who, role) < total:
         raise BondInUse(f"{total} units for a job, where {worker.locked} of {worker.bond} are locked")
     LOCKS.put(ctx.state, (who, job), Lock(role=role, amount=amount))
@@ -236,10 +246,12 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
 
 def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
     """Unlock up to ``most`` of a job's reserve."""
-    found, reserve = LOCKS.get(ctx.state, (who, job)), RESERVED.get(ctx.state, (who, job))
+    found = LOCKS.get(ctx.state, (who, job))
+    reserve = RESERVED.get(ctx.state, (who, job))
     if found is None or reserve is None:
         return
-    worker, amount = require_worker(ctx.state, who, found.role), min(most, reserve)
+    worker = require_worker(ctx.state, who, found.role)
+    amount = min(most, reserve)
     RESERVED.put(ctx.state, (who, job), reserve - amount)
     put_worker(ctx.state, replace(worker, locked=worker.locked - amount))
 
@@ -294,12 +306,18 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
     if found is None or taken == 0:
         return 0
     worker = require_worker(ctx.state, who, found.role)
-    ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
+    ctx.consume(change_weight(ctx.state, found.role, joins_or_leaves=taken == worker.bond))
     LOCKS.put(ctx.state, (who, job), Lock(role=found.role, amount=found.amount - taken))
-    figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
-    slashed = min(worker.slashed + taken, balances.MAX_ISSUANCE)
-    put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=slashed))
-    left, reason = taken, bond_reason(found.role)
+    changed = replace(
+        worker,
+        bond=worker.bond - taken,
+        locked=worker.locked - taken,
+        faults=worker.faults + 1,
+        slashed=min(worker.slashed + taken, balances.MAX_ISSUANCE),  # a lifetime total must not overflow
+    )
+    put_worker(ctx.state, changed)
+    left = taken
+    reason = bond_reason(found.role)
     for account, wanted in beneficiaries:
         share = min(wanted, left)
         balances.move_held(ctx, who, reason, account, share)
@@ -311,15 +329,18 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
 
 def put_worker(state: State, worker: Worker) -> None:
     """Store a worker, commit a changed bond or ask for later draws, and keep the roster to those who have a bond."""
-    who, role = worker.account, worker.role
+    who = worker.account
+    role = worker.role
     before = WORKERS.get(state, (who, role)) or replace(worker, bond=0)
     WORKERS.put(state, (who, role), worker)
     if (_stake(before), before.price) != (_stake(worker), worker.price):
         STAKES[role].update(state, system.NUMBER.get(state), who, _stake(worker), worker.price)
-    if bool(before.bond) != bool(worker.bond):
+    if worker.bond and not before.bond:
+        ROSTER.put(state, role, (*roster(state, role), who))
+    elif before.bond and not worker.bond:
         members = roster(state, role)
-        place = members.index(who) if before.bond else len(members)
-        ROSTER.put(state, role, members[:place] + ((who,) if worker.bond else members[place + 1 :]))
+        index = members.index(who)
+        ROSTER.put(state, role, members[:index] + members[index + 1 :])
 
 
 def _stake(worker: Worker) -> int:
@@ -331,7 +352,8 @@ def _stake(worker: Worker) -> int:
 def commit_stakes(state: State) -> None:
     """Enter all workers into the sortition, also for the draws that are waiting."""
     for role in ROLES:
-        for worker in (require_worker(state, account, role) for account in roster(state, role)):
+        for account in roster(state, role):
+            worker = require_worker(state, account, role)
             STAKES[role].update(state, 0, worker.account, _stake(worker), worker.price)
 
 
@@ -342,19 +364,21 @@ def check(state: State) -> None:
     counts: dict[tuple[bytes, str], int] = {}
     reserves = dict(RESERVED.items(state))
     for (who, job), found in LOCKS.items(state):
-        key, total = (who, found.role), found.amount + reserves.pop((who, job), 0)
-        sums[key], counts[key] = sums.get(key, 0) + total, counts.get(key, 0) + 1
+        key = (who, found.role)
+        total = found.amount + reserves.pop((who, job), 0)
+        sums[key] = sums.get(key, 0) + total
+        counts[key] = counts.get(key, 0) + 1
     if reserves:
         raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
     if any(not LOCKS.contains(state, job) for job in GAS.keys(state)):
         raise InvariantBroken("the gas of a job is kept that locks nothing")
     if any(not LOCKS.contains(state, job) for job in TABS.keys(state)):
         raise InvariantBroken("a job that locks nothing has a tab")
-    everybody, rosters = dict(WORKERS.items(state)), {role: frozenset(roster(state, role)) for role in ROLES}
+    everybody = dict(WORKERS.items(state))
+    rosters = {role: frozenset(roster(state, role)) for role in ROLES}
     for role in ROLES:
-        STAKES[role].check(
-            state, ((one.price, one.account, _stake(one)) for one in everybody.values() if one.role == role)
-        )
+        in_role = (worker for worker in everybody.values() if worker.role == role)
+        STAKES[role].check(state, ((worker.price, worker.account, _stake(worker)) for worker in in_role))
     for key, worker in everybody.items():
         waiting = sum(chunk.amount for chunk in UNBONDING.get(state, key) or ())
         if worker.locked != sums.pop(key, 0) or len(worker.jobs) != counts.get(key, 0) or worker.locked > worker.bond:

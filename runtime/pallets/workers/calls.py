@@ -140,7 +140,8 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
         raise BondTooSmall(f"a bond of {args.bond} units; at least {market.minimum_bond} are needed")
     _take_place(ctx, args.role, args.bond)
     balances.hold(ctx, origin, bond_reason(args.role), args.bond)
-    fresh = known or Worker(
+    # A worker that returns keeps its record of jobs and faults.
+    worker = known or Worker(
         account=origin,
         role=args.role,
         price=0,
@@ -153,8 +154,7 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
         faults=0,
         slashed=0,
     )
-    changes = {"price": args.price, "capacity": args.capacity, "bond": args.bond, "since": ctx.number}
-    put_worker(ctx.state, replace(fresh, **changes))
+    put_worker(ctx.state, replace(worker, price=args.price, capacity=args.capacity, bond=args.bond, since=ctx.number))
     consent.PAUSED.delete(ctx.state, (origin, args.role))
     ctx.deposit(Registered(account=origin, role=args.role, bond=args.bond, price=args.price, capacity=args.capacity))
 
@@ -191,7 +191,8 @@ def set_limits(ctx: Context, origin: AccountId, args: SetLimits) -> None:
 def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
     """Raise the bond, hence the weight in draws and the jobs it can back."""
     worker = require_worker(ctx.state, origin, args.role)
-    bond, minimum = worker.bond + args.amount, parameters(ctx.state).minimum_bond
+    bond = worker.bond + args.amount
+    minimum = parameters(ctx.state).minimum_bond
     if bond < minimum:
         raise BondTooSmall(f"the bond would be {bond} units; at least {minimum} are needed")
     if worker.bond == 0:
@@ -204,7 +205,8 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
 @PALLET.call(weight=CALLS["workers.unbond"], load=lambda state, args: roster_weight(state, args.role))
 def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     """Lower the bond. What jobs lock must stay."""
-    market, key = parameters(ctx.state), (origin, args.role)
+    market = parameters(ctx.state)
+    key = (origin, args.role)
     worker = require_worker(ctx.state, origin, args.role)
     chunks = UNBONDING.get(ctx.state, key) or ()
     if len(chunks) >= MAXIMUM_CHUNKS:
@@ -250,7 +252,8 @@ def _take_place(ctx: Context, role: str, bond: int) -> None:
     accounts = roster(ctx.state, role)
     first = derive_number(ctx.parent_hash, b"eviction", len(accounts)) if len(accounts) > EVICTION_WINDOW else 0
     window = (*accounts[first:], *accounts[:first])[:EVICTION_WINDOW]
-    idle = [worker for who in window if not (worker := require_worker(ctx.state, who, role)).jobs]
+    candidates = [require_worker(ctx.state, who, role) for who in window]
+    idle = [worker for worker in candidates if not worker.jobs]
     smallest = min(idle, key=lambda worker: worker.bond, default=None)
     if smallest is None or smallest.bond >= bond:
         raise RosterFull(

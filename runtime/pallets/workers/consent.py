@@ -90,7 +90,8 @@ def accepts(
 ) -> bool:
     """Return whether a worker had agreed by block ``before`` to a job with this stake, which has ``asked`` for a
     window and a speed. A later change of its terms keeps it out, so nobody can join a draw whose beacon it has seen."""
-    terms, (window, speed) = TERMS.get(state, (account, role)), asked
+    terms = TERMS.get(state, (account, role))
+    window, speed = asked
     if window > (terms.longest_window if terms else 0) or speed > (terms.speed if terms else 0):
         return False
     if terms is not None:
