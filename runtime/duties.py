@@ -22,16 +22,16 @@ SUBJECT_FIELDS = ("task", "segment", "verifier", "dispute", "number", "placement
 def find_tab(state: State, signer: bytes, arguments: Record, fee: int) -> tuple[bytes, bytes] | None:
     """Return the account and the job on whose tab an operational call's ``fee`` goes; None if the fee is due now."""
     account, call = _unwrap(signer, arguments)
-    job = getattr(call, "task", None)
-    if job is None or not can_owe(state, account, job, fee):
+    task_id = getattr(call, "task", None)
+    if task_id is None or not can_owe(state, account, task_id, fee):
         return None
-    means = balances.spendable(state, account)
+    spendable = balances.spendable(state, account)
     if isinstance(arguments, proxy.Proxied):
         signing = proxy.find_key(state, account, signer)
         if signing is None or signing.kind != caps.WORKER:  # a tab counts against the worker key's cap
             return None
-        means = spendable_at_work(state, account)
-    return (account, job) if means < fee else None
+        spendable = spendable_at_work(state, account)
+    return (account, task_id) if spendable < fee else None
 
 
 def duty_tag(signer: bytes, arguments: Record) -> bytes:

@@ -24,11 +24,11 @@ def find_ticket(stakes: Sequence[int], ticket: int) -> int:
 def draw_several(stakes: Sequence[tuple[bytes, int]], count: int, randomness: bytes, label: bytes) -> tuple[bytes, ...]:
     """Sample up to ``count`` accounts from (account, stake) pairs without replacement. The probability is linear in
     stake, so Sybil identities gain nothing."""
-    left = list(stakes)
+    remaining = list(stakes)
     chosen: list[bytes] = []
-    while left and len(chosen) < count:
-        weights = [stake for _, stake in left]
+    while remaining and len(chosen) < count:
+        weights = [stake for _, stake in remaining]
         ticket = derive_number(randomness, label + len(chosen).to_bytes(4, "big"), sum(weights))
-        account, _ = left.pop(find_ticket(weights, ticket))
+        account, _ = remaining.pop(find_ticket(weights, ticket))
         chosen.append(account)
     return tuple(chosen)

@@ -145,10 +145,10 @@ class Stakes:
 
     def order(self, randomness: bytes, limit: int = ANY_PRICE) -> Iterator[Entry]:
         """Yield every account whose price is at most ``limit``, sampled by stake without replacement."""
-        left = self.total(limit)[0]
+        tickets_left = self.total(limit)[0]
         taken: list[tuple[int, int]] = []
-        while left:
-            ticket = derive_number(randomness, b"candidate" + len(taken).to_bytes(4, "big"), left)
+        while tickets_left:
+            ticket = derive_number(randomness, b"candidate" + len(taken).to_bytes(4, "big"), tickets_left)
             # The number counts only the tickets that are left, so step over those of the accounts drawn before.
             for start, stake in taken:
                 if start > ticket:
@@ -156,7 +156,7 @@ class Stakes:
                 ticket += stake
             start, entry = self._find(ticket)
             insort(taken, (start, entry.stake))
-            left -= entry.stake
+            tickets_left -= entry.stake
             yield entry
 
     def draw(
@@ -290,8 +290,8 @@ class Sortition:
                 self.nodes.delete(state, number)
             versions = tuple(version for version in self.versions.get(state) if version.block >= item.block)
             self.versions.put(state, versions)
-            offers = tuple(one for one in self.offers.get(state, item.account) or () if one.block >= item.block)
-            if any(one.stake for one in offers):
+            offers = tuple(offer for offer in self.offers.get(state, item.account) or () if offer.block >= item.block)
+            if any(offer.stake for offer in offers):
                 self.offers.put(state, item.account, offers)
             else:
                 self.offers.delete(state, item.account)
@@ -341,6 +341,6 @@ class _Edit:
         number = self.tree.next_node.get(self.state)
         self.tree.next_node.put(self.state, number + 1)
         self.tree.nodes.put(self.state, number, node)
-        stake = sum(one.stake for one in node)
-        count = sum(one.count for one in node)
+        stake = sum(entry.stake for entry in node)
+        count = sum(entry.count for entry in node)
         return Entry(price=node[0].price, account=node[0].account, stake=stake, count=count, child=number)

@@ -68,7 +68,7 @@ def budget_of(proxy: Proxy) -> bytes:
 
 def find(state: State, account: bytes, budget: bytes) -> Proxy | None:
     """Return the account's proxy with this budget, or None."""
-    return next((one for one in PROXIES.get(state, account) or () if budget_of(one) == budget), None)
+    return next((proxy for proxy in PROXIES.get(state, account) or () if budget_of(proxy) == budget), None)
 
 
 def at_risk(state: State, account: bytes, proxy: Proxy) -> int:
@@ -167,6 +167,8 @@ def _signing(ctx: Context, who: bytes) -> Proxy | None:
 def _add_loss(state: State, who: bytes, budget: bytes, amount: int) -> None:
     """Add ``amount``, which is negative for earnings, to the loss of the proxy with this budget."""
     before = PROXIES.get(state, who) or ()
-    after = tuple(replace(one, lost=max(one.lost + amount, 0)) if budget_of(one) == budget else one for one in before)
+    after = tuple(
+        replace(proxy, lost=max(proxy.lost + amount, 0)) if budget_of(proxy) == budget else proxy for proxy in before
+    )
     if after != before:
         PROXIES.put(state, who, after)

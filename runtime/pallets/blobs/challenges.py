@@ -170,7 +170,7 @@ def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
     reward = challenge.bond // 2
     balances.move_held(ctx, challenge.challenger, challenge_reason(key), treasury.ACCOUNT, challenge.bond - reward)
     balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, reward)
-    _forget(ctx, key)
+    _delete_challenge(ctx, key)
     ctx.deposit(ChunkPosted(placement=key.placement, holder=key.holder, item=key.item, chunk=key.chunk, bond=reward))
 
 
@@ -185,7 +185,7 @@ def process_answers(ctx: Context) -> None:
             continue
         ctx.consume(CALLS["blobs.deadline"])
         balances.release(ctx, challenge.challenger, challenge_reason(key), challenge.bond)
-        _forget(ctx, key)
+        _delete_challenge(ctx, key)
         placement = PLACEMENTS.get(ctx.state, key.placement)
         if placement is None or Seat(holder=key.holder, signed=True) not in placement.seats:
             continue
@@ -216,12 +216,12 @@ def _slash(ctx: Context, key: ChallengeKey, before: Placement, challenger: bytes
     return slash_seat(ctx, key.holder, before.lock, challenger, kept)
 
 
-def _forget(ctx: Context, key: ChallengeKey) -> None:
+def _delete_challenge(ctx: Context, key: ChallengeKey) -> None:
     """Delete a challenge, and lower its placement's count of open ones."""
     CHALLENGES.delete(ctx.state, key)
-    left = (CHALLENGED.get(ctx.state, key.placement) or 0) - 1
-    if left:
-        CHALLENGED.put(ctx.state, key.placement, left)
+    still_open = (CHALLENGED.get(ctx.state, key.placement) or 0) - 1
+    if still_open:
+        CHALLENGED.put(ctx.state, key.placement, still_open)
     else:
         CHALLENGED.delete(ctx.state, key.placement)
 

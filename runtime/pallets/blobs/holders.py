@@ -34,27 +34,27 @@ class LeaveHolder(Record):
     """Stop being drawn, and get the bond back: at once without a seat, otherwise when the last seat ends."""
 
 
-def _weigh_place(state: State, args: RegisterHolder) -> int:
+def _weigh_eviction(state: State, args: RegisterHolder) -> int:
     """Return the extra weight of a full roster, where finding a holder to displace scans all of them."""
     count = len(ROSTER.get(state))
     eviction = CALLS["blobs.leave_holder"] + CALLS["sortition.update"] + CALLS["blobs.holder"] * count
     return eviction if count >= parameters(state).maximum_holders else 0
 
 
-@PALLET.call(weight=CALLS["blobs.register_holder"] + CALLS["sortition.update"], load=_weigh_place)
+@PALLET.call(weight=CALLS["blobs.register_holder"] + CALLS["sortition.update"], load=_weigh_eviction)
 def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> None:
     """Join the holders, or add to the bond."""
     figures = parameters(ctx.state)
-    known = HOLDERS.get(ctx.state, origin)
-    if known is None and len(ROSTER.get(ctx.state)) >= figures.maximum_holders:
-        _make_room(ctx, args.bond)
-    holder = known or Holder(account=origin, bond=0, locked=0, seats=0, since=0, leaving=False, faults=0, slashed=0)
+    existing = HOLDERS.get(ctx.state, origin)
+    if existing is None and len(ROSTER.get(ctx.state)) >= figures.maximum_holders:
+        _evict_smallest(ctx, args.bond)
+    holder = existing or Holder(account=origin, bond=0, locked=0, seats=0, since=0, leaving=False, faults=0, slashed=0)
     bond = holder.bond + args.bond
     if bond < figures.minimum_bond:
         raise HolderBondTooSmall(f"the bond would be {bond} units; at least {figures.minimum_bond} are needed")
     balances.hold(ctx, origin, HOLDER_REASON, args.bond)
     _put(ctx, replace(holder, bond=bond, since=ctx.number, leaving=False))
-    if known is None:
+    if existing is None:
         ROSTER.put(ctx.state, (*ROSTER.get(ctx.state), origin))
     ctx.deposit(HolderRegistered(account=origin, bond=bond))
 
@@ -67,7 +67,7 @@ def leave_holder(ctx: Context, origin: AccountId, args: LeaveHolder) -> None:
         _put(ctx, holder)
         ctx.deposit(HolderLeft(account=origin, returned=0))
         return
-    _dismiss(ctx, holder)
+    _remove_holder(ctx, holder)
 
 
 def require_holder(state: State, account: bytes) -> Holder:
@@ -121,7 +121,7 @@ def leave_seat(ctx: Context, account: bytes, lock: int) -> None:
     holder = require_holder(ctx.state, account)
     freed = replace(holder, locked=holder.locked - lock, seats=holder.seats - 1)
     if freed.leaving and not freed.seats:
-        _dismiss(ctx, freed)
+        _remove_holder(ctx, freed)
     else:
         HOLDERS.put(ctx.state, account, freed)
 
@@ -143,18 +143,18 @@ def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes, kept:
     return reward
 
 
-def _make_room(ctx: Context, bond: int) -> None:
+def _evict_smallest(ctx: Context, bond: int) -> None:
     """Displace the smallest holder without a seat for one with a larger bond. Raises `HolderRosterFull`.
 
     Otherwise accounts with the minimum bond, which need never sign, could fill the roster and block all placements.
     """
     holders = [require_holder(ctx.state, account) for account in ROSTER.get(ctx.state)]
-    smallest = min((one for one in holders if not one.seats), key=lambda one: one.bond, default=None)
+    smallest = min((holder for holder in holders if not holder.seats), key=lambda holder: holder.bond, default=None)
     if smallest is None or smallest.bond >= bond:
         raise HolderRosterFull(
             f"{len(holders)} holders are registered, and none without a seat has less than {bond} units"
         )
-    _dismiss(ctx, smallest)
+    _remove_holder(ctx, smallest)
 
 
 def _put(ctx: Context, holder: Holder) -> None:
@@ -163,7 +163,7 @@ def _put(ctx: Context, holder: Holder) -> None:
     POOL.update(ctx.state, ctx.number, holder.account, draw_weight(holder))
 
 
-def _dismiss(ctx: Context, holder: Holder) -> None:
+def _remove_holder(ctx: Context, holder: Holder) -> None:
     """Delete a holder that has no seat, and release its bond."""
     HOLDERS.delete(ctx.state, holder.account)
     balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)

@@ -89,8 +89,8 @@ def is_on(state: State) -> bool:
 
 def status(state: State, name: bytes) -> str:
     """Return a placement's status, or an empty string if it does not exist."""
-    found = PLACEMENTS.get(state, name)
-    return found.status if found else ""
+    placement = PLACEMENTS.get(state, name)
+    return placement.status if placement else ""
 
 
 def compute_pot(state: State, items: Sequence[Item]) -> int:
@@ -276,11 +276,11 @@ def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) ->
 
     The other holders can still be challenged, so that they cannot escape by failing together.
     """
-    left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.holder != holder))
-    if placement.status == PLACED and not has_quorum(ctx.state, name, left):
-        ctx.deposit(PlacementLost(placement=name, receipts=count_receipts(left)))
-        left = replace(left, status=LOST)
-    PLACEMENTS.put(ctx.state, name, left)
+    changed = replace(placement, seats=tuple(seat for seat in placement.seats if seat.holder != holder))
+    if placement.status == PLACED and not has_quorum(ctx.state, name, changed):
+        ctx.deposit(PlacementLost(placement=name, receipts=count_receipts(changed)))
+        changed = replace(changed, status=LOST)
+    PLACEMENTS.put(ctx.state, name, changed)
 
 
 # --- deadlines
@@ -338,7 +338,7 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
     if len(drawn) + count_receipts(placement) >= figures.receipts:
         for account in drawn:
             take_seat(ctx, account, placement.lock)
-        _ask(ctx, name, replace(placement, committees=placement.committees + 1), drawn)
+        _seat_committee(ctx, name, replace(placement, committees=placement.committees + 1), drawn)
     elif FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, name, placement)
@@ -346,7 +346,7 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
         _await_draw(ctx, name, placement, ctx.number + figures.placement_blocks)
 
 
-def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
+def _seat_committee(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
     """Seat a committee, and start its time for receipts."""
     deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
     if asked_validators(ctx.state, name):
@@ -362,8 +362,8 @@ def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
     _free_seats(ctx, name, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
     FALLBACKS.put(ctx.state, name, Fallback(validators=validators, reporters=()))
-    last = replace(placement, committees=max(placement.committees + 1, COMMITTEES), seats=(), lock=0)
-    _ask(ctx, name, last, tuple(one.account for one in validators))
+    changed = replace(placement, committees=max(placement.committees + 1, COMMITTEES), seats=(), lock=0)
+    _seat_committee(ctx, name, changed, tuple(validator.account for validator in validators))
 
 
 def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
@@ -372,19 +372,19 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     # Not signing costs nothing: the chain cannot tell whether the holder was denied the bytes.
     unsigned = [seat for seat in placement.seats if not seat.signed]
     _free_seats(ctx, name, unsigned, placement.lock)
-    left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
-    PLACEMENTS.put(ctx.state, name, left)
+    changed = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
+    PLACEMENTS.put(ctx.state, name, changed)
     if placement.status != PLACING:
         return
-    if _is_last_round(ctx.state, name, left):
-        ctx.deposit(PlacementFailed(placement=name, receipts=count_receipts(left)))
-        _close(ctx, name, replace(left, pay=0))
-        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
+    if _is_last_round(ctx.state, name, changed):
+        ctx.deposit(PlacementFailed(placement=name, receipts=count_receipts(changed)))
+        _close(ctx, name, replace(changed, pay=0))
+        PLACEMENTS.put(ctx.state, name, replace(changed, status=FAILED, seats=(), pot=0))
     elif FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
-        _ask_validators(ctx, name, left)
+        _ask_validators(ctx, name, changed)
     else:
-        _await_draw(ctx, name, left, ctx.number)
+        _await_draw(ctx, name, changed, ctx.number)
 
 
 def _is_last_round(state: State, name: bytes, placement: Placement) -> bool:

@@ -74,12 +74,12 @@ def list_validator_seats(state: State, signers: Collection[bytes]) -> list[bytes
 
 def seat_owner(state: State, name: bytes, signer: bytes) -> bytes:
     """Return the account that a signer acts for in a placement: the validator with that session key, or itself."""
-    return next((one.account for one in asked_validators(state, name) if one.key == signer), signer)
+    return next((member.account for member in asked_validators(state, name) if member.key == signer), signer)
 
 
 def is_session_key(state: State, name: bytes, signer: bytes) -> bool:
     """Return whether the signer is the session key of a validator that holds the placement."""
-    return any(one.key == signer for one in asked_validators(state, name))
+    return any(member.key == signer for member in asked_validators(state, name))
 
 
 def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
@@ -100,10 +100,10 @@ def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
     return not _exceed(fallback.validators, {*signers, *fallback.reporters}, thirds=2)
 
 
-def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bool:
+def _exceed(validators: tuple[Member, ...], accounts: set[bytes], thirds: int) -> bool:
     """Return whether the validators with these accounts have more than so many ``thirds`` of all validators' stake."""
-    stake = sum(one.weight for one in validators if one.account in some)
-    return 3 * stake > thirds * sum(one.weight for one in validators)
+    stake = sum(member.weight for member in validators if member.account in accounts)
+    return 3 * stake > thirds * sum(member.weight for member in validators)
 
 
 def receipts_needed(state: State, name: bytes) -> int:

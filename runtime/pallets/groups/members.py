@@ -85,10 +85,10 @@ def request_reason(group: str) -> bytes:
 
 def require_group(state: State, name: str) -> Group:
     """Return the group of that name. Raises `UnknownGroup`."""
-    found = GROUPS.get(state, name)
-    if found is None:
+    group = GROUPS.get(state, name)
+    if group is None:
         raise UnknownGroup(f"group {name[:40]!r} does not exist")
-    return found
+    return group
 
 
 def _require_own(state: State, name: str, who: bytes) -> Group:
@@ -150,8 +150,8 @@ def remove(ctx: Context, origin: AccountId, args: Remove) -> None:
         raise NotMember(f"that account is not a member of group {args.group!r} and has not asked to join")
     _end_request(ctx, request)
     if group is not None and is_member:
-        left = tuple(member for member in group.members if member != args.account)
-        GROUPS.put(ctx.state, args.group, replace(group, members=left))
+        others = tuple(member for member in group.members if member != args.account)
+        GROUPS.put(ctx.state, args.group, replace(group, members=others))
     ctx.deposit(Removed(group=args.group, account=args.account))
 
 

@@ -65,21 +65,21 @@ def change_keys(ctx: Context, origin: AccountId, args: ChangeKeys) -> None:
 
     Readers cannot be added, because workers rely on knowing who may audit them.
     """
-    found = READERS.get(ctx.state, args.task)
-    if found is None or found.submitter != origin:
+    readers = READERS.get(ctx.state, args.task)
+    if readers is None or readers.submitter != origin:
         raise NotAReader(f"task {args.task.hex()} is not a private task of this account")
     others = _check_keys(origin, args.keys)
-    known = frozenset(one.account for one in found.keys)
+    current = frozenset(sealed.account for sealed in readers.keys)
     for who in others:
-        if who not in known:
+        if who not in current:
             raise BadReaders(f"{who.hex()} is not a reader of the task; submit a new task to add readers")
-    if len(found.publics) == MAXIMUM_KEYS:
+    if len(readers.publics) == MAXIMUM_KEYS:
         raise BadReaders(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
-    if any(len(one.box) != BOX_BYTES + (len(found.publics) + 1) * KEY_BYTES for one in args.keys):
+    if any(len(sealed.box) != BOX_BYTES + (len(readers.publics) + 1) * KEY_BYTES for sealed in args.keys):
         raise KeysOutdated(
-            f"the task now has {len(found.publics)} keys; every box must hold all of them and one new key"
+            f"the task now has {len(readers.publics)} keys; every box must hold all of them and one new key"
         )
-    READERS.put(ctx.state, args.task, replace(found, keys=args.keys, publics=(*found.publics, args.public)))
+    READERS.put(ctx.state, args.task, replace(readers, keys=args.keys, publics=(*readers.publics, args.public)))
     ctx.deposit(KeysChanged(task=args.task, readers=len(others)))
 
 
@@ -99,16 +99,16 @@ def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
 
 def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
     """Check the keys, and return the readers other than the submitter."""
-    boxes = Counter(one.account for one in keys)
+    boxes = Counter(entry.account for entry in keys)
     others = [account for account in boxes if account != submitter]
     if not 0 < len(others) <= MAXIMUM_MEMBERS or max(boxes.values()) > MAXIMUM_BOXES:
         raise BadReaders(
             f"{len(others)} readers besides the submitter; list 1 to {MAXIMUM_MEMBERS} accounts, each with one box "
             "and at most one more for its proxy"
         )
-    for one in keys:
-        if not BOX_BYTES < len(one.box) <= MAXIMUM_BOX or (len(one.box) - BOX_BYTES) % KEY_BYTES:
-            raise BadReaders(f"a box has {len(one.box)} bytes; expected {BOX_BYTES} plus {KEY_BYTES} per key")
+    for entry in keys:
+        if not BOX_BYTES < len(entry.box) <= MAXIMUM_BOX or (len(entry.box) - BOX_BYTES) % KEY_BYTES:
+            raise BadReaders(f"a box has {len(entry.box)} bytes; expected {BOX_BYTES} plus {KEY_BYTES} per key")
     return others
 
 
@@ -130,7 +130,7 @@ def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
     readers = _find(ctx, task)
     if readers is None:
         return None
-    accounts = list(dict.fromkeys(one.account for one in readers.keys))
+    accounts = list(dict.fromkeys(sealed.account for sealed in readers.keys))
     if not readers.group:
         return accounts
     group = GROUPS.get(ctx.state, readers.group)
@@ -147,7 +147,7 @@ def among(ctx: Context, task: bytes, asks: list[Ask]) -> list[Ask]:
 def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
     """Raise `NotAReader` for an account that cannot read a task."""
     readers = _find(ctx, task)
-    if readers is not None and who != readers.submitter and all(one.account != who for one in readers.keys):
+    if readers is not None and who != readers.submitter and all(sealed.account != who for sealed in readers.keys):
         raise NotAReader(
             f"task {task.hex()} is private, and this account is not one of its {len(readers.keys)} readers"
         )
@@ -156,8 +156,8 @@ def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
 def require_form(state: State, task: bytes, sealed: bool) -> None:
     """Raise `NotForHolders` unless a state is ``sealed`` (encrypted) if and only if its task is private."""
     if is_closed(state, task) != sealed:
-        right = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
-        raise NotForHolders(f"the states of task {task.hex()} {right}")
+        advice = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
+        raise NotForHolders(f"the states of task {task.hex()} {advice}")
 
 
 def require_key(state: State, task: bytes, public: bytes) -> None:

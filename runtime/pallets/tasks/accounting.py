@@ -63,10 +63,10 @@ def list_open(state: State) -> Iterator[bytes]:
 
     It scans the holds for escrows rather than `TASKS`, which also has every task that ever settled.
     """
-    start = escrow_reason(b"")
+    prefix = escrow_reason(b"")
     for _, reason in balances.HOLDS.keys(state):
-        if reason.startswith(start):
-            yield reason.removeprefix(start)
+        if reason.startswith(prefix):
+            yield reason.removeprefix(prefix)
 
 
 def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
@@ -119,9 +119,9 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     spare bond."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
     role = _role_of(task, who)
-    found = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
-    balances.hold(ctx, who, reason, found)
-    return found
+    freed = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
+    balances.hold(ctx, who, reason, freed)
+    return freed
 
 
 def end_silent(
@@ -267,21 +267,21 @@ def _profile_cost(task: Task) -> int:
 
 
 def _take(
-    ctx: Context, task: Task, who: bytes, amount: int, paid: Sequence[tuple[bytes, str, int]], refund: int
+    ctx: Context, task: Task, who: bytes, amount: int, payouts: Sequence[tuple[bytes, str, int]], refund: int
 ) -> tuple[Task, int, int]:
     """Take ``amount`` of a stake and unlock the rest. Return the task, what was taken, and the treasury's part.
 
-    It pays ``paid``, as (account, role, amount), then up to ``refund`` to the submitter, and the rest to the treasury.
+    It pays ``payouts`` (account, role, amount), then up to ``refund`` to the submitter, and the rest to the treasury.
     """
     name = task_id(task.spec)
     role = _role_of(task, who)
     amount = min(amount, workers.locked(ctx.state, who, name))
-    left = amount - sum(units for _, _, units in paid)
-    refund = min(refund, left)
-    everybody = [*paid, (task.submitter, PaymentRole.REFUND, refund)]
-    taken = workers.slash(ctx, who, name, amount, [(account, units) for account, _, units in everybody])
+    remaining = amount - sum(units for _, _, units in payouts)
+    refund = min(refund, remaining)
+    all_payouts = [*payouts, (task.submitter, PaymentRole.REFUND, refund)]
+    taken = workers.slash(ctx, who, name, amount, [(account, units) for account, _, units in all_payouts])
     workers.unlock(ctx, who, name)
     task = note_slash(ctx, task, who, role, taken)
-    for account, kind, units in everybody:
-        task = note_payment(ctx, task, account, kind, units)
-    return task, taken, left - refund
+    for account, purpose, units in all_payouts:
+        task = note_payment(ctx, task, account, purpose, units)
+    return task, taken, remaining - refund

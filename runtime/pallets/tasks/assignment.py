@@ -79,8 +79,8 @@ def process_looks(ctx: Context) -> None:
     for item in LOOKS.drain(ctx, LOOKED_AT, market.deadline_weight):
         ctx.consume(CALLS["tasks.look"])
         if ctx.clock < item.deadline and item.limit < workers.lowest_ask(ctx, item.role):
-            again = ctx.clock + retry_after(market, ctx.clock - item.pooled)
-            LOOKS.schedule(ctx.state, min(max(ctx.number, again), item.deadline), item)
+            retry_at = ctx.clock + retry_after(market, ctx.clock - item.pooled)
+            LOOKS.schedule(ctx.state, min(max(ctx.number, retry_at), item.deadline), item)
         else:
             TURNS.schedule(ctx.state, ctx.clock, Turn(task=item.task, turn=item.turn))
 
@@ -89,7 +89,7 @@ def process_looks(ctx: Context) -> None:
 def process_turns(ctx: Context) -> None:
     """Process the tasks that are due: draw workers for waiting ones, and enforce missed deadlines."""
     market = workers.parameters(ctx.state)
-    before = ctx.weight
+    weight_before = ctx.weight
     for item in TURNS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state)):
         ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
@@ -105,7 +105,7 @@ def process_turns(ctx: Context) -> None:
             _on_acceptance_missed(ctx, item.task, task, market)
         elif task.status == TRAINING:
             _on_training_missed(ctx, item.task, task, market)
-    weight_left = market.deadline_weight - (ctx.weight - before)
+    weight_left = market.deadline_weight - (ctx.weight - weight_before)
     if weight_left > 0:
         _retry(ctx, market, weight_left)
 
@@ -145,8 +145,8 @@ def retry_after(market: MarketParameters, waited: int) -> int:
 
 def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
     """Return the block whose beacon repeats a draw that found nobody."""
-    again = ctx.clock + retry_after(market, waited)
-    return max(ctx.number, again - system.beacon_due(ctx.state, 0))
+    retry_at = ctx.clock + retry_after(market, waited)
+    return max(ctx.number, retry_at - system.beacon_due(ctx.state, 0))
 
 
 def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> None:
@@ -156,20 +156,20 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     fixed only once both hold (`DRAWABLE`), so that neither can choose a beacon by waiting.
     """
     state = ctx.state
-    placed = blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
-    if placed != blobs.PLACED:
+    data_status = blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
+    if data_status != blobs.PLACED:
         DRAWABLE.delete(state, item.task)
-    is_over = ctx.clock >= task.deadline or placed == blobs.FAILED
-    wait = 0 if is_over else _wait_until(ctx, item.task, task, placed)
-    if wait:
-        TURNS.schedule(state, min(wait, task.deadline), item)
+    is_over = ctx.clock >= task.deadline or data_status == blobs.FAILED
+    wait_until = 0 if is_over else _wait_until(ctx, item.task, task, data_status)
+    if wait_until:
+        TURNS.schedule(state, min(wait_until, task.deadline), item)
         return
     ctx.consume(CALLS["tasks.deadline"])
     role = workers.SOLVER if task.status == POOLED else workers.VERIFIER
     if ctx.clock >= task.deadline:
         _, refund = finish(ctx, task, EXPIRED)
         ctx.deposit(Expired(task=item.task, refund=refund))
-    elif placed == blobs.FAILED:
+    elif data_status == blobs.FAILED:
         _, refund = finish(ctx, task, CANCELLED)
         ctx.deposit(Cancelled(task=item.task, refund=refund))
     elif not DRAWABLE.contains(state, item.task) or not workers.STAKES[role].remembers(state, task.since):
@@ -180,17 +180,17 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
         if randomness is not None and DRAWS[task.status](ctx, item.task, task, randomness):
             DRAWABLE.delete(state, item.task)
         else:
-            again = min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1)
-            _draw_later(ctx, item.task, task, again, RETRIES)
+            next_since = min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1)
+            _draw_later(ctx, item.task, task, next_since, RETRIES)
 
 
-def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
+def _wait_until(ctx: Context, name: bytes, task: Task, data_status: str) -> int:
     """Return the clock height until which a task waits for its data, its beacon, or room for its proof; else 0."""
     state = ctx.state
-    if placed != blobs.PLACED:
+    if data_status != blobs.PLACED:
         placement = blobs.PLACEMENTS.get(state, name)
-        drawn = system.beacon_due(state, placement.since if placement else ctx.clock)
-        return max(drawn, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
+        committee_draw = system.beacon_due(state, placement.since if placement else ctx.clock)
+        return max(committee_draw, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
     if not DRAWABLE.contains(state, name):
         return 0
     if ctx.clock < system.beacon_due(state, task.since):
@@ -203,17 +203,17 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
 def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
     """Fix the beacon after block ``since`` for a task's draw. If it lacks verifiers, look again later instead."""
     state = ctx.state
-    look = system.beacon_due(ctx.state, since)
+    look_at = system.beacon_due(ctx.state, since)
     # On a chain with one author, `_draw_solver` checks the verifiers instead.
     is_checked_now = task.status == POOLED and not system.has_one_author(state)
-    needed = _find_needed_verifiers(ctx, task) if is_checked_now else ()
-    if needed is None:
+    needed_verifiers = _find_needed_verifiers(ctx, task) if is_checked_now else ()
+    if needed_verifiers is None:
         DRAWABLE.delete(state, name)
-        look = max(look, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
-        put_task(state, task, task.deadline, look, RETRIES)
+        look_at = max(look_at, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
+        put_task(state, task, task.deadline, look_at, RETRIES)
     else:
-        DRAWABLE.put(state, name, needed)
-        put_task(state, replace(task, since=since), task.deadline, look, queue)
+        DRAWABLE.put(state, name, needed_verifiers)
+        put_task(state, replace(task, since=since), task.deadline, look_at, queue)
 
 
 def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
@@ -225,22 +225,22 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
     choice = solvers.auction(randomness)
     if choice is None:
         return False
-    lock = reservation_of(ctx.state, task, workers.SOLVER)
+    reservation = reservation_of(ctx.state, task, workers.SOLVER)
     deadline = accept_by(ctx, task, ACCEPT_TASK)
-    workers.lock(ctx, choice.account, workers.SOLVER, name, lock.stake, lock.reserve)
+    workers.lock(ctx, choice.account, workers.SOLVER, name, reservation.stake, reservation.reserve)
     GAS.put(ctx.state, (choice.account, name), task.estimate.gas)
     # A tiny task must still cover its solver's costs, as far as the price limit allows.
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
-    drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
-    put_task(ctx.state, drawn, deadline)
+    assigned = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
+    put_task(ctx.state, assigned, deadline)
     ctx.deposit(
         Assigned(
             task=name,
             solver=choice.account,
-            attempt=drawn.attempt,
+            attempt=assigned.attempt,
             candidates=solvers.count(),
             price=price,
-            lock=lock.stake,
+            lock=reservation.stake,
             deadline=deadline,
         )
     )
@@ -297,11 +297,11 @@ def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None
     found = verifiers.draw(ctx.parent_hash, count)
     if len(found) < count:
         return None
-    required = requirements_of(ctx.state, task_id(task.spec)).pool_stake
-    if required and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required:
+    required_stake = requirements_of(ctx.state, task_id(task.spec)).pool_stake
+    if required_stake and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required_stake:
         return None
-    solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
-    if not solvers:
+    also_solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
+    if not also_solvers:
         return ()
     has_just_enough = len(verifiers.draw(ctx.parent_hash, count + 1)) == count
-    return solvers if has_just_enough else ()
+    return also_solvers if has_just_enough else ()

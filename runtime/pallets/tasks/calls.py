@@ -199,11 +199,11 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     :param distinct: the number of distinct nodes whose check the call has paid for.
     """
     network = system.parameters(ctx.state)
-    rules = system.RUNTIME_VERSION.get(ctx.state)
+    version = system.RUNTIME_VERSION.get(ctx.state)
     market = network.market
     carried = carried_bytes(network.block)
     spec, priced = validate_submission(
-        args.spec, args.program, args.init_program, market, rules, distinct, carried, options
+        args.spec, args.program, args.init_program, market, version, distinct, carried, options
     )
     name = task_id(spec)
     if TASKS.contains(ctx.state, name):
@@ -339,9 +339,9 @@ def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
     task = require_task(ctx.state, args.task)
     require_status(task, TRAINING)
     require_solver(task, origin)
-    before = PROGRESS.get(ctx.state, args.task)
-    if args.step > task.spec.steps or (before is not None and args.step < before.step):
-        raise BadProgress(f"step {args.step} of {task.spec.steps}, after step {before.step if before else 0}")
+    previous = PROGRESS.get(ctx.state, args.task)
+    if args.step > task.spec.steps or (previous is not None and args.step < previous.step):
+        raise BadProgress(f"step {args.step} of {task.spec.steps}, after step {previous.step if previous else 0}")
     PROGRESS.put(ctx.state, args.task, Progress(step=args.step, loss_bits=args.loss_bits, block=ctx.number))
     ctx.deposit(Progressed(task=args.task, step=args.step, loss_bits=args.loss_bits))
 
@@ -427,7 +427,7 @@ def count_distinct(args: Submit, market: MarketParameters) -> int:
     spec: TaskSpec = decode(args.spec, TaskSpec)
     named = (args.program, args.init_program) if spec.init_program else (args.program,)
     derived = derive_programs(spec, check_bytes(args.program), market.noise_replays)
-    return sum(check_bytes(one).distinct_nodes for one in (*named, *(derived or ())))
+    return sum(check_bytes(program).distinct_nodes for program in (*named, *(derived or ())))
 
 
 @PALLET.check
@@ -437,14 +437,14 @@ def check(state: State) -> None:
     queue = [(block, item.task, item.turn) for block, item in TURNS.pending(state)]
     queue += [(block, item.task, item.turn) for block, item in (*LOOKS.pending(state), *RETRIES.pending(state))]
     pending = {name for _, name, turn in queue if _is_current(state, name, turn)}
-    behind = any(block <= now for block, _, _ in queue)
+    is_behind = any(block <= now for block, _, _ in queue)
     for name, task in TASKS.items(state):
         held = balances.held(state, task.submitter, escrow_reason(name))
         if held != task.escrow or (task.status in LIVE) != (held > 0):
             raise InvariantBroken(f"task {name.hex()} is {task.status} with {task.escrow} in escrow, {held} held")
         if (workers.locked(state, task.solver, name) > 0) != (task.status in WITH_SOLVER) and task.solver:
             raise InvariantBroken(f"task {name.hex()} is {task.status}, and its solver's lock does not say so")
-        if task.deadline and (name not in pending or (task.deadline <= now and not behind)):
+        if task.deadline and (name not in pending or (task.deadline <= now and not is_behind)):
             raise InvariantBroken(f"task {name.hex()} is {task.status} past its deadline {task.deadline} at {now}")
 
 

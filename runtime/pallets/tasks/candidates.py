@@ -118,9 +118,9 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
     """Collect what a task requires of a worker in ``role``."""
     state = ctx.state
     name = task_id(task.spec)
-    rules = needed_rules(state, name)
+    version = needed_rules(state, name)
     if role == workers.SOLVER and needs_slashable_solver(state, name):
-        rules = max(rules, consent.CONSENT_SINCE)
+        version = max(version, consent.CONSENT_SINCE)
     allowlist = groups.allowlist(ctx, name)
     return Job(
         role=role,
@@ -129,7 +129,7 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
         stake=stake,
         least=least,
         size=task.estimate.gas if role == workers.SOLVER else stake,
-        rules=rules,
+        rules=version,
         footprint=FOOTPRINTS.get(state, name),
         options=options_of(state, name),
         allowlist=allowlist,

@@ -118,22 +118,22 @@ class Eligibility:
             return Reason.SUBMITTER if account == job.submitter else Reason.ROLE
         is_private = job.allowlist is not None
         terms = workers.TERMS.get(self.state, (account, job.role))
-        known = workers.KNOWLEDGE.get(self.state, (account, job.role))
-        rules = max(known.rules, system.FIRST_RULES) if known else system.FIRST_RULES
+        declaration = workers.KNOWLEDGE.get(self.state, (account, job.role))
+        version = max(declaration.rules, system.FIRST_RULES) if declaration else system.FIRST_RULES
         spare = self.spare(worker)
         lockable = worker.bond // 2 if job.leaves_half else worker.bond
         obstacles = (
             (Reason.ALLOWLIST, job.allowlist is not None and account not in job.allowlist),
             (Reason.PRICE, worker.price > job.price_limit),
             (Reason.PAUSED, worker.capacity == 0),
-            (Reason.VERSION, rules < job.rules),
+            (Reason.VERSION, version < job.rules),
             (Reason.FOOTPRINT, not has_room(self.state, job.footprint, account, job.role)),
             (Reason.WINDOW, job.options.challenge_blocks > (terms.longest_window if terms else 0)),
             (Reason.SPEED, job.options.minimum_speed > (terms.speed if terms else 0)),
-            (Reason.PRIVATE, is_private and not consent.takes_private(terms, rules)),
+            (Reason.PRIVATE, is_private and not consent.takes_private(terms, version)),
             (Reason.BOND, worker.bond < self._market.minimum_bond or lockable < job.least),
             (Reason.STAKE_LIMIT, terms is not None and min(job.stake, spare) > terms.maximum_stake),
-            (Reason.CHANGED, self._last_change(worker, terms, known) > self._since),
+            (Reason.CHANGED, self._last_change(worker, terms, declaration) > self._since),
             (Reason.BUSY, spare < job.least),
         )
         for reason, applies in obstacles:
@@ -150,13 +150,15 @@ class Eligibility:
         spare = self._spare_bond(self.state, worker.account, worker.role)
         return min(spare, worker.bond // 2 - worker.locked) if self.job.leaves_half else spare
 
-    def _last_change(self, worker: workers.Worker, terms: workers.Terms | None, known: workers.Knowledge | None) -> int:
+    def _last_change(
+        self, worker: workers.Worker, terms: workers.Terms | None, declaration: workers.Knowledge | None
+    ) -> int:
         """Return the last block in which a worker changed anything that decides about this job. Nobody may join a draw
         whose beacon it has seen."""
         consents_by_version = self.job.allowlist is not None and terms is None
         needs_version = self.job.rules > system.FIRST_RULES or consents_by_version
-        declared = known.since if known and needs_version else 0
-        return max(worker.since, terms.since if terms else 0, declared)
+        declared_at = declaration.since if declaration and needs_version else 0
+        return max(worker.since, terms.since if terms else 0, declared_at)
 
     def _has_capacity(self, worker: workers.Worker) -> bool:
         if len(worker.jobs) < worker.capacity:
@@ -170,12 +172,12 @@ class Eligibility:
         """
         if not consent.can_resume(self.state, worker.account, worker.role):
             return False
-        left = self.job.size
-        for task in worker.jobs:
+        excess = self.job.size
+        for task_id in worker.jobs:
             self._consume(2 * CALLS["workers.ask"])
-            if self.job.allowlist is not None or not groups.is_closed(self.state, task):
-                left -= self._size_of(worker.account, task)
-            if left <= 0:
+            if self.job.allowlist is not None or not groups.is_closed(self.state, task_id):
+                excess -= self._size_of(worker.account, task_id)
+            if excess <= 0:
                 return False
         return True
 

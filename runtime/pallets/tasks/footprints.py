@@ -53,8 +53,8 @@ class Footprint(Record):
 
     def of(self, role: str) -> workers.Limits:
         """Return the least limits with which a worker can do the task in that role."""
-        kept = self.checkpoints if role == workers.SOLVER else 0
-        return workers.Limits(memory=self.memory, disk=min(self.disk + kept, MAXIMUM_AMOUNT))
+        checkpoints = self.checkpoints if role == workers.SOLVER else 0
+        return workers.Limits(memory=self.memory, disk=min(self.disk + checkpoints, MAXIMUM_AMOUNT))
 
 
 FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
@@ -66,13 +66,13 @@ def compute_footprint(
 ) -> Footprint:
     """Return the footprint of a task with these ``programs``, the training program first, and these ``start`` tensors.
     Samples stay on disk. ``recompute`` is the task's option of that name."""
-    table = scalar_bytes(spec)
-    states = [state_bytes(program) + FILE_HEADER for program in programs]
+    scalars = scalar_bytes(spec)
+    state_sizes = [state_bytes(program) + FILE_HEADER for program in programs]
     if recompute:
-        memory = 2 * table + _measure_scheduled(programs)
+        memory = 2 * scalars + _measure_scheduled(programs)
     else:
-        memory = 2 * (table + max(states)) + STEP_COPIES * max(program.value_bytes for program in programs)
-    disk = sum(field_bytes(spec)) + FILE_HEADER + table + sum(item.size for item in start)
+        memory = 2 * (scalars + max(state_sizes)) + STEP_COPIES * max(program.value_bytes for program in programs)
+    disk = sum(field_bytes(spec)) + FILE_HEADER + scalars + sum(item.size for item in start)
     init = programs[1] if recompute and len(programs) > 1 else None
     checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + FILE_HEADER
     return Footprint(
@@ -89,11 +89,11 @@ def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     # A tensor is frozen if a step returns its input. It is uploaded if the first program does so too.
     frozen = {name for (name, old, _), (_, new, _) in zip(train.start_state, train.state, strict=True) if old == new}
     inputs = len(first.program.inputs)
-    mapped = {value: kind.bytes for name, value, kind in first.state if name in frozen and value < inputs}
-    shared = sum(mapped.values())
-    drawn = sum(kind.bytes for name, _, kind in train.state if name in frozen) - shared
-    copies = STATE_COPIES * (state_bytes(train) - shared) - drawn
-    memory = BUFFER_BYTES + copies - (shared if first is not train else 0)
+    uploaded = {value: kind.bytes for name, value, kind in first.state if name in frozen and value < inputs}
+    uploaded_bytes = sum(uploaded.values())
+    generated_bytes = sum(kind.bytes for name, _, kind in train.state if name in frozen) - uploaded_bytes
+    copies = STATE_COPIES * (state_bytes(train) - uploaded_bytes) - generated_bytes
+    memory = BUFFER_BYTES + copies - (uploaded_bytes if first is not train else 0)
     for program in programs:
         schedule = require_schedule(program)
         memory += schedule.size + LAUNCH_BYTES * schedule.launches + NODE_BYTES * len(program.program.nodes)

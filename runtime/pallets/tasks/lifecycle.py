@@ -116,9 +116,9 @@ def require_status(task: Task, *statuses: str) -> None:
 
 def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
     """Return the clock height by which a worker must accept its job, which includes the time to fetch the data."""
-    start = sum(item.size for item in STARTS.get(ctx.state, task_id(task.spec)) or ())
+    start_bytes = sum(item.size for item in STARTS.get(ctx.state, task_id(task.spec)) or ())
     network = system.parameters(ctx.state)
-    return ctx.clock + duty.blocks(network) + data_blocks(task.spec, start, carried_bytes(network.block))
+    return ctx.clock + duty.blocks(network) + data_blocks(task.spec, start_bytes, carried_bytes(network.block))
 
 
 def put_task(
@@ -134,10 +134,10 @@ def put_task(
     TASKS.put(state, name, changed)
     if deadline is not None and look is not None:
         role = workers.VERIFIER if task.status == PROFILING else workers.SOLVER
-        again = Look(
+        item = Look(
             task=name, turn=changed.turn, role=role, limit=task.spec.price_limit, pooled=task.pooled, deadline=deadline
         )
-        queue.schedule(state, min(deadline, look), again)
+        queue.schedule(state, min(deadline, look), item)
     elif deadline is not None:
         TURNS.schedule(state, deadline, Turn(task=name, turn=changed.turn))
     return changed
@@ -169,9 +169,9 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
     """
     if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
         return line(ctx, task, reason)
-    over, refund = finish(ctx, task, EXPIRED)
+    expired, refund = finish(ctx, task, EXPIRED)
     ctx.deposit(Expired(task=task_id(task.spec), refund=refund))
-    return over
+    return expired
 
 
 def _wait_in_line(ctx: Context, task: Task) -> Task:
@@ -187,17 +187,17 @@ def _wait_in_line(ctx: Context, task: Task) -> Task:
 def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
     """End this attempt: unlock and exclude its solver. The task is pooled again, or fails after its last attempt."""
     workers.unlock(ctx, task.solver, task_id(task.spec))
-    left = replace(task, excluded=(*task.excluded, task.solver))
+    changed = replace(task, excluded=(*task.excluded, task.solver))
     if task.attempt >= workers.parameters(ctx.state).maximum_attempts:
-        return fail(ctx, left, reason)
-    return enter_pool(ctx, left, reason)
+        return fail(ctx, changed, reason)
+    return enter_pool(ctx, changed, reason)
 
 
 def pass_on(ctx: Context, task: Task, reason: str) -> Task:
     """Exclude a solver that has not accepted, and draw another. This does not count as an attempt."""
     workers.unlock(ctx, task.solver, task_id(task.spec))
-    left = replace(task, attempt=task.attempt - 1, excluded=(*task.excluded, task.solver))
-    return wait_again(ctx, left, enter_pool, reason)
+    changed = replace(task, attempt=task.attempt - 1, excluded=(*task.excluded, task.solver))
+    return wait_again(ctx, changed, enter_pool, reason)
 
 
 def penalise_solver(ctx: Context, task: Task, parts: int) -> tuple[Task, int]:
@@ -234,9 +234,9 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
 
 def fail(ctx: Context, task: Task, reason: str) -> Task:
     """End a task without a model, and refund the rest of its escrow."""
-    over, refund = finish(ctx, task, FAILED)
+    failed, refund = finish(ctx, task, FAILED)
     ctx.deposit(Failed(task=task_id(task.spec), reason=reason, refund=refund))
-    return over
+    return failed
 
 
 def settle(

@@ -45,9 +45,9 @@ def locate(ctx: Context, origin: AccountId, args: Locate) -> None:
     if len(args.locations) > MAXIMUM_LOCATIONS:
         raise BadLocation(f"{len(args.locations)} URLs: at most {MAXIMUM_LOCATIONS}")
     spec = task.spec
-    known = {spec.data_blob, spec.scalars_blob, spec.start} - {EMPTY_STATE_ROOT}
+    task_roots = {spec.data_blob, spec.scalars_blob, spec.start} - {EMPTY_STATE_ROOT}
     for location in args.locations:
-        if location.root not in known:
+        if location.root not in task_roots:
             raise BadLocation(f"{location.root.hex()} is neither the task's samples, nor its scalars, nor its start")
         if not 1 <= len(location.url) <= MAXIMUM_URL or not all("!" <= letter <= "~" for letter in location.url):
             raise BadLocation(f"a URL has 1 to {MAXIMUM_URL} characters of ASCII without spaces")

@@ -128,16 +128,16 @@ def sample_stakes(stakes: Stakes, randomness: bytes) -> Iterator[tuple[bytes, in
     it stand for themselves, and it stands for all the rest (Des Raj, 1956). This is the mean of the second half of
     these estimates. So a few huge bonds are counted exactly, and do not use up the sample.
     """
-    left, accounts = stakes.total()
+    unseen_stake, accounts = stakes.total()
     averaged = COUNTED // 2
     for index, entry in enumerate(islice(stakes.order(randomness), COUNTED)):
         if index < averaged or accounts <= COUNTED:
             represented = entry.stake
         else:
             later = COUNTED - 1 - index
-            represented = (left + later * entry.stake) // averaged
+            represented = (unseen_stake + later * entry.stake) // averaged
         yield entry.account, represented, entry.stake
-        left -= entry.stake
+        unseen_stake -= entry.stake
 
 
 def compute_floor(bonds: Sequence[int]) -> int:

@@ -275,23 +275,23 @@ def estimate(
     """
     program_gas = GasTree(gas_entries(program)).root
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
-    initialising = gas_units(init_gas.gas)
-    longest = segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
-    gas = initialising + gas_units(program_gas.gas * spec.steps)
+    init_segment_gas = gas_units(init_gas.gas)
+    longest_segment_gas = segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
+    gas = init_segment_gas + gas_units(program_gas.gas * spec.steps)
     audited = count_audited(spec, parameters, options)
-    audit_gas = initialising + audited * longest
+    audit_gas = init_segment_gas + audited * longest_segment_gas
     solver_fee = gas * spec.price_limit
     verifier_fee = audit_gas * spec.price_limit
-    fees = solver_fee + spec.verifiers * verifier_fee
+    worker_fees = solver_fee + spec.verifiers * verifier_fee
     profile_gas = _profile_gas(spec, program_gas.gas, init_gas.gas, work, parameters)
     profile_fee = profile_gas * spec.price_limit
-    treasury_fee = parts_of(fees + profile_fee, parameters.treasury_share)
-    solver_lock = solver_stake(solver_fee, fees, *coverage_of(spec, options), parameters)
+    treasury_fee = parts_of(worker_fees + profile_fee, parameters.treasury_share)
+    solver_lock = solver_stake(solver_fee, worker_fees, *coverage_of(spec, options), parameters)
     verifier_lock = parts_of(verifier_fee, parameters.verifier_lock)
     # Only a sample of a full audit is rechecked, or the jackpot fee would cost several trainings.
-    witnessed = min(spec.audits, audited) * longest if options.full_audit else audit_gas
-    jackpot_fee = spec.verifiers * parts_of(witnessed * spec.price_limit, parameters.jackpot_share)
-    escrow = fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee
+    witnessed_gas = min(spec.audits, audited) * longest_segment_gas if options.full_audit else audit_gas
+    jackpot_fee = spec.verifiers * parts_of(witnessed_gas * spec.price_limit, parameters.jackpot_share)
+    escrow = worker_fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee
     if gas == 0:
         raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:
@@ -338,11 +338,11 @@ def largest_stake(escrow: int, solver_lock: int) -> int:
 def _raise_stake(spec: TaskSpec, options: Options, fee: int, escrow: int, stake: int, market: MarketParameters) -> int:
     """Return a solver's ``stake``, raised to deter and to repay what the options state. Raises `SpecError`."""
     coverage = coverage_of(spec, options)
-    most = largest_stake(escrow, stake)
+    stake_limit = largest_stake(escrow, stake)
     deterring = deterring_stake(options.deterred, fee, *coverage, market) if options.deterred else 0
-    if deterring > most:
+    if deterring > stake_limit:
         stated = options.deterred
-        allowed = deterred_gain(most, fee, *coverage, market)
+        allowed = deterred_gain(stake_limit, fee, *coverage, market)
         raise SpecError(
             f"a task of this price and these audits deters tampering worth at most {show_amount(allowed, 'down')}, "
             f"not {show_amount(stated, 'up')}: audit more, or raise the price limit"
@@ -362,5 +362,5 @@ def _profile_gas(
     which stands for the solver's end."""
     if spec.mode != TOLERANT:
         return 0
-    more = work._replace(noise=work.noise + work.noise // parameters.noise_replays)
-    return gas_units(init_operations) + segment_gas(spec, program_operations, init_operations, 1, more)
+    profile_work = work._replace(noise=work.noise + work.noise // parameters.noise_replays)
+    return gas_units(init_operations) + segment_gas(spec, program_operations, init_operations, 1, profile_work)

@@ -59,7 +59,7 @@ def use_programs(state: State, name: bytes, spec: TaskSpec) -> None:
     if OLD.is_ahead(state, name):
         return
     for root in programs_of(state, name, spec):
-        _count(state, root)
+        _add_reference(state, root)
 
 
 def use_derived(state: State, name: bytes, program: bytes) -> None:
@@ -67,19 +67,19 @@ def use_derived(state: State, name: bytes, program: bytes) -> None:
     if not DERIVED.contains(state, name):
         DERIVED.put(state, name, program)
         if not OLD.is_ahead(state, name):
-            _count(state, program)
+            _add_reference(state, program)
 
 
-def _count(state: State, program: bytes) -> None:
+def _add_reference(state: State, program: bytes) -> None:
     USES.put(state, program, (USES.get(state, program) or 0) + 1)
 
 
 def leave_programs(state: State, name: bytes, spec: TaskSpec) -> None:
     """Lower the reference count of a task's programs, and delete those that no other task uses."""
     for root in programs_of(state, name, spec):
-        left = (USES.get(state, root) or 1) - 1
-        if left:
-            USES.put(state, root, left)
+        uses = (USES.get(state, root) or 1) - 1
+        if uses:
+            USES.put(state, root, uses)
         else:
             USES.delete(state, root)
             drop_program(state, root)
@@ -89,20 +89,20 @@ def leave_programs(state: State, name: bytes, spec: TaskSpec) -> None:
 def forget_tasks(ctx: Context) -> None:
     """Prune the tasks whose retention is over, with everything that only they needed."""
     market = workers.parameters(ctx.state)
-    old = OLD.take(ctx.state, SWEPT)
-    for name, task in old:
+    swept = OLD.take(ctx.state, SWEPT)
+    for name, task in swept:
         ctx.consume(CALLS["tasks.deadline"])
         use_programs(ctx.state, name, task.spec)
         if task.status in OVER:
             ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=task.turn))
-    if old:
+    if swept:
         return  # reference counts are incomplete until the sweep has ended
     for item in ENDED.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["tasks.deadline"])
-        found = TASKS.get(ctx.state, item.task)
-        if found is not None and found.turn == item.turn:
-            ctx.consume(CALLS["disputes.stale"] * count_demands_to_check(found))
-            _forget(ctx.state, item.task, found)
+        ended = TASKS.get(ctx.state, item.task)
+        if ended is not None and ended.turn == item.turn:
+            ctx.consume(CALLS["disputes.stale"] * count_demands_to_check(ended))
+            _prune(ctx.state, item.task, ended)
 
 
 def count_demands_to_check(task: Task) -> int:
@@ -110,17 +110,19 @@ def count_demands_to_check(task: Task) -> int:
     return segment_count(task.spec) if task.attempt and task.status != SETTLED else 0
 
 
-def _forget(state: State, name: bytes, task: Task) -> None:
+def _prune(state: State, name: bytes, task: Task) -> None:
     """Delete a task's entries in all pallets. A settled task keeps a shortened record."""
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
-        needed.delete(state, name)
+    for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
+        per_task.delete(state, name)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
-        told = tuple(one for one in task.payments if one.role in (PaymentRole.CHALLENGER, PaymentRole.WHISTLEBLOWER))
-        TASKS.put(state, name, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=told))
+        rewards = tuple(
+            payment for payment in task.payments if payment.role in (PaymentRole.CHALLENGER, PaymentRole.WHISTLEBLOWER)
+        )
+        TASKS.put(state, name, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=rewards))
         return
     for stored in (TASKS, NAMES, NEEDS, OPTIONS, groups.READERS):
         stored.delete(state, name)

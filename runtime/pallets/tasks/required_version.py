@@ -84,8 +84,8 @@ def compute_rules(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None, options: Options
 ) -> int:
     """Return the runtime version that a new task requires of its workers."""
-    needed = newest_part(spec, program, init, derived, options).since
-    return max(needed, OPTIONS_SINCE) if options.full_audit else needed
+    version = newest_part(spec, program, init, derived, options).since
+    return max(version, OPTIONS_SINCE) if options.full_audit else version
 
 
 def note_needs(
@@ -94,9 +94,9 @@ def note_needs(
     """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
     name = task_id(spec)
     options = options_of(state, name)
-    needed = compute_rules(spec, program, init, derived, options)
-    if needed > system.FIRST_RULES:
-        NEEDS.put(state, name, needed)
+    version = compute_rules(spec, program, init, derived, options)
+    if version > system.FIRST_RULES:
+        NEEDS.put(state, name, version)
     programs = list_programs(program, init, derived)
     FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or (), options.recompute))
     if options.recompute:

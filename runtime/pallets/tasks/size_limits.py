@@ -29,9 +29,9 @@ def sealed_sizes(program: CheckedProgram) -> list[int]:
     return [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
 
 
-def _require_room(what: str, sizes: Sequence[int], figures: BlobParameters) -> None:
-    if len(sizes) > figures.maximum_items or sum(sizes) > figures.maximum_bytes:
+def _require_room(what: str, sizes: Sequence[int], limits: BlobParameters) -> None:
+    if len(sizes) > limits.maximum_items or sum(sizes) > limits.maximum_bytes:
         raise InvalidSpec(
             f"{what} {sum(sizes):,} bytes in {len(sizes):,} tensors; holders on this network keep at most "
-            f"{figures.maximum_bytes:,} bytes in {figures.maximum_items:,}"
+            f"{limits.maximum_bytes:,} bytes in {limits.maximum_items:,}"
         )

@@ -262,9 +262,9 @@ def validate_programs(spec: TaskSpec, program: CheckedProgram, init: CheckedProg
     for given in program.program.inputs:
         _require(given.kind != "noise", "the program reads noise, which only perturbed replays have")
     read = _layout(program.start_state)
-    left = _layout(program.state)
+    written = _layout(program.state)
     _require(bool(read), "the program reads no state: there is nothing to train")
-    _compare_layouts("a training step leaves", left, read)
+    _compare_layouts("a training step leaves", written, read)
     placeholder_roots = (bytes(32), bytes(32))
     whole_training = replace(segment_job(spec, placeholder_roots, 1), steps=spec.steps)
     check_job(program, whole_training)
@@ -286,11 +286,13 @@ def _layout(entries: Sequence[StateEntry]) -> list[tuple[str, TensorType]]:
     return [(name, tensor) for name, _, tensor in entries]
 
 
-def _compare_layouts(what: str, left: list[tuple[str, TensorType]], read: list[tuple[str, TensorType]]) -> None:
+def _compare_layouts(what: str, written: list[tuple[str, TensorType]], read: list[tuple[str, TensorType]]) -> None:
     """Raise `SpecError` unless the state that a program leaves has the tensors that training reads."""
-    lefts = frozenset(left)
-    reads = frozenset(read)
-    differing = [entry for entry in left if entry not in reads] + [entry for entry in read if entry not in lefts]
+    written_set = frozenset(written)
+    read_set = frozenset(read)
+    differing = [entry for entry in written if entry not in read_set] + [
+        entry for entry in read if entry not in written_set
+    ]
     if differing:
         name, tensor = differing[0]
         raise SpecError(f"{what} another state than the training program reads: see {name!r}, {tensor}")

@@ -40,9 +40,9 @@ def covered_by(stake: int) -> int:
 def detection_of_one(segments: int, audits: int, verifiers: int, catch: int) -> int:
     """Return the chance, in parts, that one bad segment of ``segments`` is noticed: 1 - (1 - h q / n)^v."""
     missed = PARTS
-    left = PARTS - catch * min(audits, segments) // segments
+    missed_by_one = PARTS - catch * min(audits, segments) // segments
     for _ in range(verifiers):
-        missed = -(-missed * left // PARTS)
+        missed = -(-missed * missed_by_one // PARTS)
     return PARTS - missed
 
 

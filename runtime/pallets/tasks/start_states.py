@@ -40,15 +40,15 @@ def check_start(state: State, spec: TaskSpec, first: CheckedProgram, roots: Sequ
     """
     if spec.base:
         require_base(state, spec)
-    read = first.start_state
-    sizes = [tensor_bytes(kind.dtype, kind.shape) for _, _, kind in read]
-    if len(roots) != len(read):
-        raise WrongBase(f"{len(roots)} tensors to start from; the program reads {len(read)} of {sum(sizes)} bytes")
-    named = zip(read, roots, strict=True)
-    found = state_tree((name, kind.dtype, kind.shape, root) for (name, _, kind), root in named).root
-    if found != spec.start:
+    tensors = first.start_state
+    sizes = [tensor_bytes(kind.dtype, kind.shape) for _, _, kind in tensors]
+    if len(roots) != len(tensors):
+        raise WrongBase(f"{len(roots)} tensors to start from; the program reads {len(tensors)} of {sum(sizes)} bytes")
+    named = zip(tensors, roots, strict=True)
+    actual = state_tree((name, kind.dtype, kind.shape, root) for (name, _, kind), root in named).root
+    if actual != spec.start:
         raise WrongBase(
-            f"the {len(read)} tensors of {sum(sizes)} bytes that the program reads make state {found.hex()}, not "
+            f"the {len(tensors)} tensors of {sum(sizes)} bytes that the program reads make state {actual.hex()}, not "
             f"{spec.start.hex()}, which the task starts from: names, dtypes, shapes and content must all agree"
         )
     return tuple(blobs.Item(root=root, size=size) for root, size in zip(roots, sizes, strict=True))

@@ -97,8 +97,8 @@ def is_available(state: State, worker: Worker, lock_amount: int, before: int, ru
         return False
     if rules <= system.FIRST_RULES:
         return True
-    known = KNOWLEDGE.get(state, (worker.account, worker.role))
-    return known is not None and known.rules >= rules and known.since <= before
+    declaration = KNOWLEDGE.get(state, (worker.account, worker.role))
+    return declaration is not None and declaration.rules >= rules and declaration.since <= before
 
 
 def lowest_ask(ctx: Context, role: str) -> int:
@@ -246,11 +246,11 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
 
 def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
     """Unlock up to ``most`` of a job's reserve."""
-    found = LOCKS.get(ctx.state, (who, job))
+    job_lock = LOCKS.get(ctx.state, (who, job))
     reserve = RESERVED.get(ctx.state, (who, job))
-    if found is None or reserve is None:
+    if job_lock is None or reserve is None:
         return
-    worker = require_worker(ctx.state, who, found.role)
+    worker = require_worker(ctx.state, who, job_lock.role)
     amount = min(most, reserve)
     RESERVED.put(ctx.state, (who, job), reserve - amount)
     put_worker(ctx.state, replace(worker, locked=worker.locked - amount))
@@ -275,25 +275,25 @@ def return_to_reserve(ctx: Context, who: bytes, job: bytes, reason: bytes) -> No
 
 def locked(state: State, who: bytes, job: bytes) -> int:
     """Return what the account still has at stake in a job; 0 where there is no lock."""
-    found = LOCKS.get(state, (who, job))
-    return found.amount if found else 0
+    job_lock = LOCKS.get(state, (who, job))
+    return job_lock.amount if job_lock else 0
 
 
 def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> None:
     """End a worker's job, unlock what is left of its stake and reserve, and collect its tab."""
-    found = LOCKS.get(ctx.state, (who, job))
-    if found is None:
+    job_lock = LOCKS.get(ctx.state, (who, job))
+    if job_lock is None:
         return
-    worker = require_worker(ctx.state, who, found.role)
-    total = found.amount + (RESERVED.get(ctx.state, (who, job)) or 0)
+    worker = require_worker(ctx.state, who, job_lock.role)
+    total = job_lock.amount + (RESERVED.get(ctx.state, (who, job)) or 0)
     LOCKS.delete(ctx.state, (who, job))
     RESERVED.delete(ctx.state, (who, job))
     GAS.delete(ctx.state, (who, job))
-    left = tuple(other for other in worker.jobs if other != job)
-    done = worker.completed + int(completed)
-    put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
-    ctx.deposit(BondUnlocked(account=who, role=found.role, job=job, amount=total))
-    _pay_tab(ctx, who, found.role, job, total)
+    other_jobs = tuple(other for other in worker.jobs if other != job)
+    completed_jobs = worker.completed + int(completed)
+    put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=other_jobs, completed=completed_jobs))
+    ctx.deposit(BondUnlocked(account=who, role=job_lock.role, job=job, amount=total))
+    _pay_tab(ctx, who, job_lock.role, job, total)
 
 
 def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequence[tuple[bytes, int]] = ()) -> int:
@@ -301,13 +301,13 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
 
     :param beneficiaries: (account, amount), paid in this order as far as the slash reaches. The treasury gets the rest.
     """
-    found = LOCKS.get(ctx.state, (who, job))
-    taken = min(amount, found.amount) if found else 0
-    if found is None or taken == 0:
+    job_lock = LOCKS.get(ctx.state, (who, job))
+    taken = min(amount, job_lock.amount) if job_lock else 0
+    if job_lock is None or taken == 0:
         return 0
-    worker = require_worker(ctx.state, who, found.role)
-    ctx.consume(change_weight(ctx.state, found.role, joins_or_leaves=taken == worker.bond))
-    LOCKS.put(ctx.state, (who, job), Lock(role=found.role, amount=found.amount - taken))
+    worker = require_worker(ctx.state, who, job_lock.role)
+    ctx.consume(change_weight(ctx.state, job_lock.role, joins_or_leaves=taken == worker.bond))
+    LOCKS.put(ctx.state, (who, job), Lock(role=job_lock.role, amount=job_lock.amount - taken))
     changed = replace(
         worker,
         bond=worker.bond - taken,
@@ -316,14 +316,14 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
         slashed=min(worker.slashed + taken, balances.MAX_ISSUANCE),  # a lifetime total must not overflow
     )
     put_worker(ctx.state, changed)
-    left = taken
-    reason = bond_reason(found.role)
+    remaining = taken
+    reason = bond_reason(job_lock.role)
     for account, wanted in beneficiaries:
-        share = min(wanted, left)
+        share = min(wanted, remaining)
         balances.move_held(ctx, who, reason, account, share)
-        left -= share
-    balances.move_held(ctx, who, reason, treasury.ACCOUNT, left)
-    ctx.deposit(Slashed(account=who, role=found.role, job=job, amount=taken, to_treasury=left))
+        remaining -= share
+    balances.move_held(ctx, who, reason, treasury.ACCOUNT, remaining)
+    ctx.deposit(Slashed(account=who, role=job_lock.role, job=job, amount=taken, to_treasury=remaining))
     return taken
 
 
@@ -360,35 +360,39 @@ def commit_stakes(state: State) -> None:
 @PALLET.check
 def check(state: State) -> None:
     """Check that locks add up to each worker's locked amount, no bond is locked twice, and every bond is held."""
-    sums: dict[tuple[bytes, str], int] = {}
-    counts: dict[tuple[bytes, str], int] = {}
+    locked_sums: dict[tuple[bytes, str], int] = {}
+    job_counts: dict[tuple[bytes, str], int] = {}
     reserves = dict(RESERVED.items(state))
-    for (who, job), found in LOCKS.items(state):
-        key = (who, found.role)
-        total = found.amount + reserves.pop((who, job), 0)
-        sums[key] = sums.get(key, 0) + total
-        counts[key] = counts.get(key, 0) + 1
+    for (who, job), job_lock in LOCKS.items(state):
+        key = (who, job_lock.role)
+        total = job_lock.amount + reserves.pop((who, job), 0)
+        locked_sums[key] = locked_sums.get(key, 0) + total
+        job_counts[key] = job_counts.get(key, 0) + 1
     if reserves:
         raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
     if any(not LOCKS.contains(state, job) for job in GAS.keys(state)):
         raise InvariantBroken("the gas of a job is kept that locks nothing")
     if any(not LOCKS.contains(state, job) for job in TABS.keys(state)):
         raise InvariantBroken("a job that locks nothing has a tab")
-    everybody = dict(WORKERS.items(state))
+    all_workers = dict(WORKERS.items(state))
     rosters = {role: frozenset(roster(state, role)) for role in ROLES}
     for role in ROLES:
-        in_role = (worker for worker in everybody.values() if worker.role == role)
+        in_role = (worker for worker in all_workers.values() if worker.role == role)
         STAKES[role].check(state, ((worker.price, worker.account, _stake(worker)) for worker in in_role))
-    for key, worker in everybody.items():
-        waiting = sum(chunk.amount for chunk in UNBONDING.get(state, key) or ())
-        if worker.locked != sums.pop(key, 0) or len(worker.jobs) != counts.get(key, 0) or worker.locked > worker.bond:
+    for key, worker in all_workers.items():
+        unbonding = sum(chunk.amount for chunk in UNBONDING.get(state, key) or ())
+        if (
+            worker.locked != locked_sums.pop(key, 0)
+            or len(worker.jobs) != job_counts.get(key, 0)
+            or worker.locked > worker.bond
+        ):
             raise InvariantBroken(f"{worker} does not add up to its locks")
-        if balances.held(state, worker.account, bond_reason(worker.role)) != worker.bond + waiting:
-            raise InvariantBroken(f"the bond of {worker} with {waiting} unbonding is not what is held")
+        if balances.held(state, worker.account, bond_reason(worker.role)) != worker.bond + unbonding:
+            raise InvariantBroken(f"the bond of {worker} with {unbonding} unbonding is not what is held")
         if (worker.bond > 0) != (worker.account in rosters[worker.role]):
             raise InvariantBroken(f"{worker} is wrongly on or off the roster")
-    if sums:
-        raise InvariantBroken(f"locks of {len(sums)} workers that are not registered")
+    if locked_sums:
+        raise InvariantBroken(f"locks of {len(locked_sums)} workers that are not registered")
     for key in KNOWLEDGE.keys(state):
         if not WORKERS.contains(state, key):
             raise InvariantBroken(f"{key} is no worker, and the chain keeps what it knows")

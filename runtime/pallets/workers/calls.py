@@ -123,8 +123,8 @@ class Withdraw(Record):
 def weigh_place(state: State, args: Register | BondMore) -> int:
     """Return the weight of joining the roster and, in a full role, of finding a worker to evict."""
     is_full = roster_size(state, args.role) >= parameters(state).maximum_workers
-    looking = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
-    return roster_weight(state, args.role) + looking
+    eviction = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
+    return roster_weight(state, args.role) + eviction
 
 
 @PALLET.call(weight=CALLS["workers.register"], load=weigh_place)
@@ -133,15 +133,15 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
     market = parameters(ctx.state)
     _require_role(args.role)
     _require_ask(market, args.price, args.capacity)
-    known = WORKERS.get(ctx.state, (origin, args.role))
-    if known is not None and known.bond > 0:
-        raise AlreadyRegistered(f"this account is a {args.role} with a bond of {known.bond} units")
+    existing = WORKERS.get(ctx.state, (origin, args.role))
+    if existing is not None and existing.bond > 0:
+        raise AlreadyRegistered(f"this account is a {args.role} with a bond of {existing.bond} units")
     if args.bond < market.minimum_bond:
         raise BondTooSmall(f"a bond of {args.bond} units; at least {market.minimum_bond} are needed")
-    _take_place(ctx, args.role, args.bond)
+    _evict_if_full(ctx, args.role, args.bond)
     balances.hold(ctx, origin, bond_reason(args.role), args.bond)
     # A worker that returns keeps its record of jobs and faults.
-    worker = known or Worker(
+    worker = existing or Worker(
         account=origin,
         role=args.role,
         price=0,
@@ -196,7 +196,7 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
     if bond < minimum:
         raise BondTooSmall(f"the bond would be {bond} units; at least {minimum} are needed")
     if worker.bond == 0:
-        _take_place(ctx, args.role, bond)
+        _evict_if_full(ctx, args.role, bond)
     balances.hold(ctx, origin, bond_reason(args.role), args.amount)
     put_worker(ctx.state, replace(worker, bond=bond, since=ctx.number))
     ctx.deposit(Bonded(account=origin, role=args.role, amount=args.amount, bond=bond))
@@ -231,16 +231,16 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
     if ready == 0:
         raise NothingToWithdraw(f"{len(chunks)} withdrawals are waiting, and none is due at block {ctx.clock}")
     balances.release(ctx, origin, bond_reason(args.role), ready)
-    left = tuple(chunk for chunk in chunks if chunk.release > ctx.clock)
-    if left:
-        UNBONDING.put(ctx.state, key, left)
+    waiting = tuple(chunk for chunk in chunks if chunk.release > ctx.clock)
+    if waiting:
+        UNBONDING.put(ctx.state, key, waiting)
     else:
         UNBONDING.delete(ctx.state, key)
-        _forget(ctx.state, *key)
+        _prune(ctx.state, *key)
     ctx.deposit(Withdrawn(account=origin, role=args.role, amount=ready))
 
 
-def _take_place(ctx: Context, role: str, bond: int) -> None:
+def _evict_if_full(ctx: Context, role: str, bond: int) -> None:
     """If a role is full, evict a worker to make room for a larger ``bond``. Raises `RosterFull`.
 
     Otherwise minimum bonds could keep everybody else out. It looks at `EVICTION_WINDOW` workers, which the parent's
@@ -261,10 +261,10 @@ def _take_place(ctx: Context, role: str, bond: int) -> None:
             f"has less than {bond} units: bond more, or try again"
         )
     free_spare(ctx, smallest.account, role, smallest.bond)
-    _forget(ctx.state, smallest.account, role)
+    _prune(ctx.state, smallest.account, role)
 
 
-def _forget(state: State, who: bytes, role: str) -> None:
+def _prune(state: State, who: bytes, role: str) -> None:
     """Delete a worker that has no bond, no jobs and nothing unbonding."""
     worker = WORKERS.get(state, (who, role))
     if worker is not None and not worker.bond and not worker.jobs and not UNBONDING.contains(state, (who, role)):

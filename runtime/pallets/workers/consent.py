@@ -98,8 +98,8 @@ def accepts(
         return terms.since <= before and stake <= terms.maximum_stake and (terms.private or not is_private)
     if not is_private:
         return True
-    known = KNOWLEDGE.get(state, (account, role))
-    return known is None or (takes_private(None, known.rules) and known.since <= before)
+    declaration = KNOWLEDGE.get(state, (account, role))
+    return declaration is None or (takes_private(None, declaration.rules) and declaration.since <= before)
 
 
 def takes_private(terms: Terms | None, rules: int) -> bool:
@@ -109,8 +109,8 @@ def takes_private(terms: Terms | None, rules: int) -> bool:
 
 def can_resume(state: State, account: bytes, role: str) -> bool:
     """Return whether a worker's release notices that its ask was paused, and resumes it."""
-    known = KNOWLEDGE.get(state, (account, role))
-    return known is not None and known.rules >= CONSENT_SINCE
+    declaration = KNOWLEDGE.get(state, (account, role))
+    return declaration is not None and declaration.rules >= CONSENT_SINCE
 
 
 def has_declared(state: State, account: bytes, role: str, since: int) -> bool:

@@ -37,8 +37,8 @@ class Choice(Record):
 
 def rank_asks(asks: Sequence[Ask], limit: int, randomness: bytes) -> list[Ask]:
     """Return asks at or under the limit, cheapest first. Ties fall by the random string, so no address is better."""
-    able = [ask for ask in asks if ask.price <= limit and ask.stake > 0]
-    return sorted(able, key=lambda ask: (ask.price, hash_tagged(b"solvent:tie", randomness + ask.account)))
+    affordable = [ask for ask in asks if ask.price <= limit and ask.stake > 0]
+    return sorted(affordable, key=lambda ask: (ask.price, hash_tagged(b"solvent:tie", randomness + ask.account)))
 
 
 def choose_solver(asks: Sequence[Ask], limit: int, randomness: bytes) -> Choice | None:
