@@ -70,8 +70,3 @@ def save_figure(figure: Any, path: Path) -> None:
     text = written.getvalue().replace(INK, "var(--ink)").replace(FAINT, "var(--faint)")
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text.replace("<defs>", f"{THEMES}\n <defs>", 1), encoding="utf-8")
-
-
-# The names in releases up to 0.4.0.
-open_picture = open_figure
-save_picture = save_figure

@@ -510,14 +510,3 @@ def _add_benchmarks_without_options() -> None:
 
 
 _add_benchmarks_without_options()
-
-
-def __getattr__(name: str) -> click.Command:
-    """Return a command of `WITHOUT_OPTIONS`, each of which was a function in releases up to 0.4.0."""
-    if name not in WITHOUT_OPTIONS:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return command.commands[name]
-
-
-card = gpu
-"""The name in releases up to 0.4.0."""

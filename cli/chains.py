@@ -16,7 +16,6 @@ from solvent.chain.storage.store import Store
 from solvent.cli.output import fail
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.machine.directories import expand_home
-from solvent.moved import forward
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.node.keystore import write_private
 from solvent.node.networks import CHAINS, LATEST, compute_genesis_hash, local_genesis, read_bootnodes, upgraded_genesis
@@ -26,8 +25,6 @@ from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
 from solvent.runtime.pallets import system
 from solvent.text_files import read_text_file
-
-__getattr__ = forward(__name__)
 
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
@@ -165,8 +162,3 @@ def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
         raise WrongGenesis(
             f"{ledger.store.database.path} holds another chain, with genesis 0x{ledger.genesis_hash.hex()[:16]}..."
         )
-
-
-# The names in releases up to 0.4.0.
-miss_chain = fail_without_chain
-tell_of_defect = log_runtime_defect

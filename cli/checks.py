@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.cli.output import Styled, print_json, say
-from solvent.machine.sizes import measure_size
 from solvent.runtime.errors import SolventError
 
 
@@ -75,11 +74,3 @@ def print_checks(checks: Iterable[Check], command: str, as_json: bool) -> None:
         say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:
         sys.exit(1)
-
-
-size_of = measure_size
-"""The name in releases up to 0.4.0."""
-
-
-tell = print_checks
-"""The name in releases up to 0.4.0."""

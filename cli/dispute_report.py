@@ -9,7 +9,6 @@ from typing import Any
 
 from solvent.cli.output import Line, Printer, Styled
 from solvent.client import Client
-from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.records import Evidence, Verdict
 from solvent.runtime.pallets import disputes, proofs
@@ -17,8 +16,6 @@ from solvent.runtime.pallets.disputes import Dispute, LoggedMove
 from solvent.runtime.pallets.tasks import Payment
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.types import Kind
-
-__getattr__ = forward(__name__)
 
 Names = Mapping[bytes, str]
 """Account to a name that people know it by, where it has one."""
@@ -160,9 +157,6 @@ def as_number(bits: str, opcode: str = "", place: int | None = None) -> str:
     except (ValueError, OverflowError):
         return ""
     return f"{number:.{17 if kind == Kind.F64 else 9}g}" if isinstance(number, float) else str(number)
-
-
-as_float = as_number  # the released name
 
 
 def show_moves(printer: Printer, record: DisputeRecord, names: Names) -> None:

@@ -14,9 +14,6 @@ import click
 
 from solvent.cli.commands import RenamedOption
 from solvent.machine.sizes import InvalidSize, parse_size
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 """An option or argument of click, or several of them."""

@@ -23,14 +23,11 @@ from rich.text import Text
 
 from solvent.amounts import format_amount as format_amount
 from solvent.amounts import show_amount as show_amount
-from solvent.moved import forward
 from solvent.outcomes import describe_failure as describe_failure
 from solvent.runtime.crypto import derive_seed, from_ss58, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN
 from solvent.terminal import printable, printable_document, printable_json, printable_message
-
-__getattr__ = forward(__name__)
 
 T = TypeVar("T")
 MARGIN_WIDTH = 10
@@ -68,7 +65,7 @@ class Printer:
 
     @classmethod
     def on(cls, console: Console) -> Printer:
-        """Return a printer that writes to one of rich's consoles, which releases up to 0.4.0 took in its place."""
+        """Return a printer that writes to one of rich's consoles."""
         printer = cls()
         printer._console = console
         return printer

@@ -19,10 +19,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import FrameType, TracebackType
 
-from solvent.moved import forward
 from solvent.runtime.errors import SolventError
-
-__getattr__ = forward(__name__)
 
 ROOT = Path(__file__).parents[2]
 """What holds `solvent`: the checkout, or site-packages."""
@@ -195,7 +192,3 @@ class ChildProcesses:
         for name in names:
             self.children.pop(name).stop(max(ends - time.monotonic(), 0.0))
         self.stop(NODE)
-
-
-Family = ChildProcesses
-"""The name in releases up to 0.4.0."""

@@ -40,8 +40,3 @@ def confirm(question: str, instead: str) -> bool:
     """Ask a yes/no question. Raises `CannotPrompt` with the advice ``instead``."""
     with _answered_or(instead):
         return click.confirm(printable(question))
-
-
-# The names in releases up to 0.4.0.
-Unanswered = CannotPrompt
-ask_unseen = prompt_hidden

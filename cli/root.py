@@ -186,11 +186,3 @@ def run() -> None:
         if advice is None:
             raise
         sys.exit(f"Error: this command {advice} (Missing module: {error.name}.)")
-
-
-Families = LazyGroup
-"""The name in releases up to 0.4.0."""
-
-
-FAMILIES = COMMANDS
-"""The name in releases up to 0.4.0."""

@@ -46,7 +46,3 @@ def list_allowed(option_values: Sequence[str]) -> tuple[str, ...]:
 def take_url_policy(options: dict[str, Any]) -> Reach:
     """Remove the URL options from ``options`` and return them as a policy."""
     return Reach(list_allowed(options.pop("allow_url")), options.pop("ipfs_gateway"), options.pop("s3_endpoint"))
-
-
-take_reach = take_url_policy
-"""The name in releases up to 0.4.0."""

@@ -139,7 +139,3 @@ class NodeConfig:
     @property
     def blob_path(self) -> Path:
         return self.base_path / "blobs"
-
-
-LEAST_WINDOW = MIN_WINDOW
-"""The name in releases up to 0.4.0."""

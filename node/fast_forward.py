@@ -63,7 +63,3 @@ def _awaits_draw(state: State, task_id: bytes) -> bool:
     if task.status != AUDITING or board is None:
         return False
     return bool(board.audits) and all(audit.status in (ACCEPTED, SEALED) for audit in board.audits)
-
-
-can_hurry = can_fast_forward
-"""The name in releases up to 0.4.0."""

@@ -123,7 +123,3 @@ class Faucet:
         pending = node.pool.next_nonce(self.account, nonce) - nonce
         if balances.free(state, self.account) < (pending + 1) * self.amount + FEE_RESERVE:
             raise FaucetError(f"the faucet is empty; its operator can refill {to_ss58(self.account)}")
-
-
-MOST_GRANTS = MAX_GRANTS
-"""The name in releases up to 0.4.0."""

@@ -104,8 +104,3 @@ async def _listen(host: SocketHost, result: ProbeResult, drift: ClockDriftDetect
                     result.clock = drift.describe()
                 host.answer(event, Verdict.IGNORE)
         nursery.cancel_scope.cancel()
-
-
-# The names in releases up to 0.4.0.
-Heard = ProbeResult
-visit = probe_network

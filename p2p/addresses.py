@@ -330,8 +330,3 @@ class AddressBook:
                 entry = self._entries[parse_address(text).peer]
                 if not entry.answered:
                     entry.answered, entry.is_old = 1, True
-
-
-# The names in releases up to 0.4.0.
-MOST_FAILURES = MAX_FAILURES
-reach_of = address_scope

@@ -79,8 +79,3 @@ class ConnectionSlots:
     def _evict(self, place: ConnectionSlot) -> None:
         self._places.remove(place)
         place.scope.cancel()
-
-
-# The names in releases up to 0.4.0.
-Place = ConnectionSlot
-Places = ConnectionSlots

@@ -69,7 +69,3 @@ async def ask_whether_reached(host: Host, peer: PeerId, port: int) -> bool:
     """Return whether a peer can reach this machine at ``port``. Raises `NetworkError` if it does not respond."""
     answer = await host.request(peer, PROTOCOL, encode(port), limit=8, timeout=2 * DIAL_SECONDS)
     return answer == encode(True)
-
-
-greets = is_libp2p_node
-"""The name in releases up to 0.4.0."""

@@ -60,7 +60,3 @@ class PeerExchange:
             self._host.report(peer, _MALFORMED_POINTS, f"not a list of addresses: {error}")
             raise NetworkError(f"not a list of addresses: {error}") from None
         self._book.learn_from(self._host.address_of(peer) or "127.0.0.1", addresses)
-
-
-MOST_ADDRESSES = MAX_ADDRESSES
-"""The name in releases up to 0.4.0."""

@@ -109,9 +109,3 @@ def first_error(error: Exception) -> Exception:
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     return error
-
-
-async def probe(address: Address) -> Address:
-    """Check an address as `reserve` does, but release its port at once. Kept for programs of releases up to 0.4.0."""
-    async with reserve(address) as reserved:
-        return reserved

@@ -91,7 +91,3 @@ async def is_alive(host: GuardedHost, peer: PeerId, question: bytes, limits: Lim
     except Exception as error:
         _log.debug("ping of %s: %r", peer, error)
     return False
-
-
-STRANGER_MILLISECONDS = OTHER_CHAIN_BAN_MILLISECONDS
-"""The name in releases up to 0.4.0."""

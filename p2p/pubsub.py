@@ -352,7 +352,3 @@ class GuardedPubsub(Pubsub):
             await super().handle_sending_messages(peer_id, stream, queue)
         except Exception as error:
             _log.debug("gossip to %s: %r", peer_id, error)
-
-
-Seen = SeenCache
-"""The name in releases up to 0.4.0."""

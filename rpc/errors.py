@@ -85,7 +85,3 @@ class RecordPruned(UnknownBlock):
 
     def __init__(self, what: str, where: str) -> None:
         super().__init__(f"{what} has ended and was pruned from the chain's state; {where}")
-
-
-Forgotten = RecordPruned
-"""The name in releases up to 0.4.0."""

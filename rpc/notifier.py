@@ -29,7 +29,3 @@ class Notifier:
         while self.count == heard:
             await self._event.wait()
         return self.count
-
-
-Bell = Notifier
-"""The name in releases up to 0.4.0."""

@@ -174,8 +174,3 @@ def _parse_subscription(value: Any) -> str:
 
 
 SUBSCRIPTION = ParamType("subscription", {"type": "string", "maxLength": 64}, _parse_subscription)
-
-
-# The names in releases up to 0.4.0.
-Kind = ParamType
-WrongKind = WrongParamType

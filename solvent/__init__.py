@@ -8,8 +8,7 @@ signs and submits extrinsics, transfers blobs and verifies storage proofs.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from solvent import moved
-from solvent.compat import keywords as _keywords
+from solvent.compat import importer as _importer
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
@@ -48,14 +47,12 @@ _MODULES = {
     "development": ("dev",),
 }
 
-moved.install()
-_keywords.install()
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:
         """Import an exported name on first use, so that a node, which imports this package, never loads PyTorch."""
-        if name == "client" or f"solvent.{name}" in moved.SINCE_0_4:
+        if name in ("client", "moved"):
             return import_module(f"solvent.{name}")
         for module, names in _MODULES.items():
             if name in names:
@@ -65,3 +62,6 @@ if not TYPE_CHECKING:
     def __dir__() -> list[str]:
         """List the lazily imported names too, for tab completion."""
         return sorted({*globals(), *__all__})
+
+
+_importer.install()  # last, since it extends `__getattr__`

@@ -808,8 +808,3 @@ def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) ->
 
 def _hex(data: bytes) -> str:
     return "0x" + data.hex()
-
-
-# The names in releases up to 0.4.0.
-MOST_SENT = MAX_KEPT_EXTRINSICS
-MOST_ROOTS = MAX_ROOTS_PER_CALL

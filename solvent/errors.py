@@ -180,7 +180,3 @@ def rpc_error(error: Any) -> ClientError:
     is_limited = code == RATE_LIMITED and "dry runs" not in message  # these have their own limit, and are skipped
     kind = SubmissionRefused if code in SUBMISSION_CODES else RateLimited if is_limited else RpcFailed
     return kind(code, message, error.get("data"))
-
-
-TooPoor = InsufficientBalance
-"""The name of `InsufficientBalance` in releases up to 0.4.0."""

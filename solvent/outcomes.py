@@ -140,7 +140,3 @@ def decode_proof(answer: Any) -> Proof:
         case {"proof": [encoded]}:
             return decode_answer(encoded, Proof)
     raise BadAnswer(f"expected one storage proof from the node, got {str(answer)[:80]!r}")
-
-
-foresee_failure = dry_run_error
-"""The name in releases up to 0.4.0."""

@@ -23,11 +23,13 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
+SHIMS = ROOT / "solvent" / "compat" / "shims"
+"""Code for old programs. It is a layer above all packages: it may import anything, and nothing imports it."""
+
 SHARED = (
     "solvent.amounts",
     "solvent.formats.evaluation_format",
     "solvent.formats.state_files",
-    "solvent.moved",
     "solvent.terminal",
     "solvent.text_files",
 )
@@ -85,7 +87,7 @@ HOMES: dict[str, set[str]] = {
     "wsproto": {"solvent"},
     "mnemonic": {"solvent/keys.py"},
     "click": {"cli"},
-    "rich": {"cli/output.py", "cli/released.py"},
+    "rich": {"cli/output.py"},
 }
 """Third-party library -> the only files or folders that may import it."""
 
@@ -136,7 +138,7 @@ RUNTIME_MODULES = {
 
 @cache
 def sources(package: str) -> list[tuple[str, ast.Module]]:
-    files = sorted((ROOT / package).rglob("*.py"))
+    files = sorted(path for path in (ROOT / package).rglob("*.py") if path.parent != SHIMS)
     return [(path.relative_to(ROOT).as_posix(), ast.parse(path.read_text(encoding="utf-8"))) for path in files]
 
 
@@ -351,7 +353,7 @@ def test_nothing_probes_for_an_unused_port() -> None:
     for package in (*ARROWS, "bench", "tests"):
         for path in sorted((ROOT / package).rglob("*.py")):
             text = path.read_text(encoding="utf-8")
-            if path == ROOT / "cli" / "released.py":  # the probes that programs of release 0.4.0 may import
+            if path == SHIMS / "cli.py":  # the probes that programs of release 0.4.0 may import
                 continue
             if "getsockname" in text:  # parsing every file would take seconds
                 probes = filter(is_port_probe, ast.walk(ast.parse(text)))
@@ -359,10 +361,12 @@ def test_nothing_probes_for_an_unused_port() -> None:
     assert not wrong, "give the server port 0, or use solvent.cli.ports.reserve_port:\n" + "\n".join(wrong)
 
 
-def test_no_command_uses_the_released_console_or_port_probes() -> None:
+def test_only_the_entry_points_import_compat_and_nothing_imports_a_shim() -> None:
     files = (file for package in (*ARROWS, "bench") for file in sources(package))
-    users = [path for path, tree in files for _, name in imported_names(tree) if name.startswith("cli.released")]
-    assert not users
+    imports = [(path, name) for path, tree in files for _, name in imported_names(tree)]
+    users = {path for path, name in imports if name.startswith(("solvent.compat", "solvent.moved"))}
+    assert users == {"solvent/__init__.py", "solvent/moved.py", "solvent/compat/importer.py"}
+    assert not [path for path, name in imports if name.startswith("solvent.compat.shims")]
 
 
 def test_a_node_never_loads_torch_or_numpy() -> None:

@@ -1,22 +1,17 @@
-"""Old names still import where nothing else answers to them, and Solvent itself uses none of them."""
+"""The module paths and public names of every release still import, unless a module of the user has that path."""
 
 from __future__ import annotations
 
-import ast
 import os
-import re
 import subprocess
 import sys
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 
-from solvent.moved import SINCE_0_2, SINCE_0_4
 from tests.compat.released_names import DELETED, NEED_DASK, NEED_TRANSFORMERS, list_lost_names
 
 ROOT = Path(__file__).resolve().parent.parent
-FOLDERS = {link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()}
 START = (ROOT / "deploy" / "solvent.pth").read_text(encoding="utf-8")
 RELEASED = ROOT / "tests" / "compat" / "data" / "0.1.0" / "modules.txt"
 """Every module of that release, but its examples: py-libp2p installs a package of that name."""
@@ -34,7 +29,6 @@ for old in Path({str(RELEASED)!r}).read_text().split():
 from ml import capture
 assert capture.capture_task
 """
-RUN_BY_THE_FIRST_RELEASE = ROOT / "tests" / "compat" / "released_node.py"
 
 
 @pytest.fixture
@@ -59,30 +53,8 @@ def test_every_old_name_leads_to_its_module(elsewhere: Path) -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("version", ["0.2.0", "0.4.0"])
-def test_modules_of_a_release_have_all_their_names(version: str) -> None:
-    assert not list_lost_names(version, without=NEED_TRANSFORMERS + NEED_DASK)
-
-
-@pytest.mark.extended
-def test_every_forwarded_module_imports() -> None:
-    needs_transformers = (*NEED_TRANSFORMERS, "solvent.ml.capture.frontends.trainers.libraries.hugging_face")
-    assert all(import_module(old) for old in SINCE_0_2 if old not in needs_transformers)
-    assert import_module("solvent.ml.capture.tracing") is import_module("solvent.ml.capture.trace.tracer")
-
-
-@pytest.mark.extended
-def test_a_module_of_0_4_0_is_the_same_module_under_its_old_name() -> None:
-    for old, new in SINCE_0_4.items():
-        if old in NEED_TRANSFORMERS:  # tests/finetuning imports it
-            continue
-        old_module = import_module(old)
-        new_module = import_module(new)
-        if hasattr(old_module, "__path__"):  # it has become a package
-            names = [name for name in vars(new_module) if not name.startswith("_")]
-            assert all(hasattr(old_module, name) for name in names), old
-        else:
-            assert old_module is new_module, old
+def test_released_modules_import_with_their_public_names() -> None:
+    assert not list_lost_names(without=NEED_TRANSFORMERS + NEED_DASK), "add a row to solvent/compat/names.txt"
 
 
 @pytest.mark.extended
@@ -113,21 +85,3 @@ def test_in_a_checkout_an_old_name_gives_no_second_copy() -> None:
         ROOT, "import runtime.codec, ml.artifacts, solvent.runtime.codec; assert runtime.codec is solvent.runtime.codec"
     )
     assert done.returncode == 0, done.stderr
-
-
-@pytest.mark.extended
-def test_nothing_here_imports_an_old_name() -> None:
-    # Parsing every file would take ten seconds.
-    may_import = re.compile(rf"\b(?:from|import)\s+(?:[\w. ]+,\s*)*(?:{'|'.join(FOLDERS)})\b")
-    wrong = []
-    for path in sorted({*ROOT.glob("[!.]*/**/*.py")} - {RUN_BY_THE_FIRST_RELEASE}):
-        text = path.read_text(encoding="utf-8")
-        if not may_import.search(text):
-            continue
-        for node in ast.walk(ast.parse(text)):
-            names = [one.name for one in node.names] if isinstance(node, ast.Import) else []
-            names += [node.module or ""] if isinstance(node, ast.ImportFrom) else []
-            wrong += [
-                f"{path.relative_to(ROOT)}:{node.lineno} {name}" for name in names if name.split(".")[0] in FOLDERS
-            ]
-    assert not wrong, "\n".join(wrong)

@@ -248,7 +248,3 @@ def remarks(results: dict[str, object]) -> tuple[str, ...]:
         "Dispute latencies are in virtual time and exclude the players' computation. With instant blocks, a dispute "
         f"of {dispute['moves']:.0f} moves takes {dispute['seconds']:.1f} s.",
     )
-
-
-GOALS = {"overhead_exact": 0.20, "without_replays": 0.10, "waiting": 0.02}
-"""Unused; earlier releases have this name."""

@@ -390,7 +390,3 @@ def _report(counts: dict[str, Count], seconds: float) -> Report:
     table = Table(f"Kernels ({', '.join(INSTRUCTION_SETS)}) against the definition", columns, tuple(rows))
     remarks.append(f"Took {seconds:.0f} s. There are 4,294,967,296 float32 values in all.")
     return Report("exhaustive", figures, (table,), tuple(remarks))
-
-
-Journal = ChunkLog
-"""The name in releases up to 0.4.0."""

@@ -121,7 +121,3 @@ CASES = (
     *TOLERANT,
 )
 """Every strategy in `SENTENCES`, and a missed deadline at every stage."""
-
-
-FAMILY = ADVERSARIES
-"""The name in releases up to 0.4.0."""

@@ -364,10 +364,3 @@ def sum_up(pairs: Iterable[tuple[str, int]]) -> dict[str, int]:
     for name, amount in pairs:
         sums[name] = sums.get(name, 0) + amount
     return sums
-
-
-# The names in releases up to 0.4.0.
-TELLINGS = MAX_ATTEMPTS
-tell = play_once
-has_place = is_drawn
-Stage = SharedSetup

@@ -160,7 +160,3 @@ def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
         f"A task every {PERIOD} blocks; ended tasks are pruned after {RETENTION:,} blocks, a hundredth of a week.",
     )
     return Report("growth", figures, tuple(tables), remarks)
-
-
-LEAST_SHOWN = MIN_SHOWN_BYTES
-"""The name in releases up to 0.4.0."""

@@ -207,10 +207,3 @@ def make_workload(client: Any, submitter: bytes, whole: Bundle, fault: Fault, re
     run.patience = 0.0
     run.start(3 * run.quote.total)
     return run
-
-
-# The names in releases up to 0.4.0.
-Tale = Fault
-TALES = FAULTS
-Stage = ShardMarket
-InTurns = TurnTakingClient

@@ -104,8 +104,3 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     table = Table("two rounds of four shards", ("", ">merges", "model proven", "decided at", ">stake lost"), rows)
     figures = report.figures | {"tales": {title: ending._asdict() for title, ending in endings.items()}}
     return replace(report, figures=figures, tables=(*report.tables, table))
-
-
-# The names in releases up to 0.4.0.
-play_tales = play_faults
-Ending = FaultOutcome

@@ -55,7 +55,3 @@ class Cluster(Protocol):
 
     def mend(self, node: str) -> None:
         """Reconnect a node to the network."""
-
-
-Sight = ChainView
-"""The name in releases up to 0.4.0."""

@@ -24,10 +24,7 @@ from solvent.cli.node.testnet import arguments_of, write_network
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
-from solvent.moved import forward
 from solvent.runtime.genesis import canonical_json
-
-__getattr__ = forward(__name__)
 
 CLONE_NEWNET = 0x4000_0000
 SUBNET = "10.30.34"

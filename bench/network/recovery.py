@@ -233,8 +233,3 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
         "cluster": kind,
     }
     return Report("recovery", figures, (table,), remarks)
-
-
-# The names in releases up to 0.4.0.
-hurt = inject_fault
-suffer = measure_recovery

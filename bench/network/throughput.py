@@ -382,7 +382,3 @@ def _tables(measured: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
     )
     columns = ("node", ">idle CPU, %", ">idle MiB", ">loaded CPU, %", ">MiB", ">CPU us per transfer")
     return (Table("Four validators", ("", ">measured"), whole), Table("Each node", columns, nodes))
-
-
-GOAL_LAG = 2
-"""Unused; earlier releases have this name."""

@@ -244,7 +244,3 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
         Table(f"{figures['transfers']:,} transfers", ("", ">per second", ">CPU us each"), rates),
         Table("One imported transfer", ("", ">us"), parts),
     )
-
-
-TARGETS = {"cold_beside": 3_700, "warm": 6_000}
-"""Unused; earlier releases have this name."""

@@ -112,7 +112,3 @@ def recovered(samples: np.ndarray, guess: np.ndarray, similar: np.ndarray) -> fl
     """Return how much of the samples' deviation from their mean a guess recovers: 1 for all, 0 for nothing."""
     missed = ((samples - guess) ** 2).sum()
     return max(0.0, 1 - float(missed / ((samples - similar.mean(0)) ** 2).sum()))
-
-
-Seen = AttackerView
-"""The name in releases up to 0.4.0."""

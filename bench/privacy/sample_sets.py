@@ -95,8 +95,3 @@ def _patients() -> SampleSet:
 
 
 KINDS = {"digits": _digits, "fashion": _fashion, "patients": _patients}
-
-
-# The names in releases up to 0.4.0.
-Kind = SampleSet
-MOST = MAX_SAMPLES

@@ -84,7 +84,3 @@ def run(quick: bool, progress: Progress) -> Report:
     where = ", ".join(map(str, places))
     remark = f"{segments} segments of {INTERVAL} steps; leaps in segments {where}. Rank 1 is audited by every verifier."
     return Report("leaps", {"tasks": figures}, (Table("Rank of a leap by its size", columns, rows),), (remark,))
-
-
-Course = LeapTraining
-"""The name in releases up to 0.4.0."""

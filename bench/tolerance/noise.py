@@ -144,7 +144,3 @@ def run(quick: bool, progress: Progress) -> Report:
     title = "Median distance of noisy replays from the exact one, relative to the tolerance"
     remark = f"{len(seeds)} initialisations, {REPLAYS} noisy replays per segment. Called fit: two profiles each."
     return Report("noise", {"tasks": figures}, (Table(title, columns, tuple(rows)),), (remark,))
-
-
-Course = NoiseCase
-"""The name in releases up to 0.4.0."""

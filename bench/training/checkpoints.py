@@ -82,7 +82,3 @@ def tabulate(size: int, parts: dict[str, Spent]) -> Table:
     )
     columns = ("part", "training", ">seconds", ">CPU seconds", ">GB/s")
     return Table(f"A checkpoint of GPT-2 small with Adam, {size / 1e9:.2f} GB", columns, rows)
-
-
-TOLD = TIMED_PARTS
-"""The name in releases up to 0.4.0."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.bench.process_usage import cpu_seconds as cpu_seconds  # was here in releases up to 0.4.0
 from solvent.bench.training.disputes import SHAPES, count_model, play_model
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.moves import Reveal, Select

@@ -140,7 +140,3 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         tuple(adapters),
     )
     return Report("states", figures, (table, frozen, tabulate(whole, parts)))
-
-
-Way = TransferCost
-"""The name in releases up to 0.4.0."""

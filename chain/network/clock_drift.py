@@ -76,7 +76,3 @@ class ClockDriftDetector:
             return ""
         where = "ahead of" if offset > 0 else "behind"
         return f"this machine's clock is {abs(offset):.0f} seconds {where} its peers' clocks; synchronize it with NTP"
-
-
-ClockWatch = ClockDriftDetector
-"""The name in releases up to 0.4.0."""

@@ -89,11 +89,3 @@ class StatusPoller:
         if peer in self._due:
             self._sync.on_status(peer, status, now)
         return []
-
-
-Statuses = StatusPoller
-"""The name in releases up to 0.4.0."""
-
-
-MOST_SILENCES = MAX_UNANSWERED
-"""The name in releases up to 0.4.0."""

@@ -190,7 +190,3 @@ def answer_state(ledger: Ledger, request: StateRequest) -> StateResponse | None:
         complete, end = True, last
     proof = prove_range(state.get_node, first, end)
     return StateResponse(tuple(entries), proof.items, complete)
-
-
-Catcher = CatchUpProvider
-"""The name in releases up to 0.4.0."""

@@ -150,9 +150,3 @@ def name_of_entry(key: bytes) -> str:
 def _call_of(raw: bytes) -> str:
     call = decode_extrinsic(raw).call
     return f"{call.pallet}.{call.name}"
-
-
-# The names in releases up to 0.4.0.
-BlockTrial = BlockDryRun
-NoNewerRules = NoNewerRuntime
-name_of_end = describe_result

@@ -86,7 +86,3 @@ def revert(ledger: Ledger, count: int) -> tuple[int, Batch]:
         )
     above = [hash_ for hash_, entry in ledger.store.journal() if entry.block.header.number > target]
     return target, {JOURNAL + hash_: None for hash_ in above}
-
-
-IsFinal = AlreadyFinalized
-"""The name in releases up to 0.4.0."""

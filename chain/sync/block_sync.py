@@ -413,7 +413,3 @@ def read_blocks(
     if not linked or not is_what_was_asked(blocks):
         return (), Punish(peer, UNLINKED_POINTS, "blocks that were not requested, or are not consecutive")
     return blocks, None
-
-
-Wanted = MissingBlock
-"""The name in releases up to 0.4.0."""

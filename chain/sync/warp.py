@@ -371,7 +371,3 @@ class Warp:
             return
         if header.number >= self._anchor[0] and (header.number, hash_) != self._anchor:
             raise InvalidJustification(f"block {header.number} does not descend from the checkpoint")
-
-
-LEAST_GAP = MIN_GAP
-"""The name in releases up to 0.4.0."""

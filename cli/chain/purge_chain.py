@@ -143,15 +143,3 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
     finally:
         locks.close()
     say("Deleted.")
-
-
-size_of = measure_size
-"""The name in releases up to 0.4.0."""
-
-
-rescue_memory = rescue_signing_history
-"""The name in releases up to 0.4.0."""
-
-
-STAYS = ("keystore", "network", "account", "password")
-"""What releases up to 0.5.0 named as kept."""

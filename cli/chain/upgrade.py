@@ -173,8 +173,3 @@ def show_dry_run(trial: dict[str, Any], as_json: bool) -> None:
 
 def _list(entries: dict[str, int]) -> str:
     return ", ".join(f"{name} ({count})" for name, count in entries.items()) or "nothing"
-
-
-# The names in releases up to 0.4.0.
-try_rules = dry_run_upgrade
-show_trial = show_dry_run

@@ -100,11 +100,3 @@ def _wait_for(client: Client, hash_: str, number: int) -> int:
         f"the faucet's transfer {hash_} was not finalized within {WAIT_SECONDS:.0f} seconds; check that the node at "
         f"{client.url} is in sync"
     )
-
-
-NoTokens = FaucetFailed
-"""The name in releases up to 0.4.0."""
-
-
-MOST_REFERRALS = MAX_REFERRALS
-"""The name in releases up to 0.4.0."""

@@ -209,8 +209,3 @@ def unlock(sending: Sending) -> None:
     """Release expired voting locks."""
     sending.send("democracy", democracy.Unlock(), "the request to release expired locks")
     print_after_call(sending)
-
-
-# The names in releases up to 0.4.0.
-back = second
-take_back = remove_vote

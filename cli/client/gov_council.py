@@ -87,10 +87,3 @@ def vote_motion(sending: Sending, number: int, answer: str) -> None:
 
 
 COMMANDS = (council, submit_candidacy, renounce_candidacy, vote_council, vote_motion)
-
-
-# The names in releases up to 0.4.0.
-stand = submit_candidacy
-retire = renounce_candidacy
-elect = vote_council
-speak = vote_motion

@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 from solvent.cli.client.tx import Sending
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.client import Client, Outcome
-from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.council import Move, Speak
 from solvent.runtime.pallets.council.storage import MotionEnded, Moved
@@ -16,8 +15,6 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan
 from solvent.runtime.pallets.democracy.threshold import PERIODS
 from solvent.runtime.pallets.governance import FIGURES
 from solvent.runtime.pallets.governance.locks import CANDIDACY
-
-__getattr__ = forward(__name__)
 
 E = TypeVar("E")
 SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
@@ -184,11 +181,3 @@ def print_voter(client: Client, voter: dict[str, Any]) -> None:
         if count := proposal["backers"].count(voter["account"]):
             deposit = format_amount(count * int(proposal["deposit"]))
             say(f"  {deposit} deposited for proposal {proposal['number']}: returned when its referendum starts")
-
-
-# The names in releases up to 0.4.0.
-tell_referendum = print_referendum
-tell_proposal = print_proposal
-tell_motion = print_motion
-tell_voter = print_voter
-tell_after = print_after_call

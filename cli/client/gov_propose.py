@@ -197,9 +197,3 @@ def upgrade(sending: Sending, way: Route, height: int, version: int) -> None:
 def cancel(sending: Sending, way: Route, number: int) -> None:
     """Propose to cancel referendum NUMBER."""
     submit_proposal(sending, way, democracy.CancelReferendum(number))
-
-
-# The names in releases up to 0.4.0.
-rules = upgrade
-Way = Route
-bring = submit_proposal

@@ -104,7 +104,3 @@ def reject(sending: Sending, number: int) -> None:
 
 
 COMMANDS = (treasury, request_payment, withdraw, approve, reject)
-
-
-ask = request_payment
-"""The name in releases up to 0.4.0."""

@@ -152,9 +152,3 @@ def show(group: str | None, url: str, as_json: bool) -> None:
             ("account", ""),
             [*((who, "member") for who in entry["members"]), *((who, "asks to join") for who in entry["asking"])],
         )
-
-
-# The names in releases up to 0.4.0.
-ask = join
-admit = add
-disband = delete

@@ -370,7 +370,3 @@ def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | No
     else:
         say(f"{to_ss58(account)}  free {format_amount(funds.free)}  held {format_amount(funds.held)}")
         say(f"proved at finalized block {head.number} 0x{at.hex()} of the network 0x{light.genesis_hash.hex()}")
-
-
-tell = call_or_print_json
-"""The name in releases up to 0.4.0."""

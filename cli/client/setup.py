@@ -233,7 +233,3 @@ def validator(key: Path | None, suri: str | None, url: str, as_json: bool, stake
         if setup.account not in client.read(staking.CANDIDATES):
             setup.send("staking", staking.Validate(), "Became a candidate for the next election.")
         setup.finish(as_json, f"solvent validator status {address}")
-
-
-Setup = AccountSetup
-"""The name in releases up to 0.4.0."""

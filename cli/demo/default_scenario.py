@@ -192,10 +192,3 @@ def finish(
     if not any(payment.role == workers.VERIFIER for payment in task.payments):
         raise ScenarioFailed("the verifier was not paid", demo.family.children["verifier"])
     return FinishedTask(task_id, task, accuracy, path, board)
-
-
-# The names in releases up to 0.4.0.
-Act = FinishedTask
-honest_act = follow_honest_task
-cheated_act = run_cheated_task
-MOST_AUDITED = MAX_AUDITED

@@ -11,13 +11,10 @@ from pathlib import Path
 from solvent.cli.output import Printer
 from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, ChildProcesses
 from solvent.client import Client
-from solvent.moved import forward
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import treasury, workers
 from solvent.runtime.pallets.workers import Worker
-
-__getattr__ = forward(__name__)
 
 SUBMITTER, SOLVER, CHEAT, PARTNER = "//Submitter", "//Solver", "//Eve", "//Dave"
 VERIFIER, WHISTLEBLOWER = "//Verifier", "//Whistleblower"
@@ -114,7 +111,3 @@ def _answers(client: Client) -> bool:
 def worker_record(client: Client, suri: str, role: str) -> Worker | None:
     worker: Worker | None = client.read(workers.WORKERS, (account(suri), role))
     return worker
-
-
-StoryFailed = ScenarioFailed
-"""The name in releases up to 0.4.0."""

@@ -219,8 +219,3 @@ def see_fees_fall(demo: GovernanceDemo, number: int, before: int) -> int:
     demo.until("the treasury has paid the rest", lambda: demo.payment()["status"] == "paid")
     demo.say(f"Dave has received all {show_amount(int(demo.payment()['paid']))}.")
     return after
-
-
-# The names in releases up to 0.4.0.
-Forum = GovernanceDemo
-tell = run_steps

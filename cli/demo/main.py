@@ -26,7 +26,6 @@ from solvent.cli.processes import INTERRUPTED, ROOT, ChildProcesses, interrupt
 from solvent.cli.task.fees import read_task_fees
 from solvent.cli.task.report import show_payments, task_document
 from solvent.client import Client
-from solvent.moved import forward
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.errors import SolventError
 
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
     from solvent.cli.demo.environment import DemoEnvironment
     from solvent.cli.demo.misbehaviour_scenarios import Actor
 
-__getattr__ = forward(__name__)
 
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
 BATCH_SIZE = 128
@@ -369,15 +367,3 @@ def build_document(
         "whistleblower": [finding for finished in finished_tasks for finding in findings(demo, finished.name)],
         "chain": read_chain(client),
     }
-
-
-NoOutput = OutputNotWritable
-"""The name in releases up to 0.4.0."""
-
-
-# The names in releases up to 0.4.0.
-workplace = open_demo_folder
-tell_cheat = run_default_scenario
-tell_tale = run_misbehaviour_scenario
-tell_votes = run_governance_scenario
-show_act = show_finished_task

@@ -269,11 +269,3 @@ def is_taken(cast: Sequence[Actor], role: str, snapshot: Snapshot) -> bool:
     if role == workers.SOLVER:
         return snapshot.task.solver in first and snapshot.task.status != "assigned"
     return snapshot.board is not None and any(audit.verifier in first for audit in snapshot.board.audits)
-
-
-# The names in releases up to 0.4.0.
-Tale = Scenario
-Chronicle = TimelineNarrator
-TALES = SCENARIOS
-tell_field = format_field
-tell_range = format_range

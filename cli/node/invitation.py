@@ -24,7 +24,6 @@ from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
 from solvent.connection.endpoint import to_http_url
 from solvent.errors import ProxyFailed
-from solvent.moved import forward
 from solvent.node.config import has_one_author
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
 from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
@@ -32,8 +31,6 @@ from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import parse_genesis
 from solvent.text_files import read_text_file
-
-__getattr__ = forward(__name__)
 
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0

@@ -170,7 +170,3 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
         yield Check("port", f"peers cannot reach port {port}", "open it in the firewall, and forward it in the router")
     else:
         yield Check("port", f"no peer could test whether port {port} is reachable", is_known=False)
-
-
-LEAST_DISK = MIN_DISK_BYTES
-"""The name in releases up to 0.4.0."""

@@ -15,7 +15,7 @@ from solvent.cli.task.report import offer_document, show_estimate, show_maximum
 from solvent.client import Client
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.engine.budget import estimate_fees
-from solvent.ml.submitter.inputs.private_tasks import find_chosen, find_lacking
+from solvent.ml.submitter.inputs.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.pricing.offer import make_offer
 
 
@@ -36,11 +36,13 @@ def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
         recompile = plan_recompile(file, steps, batch_size)
         bundle = match_base(client, request.start, compiled, recompile, compiled.folder)
         offer = make_offer(client, bundle, request)
-        allowlist = find_chosen(client, request.readers)
+        allowlist = resolve_allowlist(client, request.readers)
         fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)
         maximum = offer.estimate.escrow + fees
         if as_json:
             print_json(offer_document(offer, allowlist, maximum, request))
         else:
-            show_estimate(offer, allowlist, find_lacking(client, allowlist, offer.spec.verifiers), request)
+            show_estimate(
+                offer, allowlist, explain_allowlist_shortage(client, allowlist, offer.spec.verifiers), request
+            )
             show_maximum(maximum)

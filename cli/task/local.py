@@ -15,12 +15,9 @@ from solvent.cli.options import Devices, combine
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import BATCH_SIZE, STEPS
 from solvent.ml.submitter.inputs.task_files import open_task
-from solvent.moved import forward
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
-
-__getattr__ = forward(__name__)
 
 
 LOSSES = ("cross-entropy", "mse", "l1", "huber", "binary-cross-entropy")

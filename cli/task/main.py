@@ -23,9 +23,6 @@ from solvent.cli.task.tolerance import measure_tolerance
 from solvent.cli.task.train import train
 from solvent.cli.task.verify import verify
 from solvent.cli.task.watch import watch
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 LOCAL = (compile_file, run_program, measure_tolerance)
 SUBMITTING = (estimate, submit, train, sweep, evaluate, resume)

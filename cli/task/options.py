@@ -333,7 +333,3 @@ paying_options = combine(
     ),
     YES,
 )
-
-# The names in releases up to 0.4.0.
-OPTIONS = IRREGULAR_FLAGS
-NAMING = ARGUMENT_ERRORS

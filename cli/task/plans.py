@@ -15,7 +15,13 @@ from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
-from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
+from solvent.ml.submitter.inputs.private_tasks import (
+    Allowlist,
+    describe_readers,
+    explain_allowlist_shortage,
+    keeps_samples_local,
+    resolve_allowlist,
+)
 from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.pricing.costs import maximum_cost
 from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantees
@@ -36,15 +42,15 @@ def _find_course(run: Run) -> RoundSchedule | None:
     return run.builder.course if isinstance(run.builder, ShardBuilder) else None
 
 
-def show_readers(run: Run) -> Chosen | None:
+def show_readers(run: Run) -> Allowlist | None:
     """Print who can read a run's tasks, and return its allowlist if it is private."""
-    allowlist = find_chosen(run.client, run.request.readers, run.journal.account)
+    allowlist = resolve_allowlist(run.client, run.request.readers, run.journal.account)
     bundle = run.builder.bundle
-    is_local = stays_at_home(bundle)
+    is_local = keeps_samples_local(bundle)
     comparison_note = ""
     if is_local or uses_int8(check_bytes(bundle.record.train)):
         comparison_note = bundle.comparison_note
-    missing_workers = find_lacking(run.client, allowlist, run.request.verifiers)
+    missing_workers = explain_allowlist_shortage(run.client, allowlist, run.request.verifiers)
     for line in (missing_workers, comparison_note, describe_readers(allowlist, is_local)):
         if line:
             say(line)

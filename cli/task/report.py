@@ -10,14 +10,13 @@ from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, 
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml import training
 from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.inputs.private_tasks import Chosen, describe_readers, stays_at_home
-from solvent.ml.submitter.inputs.start_state import drawn_anew
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local
+from solvent.ml.submitter.inputs.start_state import list_random_weights
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
 from solvent.ml.training.precision.int8_programs import uses_int8
-from solvent.moved import forward
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.weights.start_weights import Weights
 
-__getattr__ = forward(__name__)
 
 AMOUNTS = (
     "gas",
@@ -147,7 +145,7 @@ def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
     last_step = spec.first_step + spec.steps
     part = f"steps {spec.first_step:,} to {last_step:,} of a schedule of {spec.scalar_rows:,}"
     if spec.base and spec.init_program:
-        drawn = ", ".join(drawn_anew(bundle)) or "none"
+        drawn = ", ".join(list_random_weights(bundle)) or "none"
         return f"Starts with the model of task 0x{spec.base.hex()}; initialized at random: {drawn}."
     if spec.base:
         return f"Continues task 0x{spec.base.hex()}: {part}."
@@ -187,7 +185,7 @@ def _get_noted_options(offer: Offer, request: Request) -> dict[str, Any]:
 
 
 def show_estimate(
-    offer: Offer, chosen: Chosen | None, lacking: str, request: Request = DEFAULT_REQUEST, is_brief: bool = False
+    offer: Offer, chosen: Allowlist | None, lacking: str, request: Request = DEFAULT_REQUEST, is_brief: bool = False
 ) -> None:
     """Print a task's fees and who can read it.
 
@@ -207,7 +205,7 @@ def show_estimate(
         if line:
             say(line)
     _print_fees(offer, is_private=bool(chosen))
-    say(describe_readers(chosen, stays_at_home(offer.bundle)))
+    say(describe_readers(chosen, keeps_samples_local(offer.bundle)))
     guarantees = [offer.guarantee]
     for line in summarize_guarantees(guarantees, FULL_ASSURANCE) if is_brief else describe_guarantees(guarantees):
         say(line)
@@ -300,7 +298,7 @@ def _assurance_document(guarantee: Guarantee) -> dict[str, Any]:
 
 
 def offer_document(
-    offer: Offer, chosen: Chosen | None, most: int, request: Request = DEFAULT_REQUEST
+    offer: Offer, chosen: Allowlist | None, most: int, request: Request = DEFAULT_REQUEST
 ) -> dict[str, Any]:
     """Return a task's fees and terms as JSON. ``most`` is its escrow plus the transaction fees of submitting it."""
     bundle, spec, estimate, needs = offer
@@ -340,9 +338,5 @@ def offer_document(
         **_get_noted_options(offer, request),
         "int8_saving": needs.int8_saving,
         "obstacle": needs.obstacle,
-        "readers": describe_readers(chosen, stays_at_home(bundle)),
+        "readers": describe_readers(chosen, keeps_samples_local(bundle)),
     }
-
-
-relative = relative_error
-"""The name in releases up to 0.4.0."""

@@ -21,7 +21,7 @@ from solvent.keys import account_of
 from solvent.ml.submitter.engine.cost_cap import quote_maximum
 from solvent.ml.submitter.engine.task_names import require_public_name
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.inputs.private_tasks import find_chosen, find_lacking
+from solvent.ml.submitter.inputs.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.run import SINGLE, Run
 
@@ -53,7 +53,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
-        allowlist = find_chosen(client, request.readers, account_of(seed))
+        allowlist = resolve_allowlist(client, request.readers, account_of(seed))
         sizes = options["steps"], options["batch_size"]
         create = partial(Run.create, seed, client, file, SINGLE, request, public_name, *sizes)
         run = cap.create_run(client, request, SINGLE, create, public_name)
@@ -62,7 +62,11 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         limit, covers_fees = cap.choose_limit(run, maximum)
         if not as_json:
             show_estimate(
-                offer, allowlist, find_lacking(client, allowlist, offer.spec.verifiers), request, is_brief=True
+                offer,
+                allowlist,
+                explain_allowlist_shortage(client, allowlist, offer.spec.verifiers),
+                request,
+                is_brief=True,
             )
             confirm_payment(maximum, limit, covers_fees, options["yes"])
         run.start(limit, covers_fees, public=public_name)

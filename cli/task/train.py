@@ -18,9 +18,6 @@ from solvent.cli.task.run_steps import follow_run, read_cap, require_writable, s
 from solvent.client import Client
 from solvent.ml.submitter.engine.continued_parts import create_in_parts
 from solvent.ml.submitter.plan import Parts, Rule, Single
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 
 @click.command(cls=Command, sections=SECTIONS)

@@ -18,13 +18,9 @@ from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.inputs.key_rotation import KeyWatch
-from solvent.moved import forward
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.proofs.storage import REPLACED, WINDOW
-
-__getattr__ = forward(__name__)
-
 
 WATCHING = "Demands the model if it is withheld, and rotates keys if a worker leaves the task's group."
 """What the submitter's secret adds to following a task."""

@@ -275,8 +275,3 @@ def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterat
         yield Check("speed", f"{summary}, {speed / gas_per_second:,.0f} times what deadlines assume")
     else:
         yield Check("speed", summary)
-
-
-# The names in releases up to 0.4.0.
-LEAST_DISK = MIN_DISK_BYTES
-LEAST_MEMORY = MIN_MEMORY_BYTES

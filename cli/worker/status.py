@@ -136,7 +136,3 @@ def print_status(document: dict[str, Any]) -> None:
             say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")
     print_processes(document["processes"])
     print_fines(document["fines"])
-
-
-read_standings = read_eligibilities
-"""The name in releases up to 0.4.0."""

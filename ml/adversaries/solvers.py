@@ -98,7 +98,3 @@ class UnsharedBlobs(Blobs):
 
     def get_blob(self, root: bytes, max_bytes: int = 0) -> bytes:
         raise BlobFailed(404, f"blob {root.hex()} is deliberately withheld")
-
-
-Nowhere = UnsharedBlobs
-"""The name in releases up to 0.4.0."""

@@ -9,9 +9,6 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 T = TypeVar("T")
 
 HONEST, SILENT, GARBLING = "honest", "silent", "garble"

@@ -152,7 +152,3 @@ def clip_norm(bound: Any) -> float | None:
     if bound is None or (isinstance(bound, int | float) and not isinstance(bound, bool) and bound > 0):
         return bound
     raise TaskFileError(f"CLIP_NORM must be a positive number, got {bound!r}")
-
-
-Given = OriginalData
-"""The name in releases up to 0.4.0."""

@@ -34,10 +34,7 @@ from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.weights.weight_cache import cache_folder
-from solvent.moved import forward
 from solvent.runtime.errors import SolventError
-
-__getattr__ = forward(__name__)
 
 
 def capture_file(  # noqa: PLR0913 - one for each option of the program

@@ -33,9 +33,6 @@ from solvent.formats.model_format import (
     ModelFormat,
     digest_names,
 )
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""

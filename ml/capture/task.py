@@ -34,19 +34,16 @@ from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_
 from solvent.ml.capture.optim.updates import Group
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
 from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
-from solvent.ml.capture.trace.tracer import DEPENDS_ON_DATA as DEPENDS_ON_DATA
-from solvent.ml.capture.trace.tracer import DTYPE_NAMES as DTYPE_NAMES
-from solvent.ml.capture.trace.tracer import SILENT_WRITES as SILENT_WRITES
-from solvent.ml.capture.trace.tracer import STATE_DTYPES, lower_function
-from solvent.ml.capture.trace.tracer import TORCH_DTYPES as TORCH_DTYPES
-from solvent.ml.capture.trace.tracer import WHY as WHY
+from solvent.ml.capture.trace.tracer import (
+    STATE_DTYPES,
+    TORCH_DTYPES,
+    lower_function,
+)
 from solvent.ml.capture.user_step.lazy_weights import (
     as_state_array,
     find_stored,
 )
-from solvent.ml.capture.user_step.objective import Loss as Loss
-from solvent.ml.capture.user_step.objective import Objective, find_logits, find_objective, own_loss
-from solvent.ml.capture.user_step.objective import Preprocess as Preprocess
+from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits, find_objective, own_loss
 from solvent.ml.capture.user_step.objective import scale_bytes as scale_bytes
 from solvent.ml.capture.user_step.side_effects import TraceableAssignments
 from solvent.ml.torch_version import warn_if_torch_is_untested

@@ -251,7 +251,3 @@ def _describe_parts(parts: tuple[Any, ...]) -> str:
         )
     type_names = ", ".join(type(part).__name__ for part in parts if part is not None)
     return f"build() returned ({type_names}); it must return (model, loss, optimizer[, schedulers])"
-
-
-whole_number = read_positive_integer
-"""The name in releases up to 0.4.0."""

@@ -23,7 +23,3 @@ def using_idle_cores() -> Iterator[None]:
         yield
     finally:
         torch.set_num_threads(before)
-
-
-leaving_room = using_idle_cores
-"""The name in releases up to 0.4.0."""

@@ -18,11 +18,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workloads.merging import Mix, merge_program, read_by_merge
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, layout_of_state, plan_rounds
-from solvent.moved import forward
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
-
-__getattr__ = forward(__name__)
 
 
 def measure_shards(certified: Certified) -> tuple[int, int, int]:

@@ -12,14 +12,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
-from solvent.ml.dispute import stored_trees
 from solvent.ml.dispute.scratch import Scratch
 from solvent.ml.dispute.stored_trees import TreeBuilder
 from solvent.ml.exact.backend import Array
 from solvent.ml.exact.executor import Executor, Step
 from solvent.ml.training.hashing import get_root
 from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES, chunk_leaves
-from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.instructions import Address, Load, Recipe
 
@@ -121,8 +119,3 @@ class _Hasher:
         self._rest = part[whole:].tobytes()
         if whole:
             self.builder.add(chunk_leaves(part[:whole].data))
-
-
-# The names in releases up to 0.5.0.
-PAGE_LEVELS = stored_trees.PAGE_LEVELS
-PAGE_BYTES = HASH_BYTES << PAGE_LEVELS

@@ -199,7 +199,3 @@ class _Compact:
 
 def _copy(checked: CheckedProgram, source: int, target: int) -> Instruction:
     return build_copy(checked.values[min(source, target)].bytes, source, target)
-
-
-place_openly = place_separately
-"""The name in releases up to 0.4.0."""

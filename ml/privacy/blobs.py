@@ -87,7 +87,3 @@ class SealedBlobs:
                 sealed.replace(path)
         finally:
             sealed.unlink(missing_ok=True)
-
-
-MOST_BYTES = MAX_BYTES
-"""The name in releases up to 0.4.0."""

@@ -135,7 +135,3 @@ def _is_there(blobs: PlainBlobs, root: bytes) -> bool:
     except BlobFailed as error:
         return error.status == TOO_LARGE
     return True
-
-
-fetch_elsewhere = fetch_omitted
-"""The name in releases up to 0.4.0."""

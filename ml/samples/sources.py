@@ -171,7 +171,3 @@ def require_same_fields(train: Dataset, test: Dataset | None) -> tuple[Dataset, 
             f"the training samples have {mine}, but the test samples have {others}; give both the same fields"
         )
     return train, test
-
-
-agreeing = require_same_fields
-"""The name in releases up to 0.4.0."""

@@ -18,7 +18,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from solvent.ml.samples import table_cells, table_header
 from solvent.ml.samples.misreadings import keep_misreading
 from solvent.ml.samples.stray_quotes import find_stray_quote
 from solvent.ml.samples.table_cells import is_numeric, read_digits
@@ -159,17 +158,3 @@ def _find_decimal(path: Path, body: list[tuple[int, list[str]]], separator: str)
             "write numbers without thousands separators"
         )
     return "."
-
-
-# The names in releases up to 0.4.0.
-Form = TableFormat
-find_form = detect_format
-LOOKED_AT = SNIFFED_BYTES
-NUMBER = table_cells.NUMBER
-GROUPS = table_cells.GROUPS
-BLANKS = table_cells.BLANKS
-CURRENCY = table_cells.CURRENCY
-NO_VALUE = table_cells.NO_VALUE
-read_number = table_cells.read_number
-YEARS = table_header.YEARS
-INDEX = table_header.INDEX

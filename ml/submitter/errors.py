@@ -79,16 +79,3 @@ class NothingTrained(UserWarning):
 
 class TrainingDiffers(UserWarning):
     """The model that a call of `solvent.train` has loaded is not, or may not be, what PyTorch would have trained."""
-
-
-WrongRequest = InvalidRequest
-"""The name of `InvalidRequest` in releases up to 0.4.0."""
-
-TooDear = BudgetExceeded
-"""The name of `BudgetExceeded` in releases up to 0.4.0."""
-
-DoesNotFit = IncompatibleStart
-"""The name of `IncompatibleStart` in releases up to 0.4.0."""
-
-TooLarge = TaskTooLarge
-"""The name of `TaskTooLarge` in releases up to 0.4.0."""

@@ -182,7 +182,3 @@ def _describe_cost(snapshot: Snapshot) -> str:
     if snapshot.over:
         return f"{show_amount(paid_for(snapshot.task))} + fees"
     return f"up to {show_amount(maximum_cost(snapshot.task.estimate), 'up')} + fees"
-
-
-BAR = BAR_WIDTH
-"""The name in releases up to 0.4.0."""

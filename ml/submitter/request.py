@@ -25,14 +25,11 @@ from solvent.ml.submitter.option_declarations import (
 )
 from solvent.ml.submitter.pricing.market import DEFAULT_PRICE_LIMIT
 from solvent.ml.submitter.pricing.min_speed import MAXIMUM_GFLOPS
-from solvent.moved import forward
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.vm.tolerance import PRECISIONS
-
-__getattr__ = forward(__name__)
 
 DEFAULT_TOLERANCE = {"fp32": 0.01, "tf32": 0.1, "bf16": 0.3}
 """The default maximum relative error of a segment, by precision."""
@@ -235,8 +232,3 @@ class Request:
 TASK_OPTIONS = find_options(Request)
 """The declarations, by field name. ``start`` and ``hosting`` have none: their flags differ from command to command."""
 DEFAULT_REQUEST = Request()
-
-USUAL = DEFAULT_REQUEST
-"""The name in releases up to 0.4.0."""
-USUAL_TOLERANCE = DEFAULT_TOLERANCE
-"""The name in releases up to 0.4.0."""

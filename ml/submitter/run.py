@@ -520,9 +520,3 @@ def _make_run_folder() -> Path:
 def _discard_unless_started(folder: Path) -> None:
     if not (folder / JOURNAL_FILE).exists():
         shutil.rmtree(folder, ignore_errors=True)
-
-
-# The names in releases up to 0.4.0.
-USUAL_URL = DEFAULT_URL
-REPORT_SECONDS = collector.REPORT_SECONDS
-DOWNLOAD_LOOKS = collector.DOWNLOAD_POLLS

@@ -20,13 +20,11 @@ from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidReq
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import connect
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     import torch
 
-__getattr__ = forward(__name__)
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -206,9 +204,3 @@ def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]
     seed, client = connect(account, None)
     with client:
         yield seed, client
-
-
-in_one_sentence = without_traceback
-"""The name in releases up to 0.4.0."""
-Given = ParamSpec("Given")
-"""The name in releases up to 0.4.0."""

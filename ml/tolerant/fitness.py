@@ -65,7 +65,3 @@ def judge_segment(
         return SegmentVerdict(judge_figures(audited, tensors, 2, tau_max), judge_noise(profiled, tensors, 2, tau_max))
 
     return {precision: judge(precision, tau_max) for precision, tau_max in tolerances.items()}
-
-
-Opinion = SegmentVerdict
-"""The name in releases up to 0.4.0."""

@@ -240,10 +240,3 @@ OPERATORS: dict[str, Build] = {
     "iota": _iota,
     "dither": _dither,
 }
-
-
-# The names in releases up to 0.4.0.
-number = float_from_bits
-same = without_attributes
-seen = strided_view
-known_places = mask_indices

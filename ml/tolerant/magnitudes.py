@@ -48,7 +48,3 @@ def measure_path(magnitude_meter: MagnitudeMeter, states: Iterable[State]) -> tu
 def to_float(magnitude: int) -> float:
     """Convert a magnitude's f32 bits to a float."""
     return float(np.uint32(magnitude).view(np.float32))
-
-
-Ruler = MagnitudeMeter
-"""The name in releases up to 0.4.0."""

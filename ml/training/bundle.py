@@ -620,11 +620,3 @@ def predict(
         for name, field in start_tensors.items():
             batch[name][:rows] = field[first : first + rows]
         yield executor.run_step(state, job, 0, batch, ()).metrics["logits"][:rows]
-
-
-# The names in releases up to 0.4.0.
-stays_at_home = describe_local_part
-require_nothing_at_home = require_no_local_part
-save_home = save_local_tensors
-HOME_FILE = LOCAL_TENSORS_FILE
-AT_HOME = LOCAL_PARTS

@@ -89,7 +89,3 @@ class GrowingArray:
         if not self._file.tell():
             return np.empty(0, self.dtype)
         return np.frombuffer(mmap.mmap(self._file.fileno(), 0, access=mmap.ACCESS_READ), self.dtype)
-
-
-room_for = allocate_array
-"""The name in releases up to 0.4.0."""

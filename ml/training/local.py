@@ -192,7 +192,3 @@ def run_locally(
         state = Executor(init, backend=backend).run_step(state, job, 0, {}, inputs.scalars(0)).state
     state = run_segment(Executor(train, backend=backend), inputs, state, on_step)
     return compute_state_root(state), state
-
-
-Course = StepRange
-"""The name in releases up to 0.4.0."""

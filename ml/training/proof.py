@@ -159,9 +159,3 @@ def _fetch_last(
         return read_hashed(buffer, final, find, layout)
 
     return read_blob(blobs, last.blob, most, read)
-
-
-# The names in releases up to 0.4.0.
-name_plainly = plain_blob_root
-find_lean = find_partial_manifest
-LEAN = PARTIAL_PREFIX

@@ -342,8 +342,3 @@ def pause(session: Session, role: str) -> None:
     if record is not None and record.bond and record.capacity:
         session.call("workers", workers.SetAsk(role, record.price, 0))
         session.journal.event("paused")
-
-
-# The names in releases up to 0.4.0.
-attend = refresh_registration
-require_place = require_registrable

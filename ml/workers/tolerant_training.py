@@ -135,7 +135,3 @@ class SelfCheckingRunner:
             raise TooCoarse(self._sure)
         self._sure = end
         return distance > threshold / NEAR
-
-
-CautiousLearner = SelfCheckingRunner
-"""The name in releases up to 0.4.0."""

@@ -99,11 +99,3 @@ def forecast_training(
         seconds=step_seconds * critical_steps + seconds_waited(network, scheme) + window_seconds,
         alone=step_seconds * steps * scheme.shards + seconds_of_round(network) + window_seconds,
     )
-
-
-Outlook = Forecast
-"""The name in releases up to 0.4.0."""
-
-
-look_ahead = forecast_training
-"""The name in releases up to 0.4.0."""

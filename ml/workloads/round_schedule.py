@@ -301,9 +301,3 @@ def suited_merging(whole: Bundle, shards: int) -> Merging:
 def _momentum(shards: int) -> float:
     """Return a merge's momentum. More shards have smaller batches, so their mean lags further behind."""
     return 1 - 1 / shards
-
-
-# The names in releases up to 0.4.0.
-Course = RoundSchedule
-plan_course = plan_rounds
-LEAST_STEPS = MIN_ROUND_STEPS

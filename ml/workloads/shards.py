@@ -40,13 +40,11 @@ from solvent.ml.workloads.round_schedule import (
     plan_rounds,
 )
 from solvent.ml.workloads.storage import EndStateFolder, delete_samples
-from solvent.moved import forward
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.tasks.required_version import BROUGHT
 from solvent.runtime.weights import CALLS
 
-__getattr__ = forward(__name__)
 MERGED = "merged"
 """The key of the last merge. A shard's is its number, from 1."""
 

@@ -177,9 +177,3 @@ class EndStateFolder:
         for path in self.folder.glob("*"):
             if path.name not in (*roots, FROZEN_FILE):
                 path.unlink()
-
-
-# The names in releases up to 0.4.0.
-Held = InMemoryStartBundle
-make_room = delete_samples
-KeptEnds = EndStateFolder

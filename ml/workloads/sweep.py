@@ -60,7 +60,3 @@ class Sweep(Plan):
             return []  # the leader has finished its schedule
         stops = {name: schedules[name].stop for name, step in steps.items() if step < schedules[name].stop}
         return [Job(min(steps[name] + -(-stop // rounds), stop), name, name) for name, stop in stops.items()]
-
-
-MOST_VARIANTS = MAX_VARIANTS
-"""The name in releases up to 0.4.0."""

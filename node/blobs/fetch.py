@@ -402,7 +402,3 @@ class Fetch:
                     raise MalformedMessage(f"unit {index} does not belong to the blob")
                 yield _Unit(index, unit.data, unit_root)
                 index += 1
-
-
-STRANGERS = MAX_DIALLED
-"""The name in releases up to 0.4.0."""

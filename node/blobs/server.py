@@ -146,7 +146,3 @@ class BlobServer:
         logger.error("blob %s is damaged in this node's store and was dropped", root.hex())
         self._store.remove(root)
         raise RequestRefused("damaged here")
-
-
-Allowances = BandwidthLimits
-"""The name in releases up to 0.4.0."""

@@ -135,7 +135,3 @@ def _list_asked(state: State, names: set[bytes]) -> list[DemandedState]:
             size = sum(item.size for item in blobs.ITEMS.get(state, name) or ())
             asked.append(DemandedState(placement.since, name, tasks.require_task(state, key.task).solver, size))
     return asked
-
-
-Asked = DemandedState
-"""The name in releases up to 0.4.0."""

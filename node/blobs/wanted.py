@@ -43,7 +43,3 @@ class RequestedBlobs:
     def since(self, count: int) -> list[bytes]:
         """Return the blobs requested after a given number of requests, the latest first."""
         return [root for root, _ in takewhile(lambda item: item[1] > count, reversed(self._asked.items()))]
-
-
-Wanted = RequestedBlobs
-"""The name in releases up to 0.4.0."""

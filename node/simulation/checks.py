@@ -134,7 +134,3 @@ def _root(ledger: Ledger, hash_: bytes) -> bytes:
     """Return the state root of a block, computed from its entries alone."""
     view = ledger.state_at(hash_)
     return merkle.update(lambda path: None, {key: view.get(key) for key in view.keys(b"")}).root
-
-
-Watch = InvariantChecker
-"""The name in releases up to 0.4.0."""

@@ -162,7 +162,3 @@ class ByzantineValidator:
         other = encode_message(Votes(encode(second), votes.slot))
         choices = ((data,), (other,), (data, other))
         return [(peer, message) for peer in peers for message in self._random.choice(choices)]
-
-
-Traitor = ByzantineValidator
-"""The name in releases up to 0.4.0."""

@@ -288,7 +288,3 @@ class Machine:
         if moment == self._wakes_at and self.chain is not None:
             self._wakes_at = float("inf")
             self.carry_out(self.chain.on_time(self.world.now))
-
-
-Setup = MachineConfig
-"""The name in releases up to 0.4.0."""

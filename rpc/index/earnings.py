@@ -135,8 +135,3 @@ def _moved(moved: balances.HeldMoved, payer: str, paid: str, placement: bytes) -
         yield Earning(moved.account, payer, placement, moved.amount, is_slash=True)
         if moved.to != treasury.ACCOUNT:
             yield Earning(moved.to, paid, placement, moved.amount)
-
-
-def earnings_of(record: Record, before: Record | None = None) -> Iterator[Earning]:
-    """`find_earnings` as releases up to 0.4.0 had it, with only the one event ``before``."""
-    return find_earnings(record, () if before is None else (before,))

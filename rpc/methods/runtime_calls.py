@@ -141,7 +141,3 @@ def _inherents(rules: Executive, state: State, slot: int, parent_number: int) ->
     if system.has_one_author(state):
         return rules.build_inherents(timestamp.earliest_next(state))
     return rules.build_inherents(timestamp.slot_start(state, slot), system.finalized(state, parent_number))
-
-
-MOST_BEFORE = MAX_WAITING_BEFORE
-"""The name in releases up to 0.4.0."""

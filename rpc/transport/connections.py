@@ -287,7 +287,3 @@ async def _cut_off(scope: trio.CancelScope, gate: ConnectionLimiter, grace: floa
     for stream in list(gate.open):
         stream.socket.close()
     scope.cancel()
-
-
-Gate = ConnectionLimiter
-"""The name in releases up to 0.4.0."""

@@ -138,7 +138,3 @@ def build_metrics_app(node: NodeView, gate: ConnectionLimiter) -> Starlette:
         return Response(generate_latest(registry), media_type=CONTENT_TYPE)
 
     return Starlette(routes=[Route("/metrics", metrics, methods=["GET"])])
-
-
-ProcessFigures = ProcessMetrics
-"""The name in releases up to 0.4.0."""

@@ -97,11 +97,3 @@ def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
 
 def _charge(share: TimeBudget, empty: float, now: float, seconds: float) -> float:
     return max(empty, now - share.saved / share.part) + seconds / share.part
-
-
-Rations = DryRunLimiter
-"""The name in releases up to 0.4.0."""
-
-
-Share = TimeBudget
-"""The name in releases up to 0.4.0."""

@@ -227,7 +227,3 @@ async def _serve(
 
     socket_listener = trio.SocketListener(trio.socket.from_stdlib_socket(listener))
     await serve_connections(socket_listener, gate, handle, stop, context.terminated.set, GRACE_SECONDS)
-
-
-Gate = ConnectionLimiter
-"""The name in releases up to 0.4.0."""

@@ -175,7 +175,3 @@ def shorten(value: Any) -> Any:
 def write_out(raw: bytes) -> WrittenJson:
     """Render an encoded extrinsic, whether or not it is in a block."""
     return {**render_call(raw), "length": len(raw)}
-
-
-Found = ExecutedBlock
-"""The name in releases up to 0.4.0."""

@@ -175,7 +175,3 @@ class Eligibility:
     def free_after(self, chunk: Chunk) -> float:
         """Return the seconds until a bond can be withdrawn; 0 if it can be now."""
         return max(chunk.release - self.clock, 0) * self.network.block.slot_milliseconds / 1000
-
-
-Standing = Eligibility
-"""The name in releases up to 0.4.0."""

@@ -63,7 +63,3 @@ def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[byte
             if base in bases and base != name:
                 distance_of[base] = max(distance_of.get(base, 0), distance_of[task_id] + 1)
     return distance_of
-
-
-MOST_ORIGINS = MAX_ORIGINS
-"""The name in releases up to 0.4.0."""

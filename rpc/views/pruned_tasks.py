@@ -112,9 +112,3 @@ def progress_of(node: NodeView, state: State, task_id: bytes) -> Progress | None
         beat: Heartbeat = decode(value, Heartbeat)
         return Progress(beat.step, beat.loss_bits, place_of(key)[0])
     return None
-
-
-# The names in releases up to 0.4.0.
-require_remembered = require_not_pruned
-is_forgotten = is_pruned
-MOST_EVENTS = MAX_SEARCHED_EVENTS

@@ -345,9 +345,3 @@ def _render_program(data: bytes) -> ProgramJson:
         "state": [{"name": named.name, "value": named.value} for named in checked.program.state],
         "metrics": [{"name": named.name, "value": named.value} for named in checked.program.metrics],
     }
-
-
-# The names in releases up to 0.4.0.
-brought_by = uploaded_weights_of
-MOST_ANCESTORS = MAX_ANCESTORS
-MOST_SUCCESSORS = MAX_SUCCESSORS

@@ -66,7 +66,3 @@ def latest_reasons(node: NodeView, state: State, eligibility: Eligibility) -> Co
             if reason := eligibility.passed_by(state, name):
                 reasons[reason] += 1
     return reasons
-
-
-standings_of = list_eligibilities
-"""The name in releases up to 0.4.0."""

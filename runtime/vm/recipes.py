@@ -10,42 +10,19 @@ from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import VmHalt
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.instructions import (
-    GROUP,
-    MAX_GROUP_OPERANDS,
     Address,
     Instruction,
     Load,
-    LoadAt,
     Recipe,
     Register,
-    Source,
-    missing_element,
     straight,
 )
 from solvent.runtime.vm.job import DataSource, Job
-from solvent.runtime.vm.opcodes import OPCODES, Opcode, Registers
+from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.philox import key_words
 from solvent.runtime.vm.shuffle import sample_index
 from solvent.runtime.vm.types import u32
-
-__all__ = [
-    "GROUP",
-    "MAX_GROUP_OPERANDS",
-    "OPCODES",
-    "Address",
-    "Instruction",
-    "Load",
-    "LoadAt",
-    "Opcode",
-    "Recipe",
-    "Register",
-    "Registers",
-    "Source",
-    "element_recipe",
-    "input_address",
-    "missing_element",
-]
 
 
 def element_recipe(checked: CheckedProgram, job: Job, step: int, value: int, element: int) -> Recipe:

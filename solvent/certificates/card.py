@@ -19,9 +19,6 @@ from solvent.certificates.records import Certified
 from solvent.certificates.report import name_subject, rests_on_workers
 from solvent.certificates.standings import RETRIES, has_training
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 INTRODUCTION = """\
 # Model of Solvent task {short}

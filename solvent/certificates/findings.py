@@ -380,7 +380,3 @@ def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
     init = certified.programs.get(settled.spec.init_program)
     traced = sum(origin.tensors for origin in settled.origins)
     return init is not None and traced == sum(spec.kind == "state" for spec in decode_program(init).inputs)
-
-
-MOST_LISTED = MAX_LISTED
-"""The name in releases up to 0.4.0."""

@@ -11,10 +11,7 @@ from solvent.certificates.records import Certified
 from solvent.certificates.renewal import renew_records
 from solvent.client import Client
 from solvent.errors import BadAnswer
-from solvent.moved import forward
 from solvent.runtime.block import header_hash
-
-__getattr__ = forward(__name__)
 
 DAY = 86_400
 HASH_TEXT = re.compile(r"\s*(?:0x)?([0-9a-f]{64})\s*", re.IGNORECASE)

@@ -23,12 +23,9 @@ from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
 from solvent.formats.half_precision import join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format, has_outdated_mark, read_format
-from solvent.moved import forward
 from solvent.runtime.commitments import ITEM_BYTES, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
-
-__getattr__ = forward(__name__)
 
 MODEL_PREFIX, METADATA, STATE_KEY = "model.", "__metadata__", "solvent.state"
 LENGTH_BYTES = 8

@@ -1,55 +1,24 @@
 """Lets functions accept the keywords that they had in a release, without a trace of that in their source.
 
-The modules that `RENAMED_KEYWORDS` lists get a loader of their own. It wraps each listed function at the moment of its
-definition, as a decorator would. So aliases, tables and pickle all find the same object under the function's name.
+`WrappingNamespace` wraps each listed function at the moment of its definition, as a decorator would. So the module's
+own tables and pickle find the same object under the function's name.
 """
 
 from __future__ import annotations
 
 import inspect
-import sys
 from collections import UserDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import wraps
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from operator import attrgetter
 from types import ModuleType
 from typing import Any
-
-from solvent.compat.keyword_table import RENAMED_KEYWORDS
 
 Renames = Mapping[str, str]
 """Released keyword -> today's."""
 
 
-def install() -> None:
-    """Install `KeywordFinder` right before the finder of real files."""
-    if not any(isinstance(finder, KeywordFinder) for finder in sys.meta_path):
-        sys.meta_path.insert(sys.meta_path.index(PathFinder), KeywordFinder())
-
-
-class KeywordFinder:
-    """Finds the modules of `RENAMED_KEYWORDS` where Python would, and gives them a `KeywordLoader`."""
-
-    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        if name not in RENAMED_KEYWORDS:
-            return None
-        spec = PathFinder.find_spec(name, path, target)
-        if spec is not None and isinstance(spec.loader, SourceFileLoader):
-            spec.loader = KeywordLoader(name, spec.loader.path)
-        return spec
-
-
-class KeywordLoader(SourceFileLoader):
-    """Runs a module's code, cached as usual, in a `_Namespace`."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        code = self.get_code(self.name)
-        assert code is not None, "a source file has code"
-        exec(code, vars(module), _Namespace(module, RENAMED_KEYWORDS[self.name]))
-
-
-class _Namespace(UserDict[str, Any]):
+class WrappingNamespace(UserDict[str, Any]):
     """The variables of a module that is being imported. Mutable: it wraps the listed functions as they are assigned."""
 
     def __init__(self, module: ModuleType, renames: Mapping[str, Renames]) -> None:

@@ -118,7 +118,3 @@ def _hold(data: bytes | Path, seed: bytes) -> _Upload:
     file.write(data)
     file.flush()
     return _Upload(seed, size, None, file)
-
-
-MOST_BLOBS = MAX_BLOBS
-"""The name in releases up to 0.4.0."""

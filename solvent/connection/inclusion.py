@@ -71,9 +71,3 @@ class Blocks:
 def is_unknown_block(error: RpcFailed) -> bool:
     """Return whether a node lacks a block or its state, as it may after a failover or a reorganization."""
     return error.code == UNKNOWN_BLOCK
-
-
-# The names in releases up to 0.4.0.
-MOST_PARENTS = MAX_CACHED_PARENTS
-MOST_BLOCKS = MAX_CACHED_BLOCKS
-MOST_HEIGHTS = MAX_HEIGHTS_PER_CALL

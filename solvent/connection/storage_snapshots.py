@@ -123,8 +123,3 @@ class Snapshots:
         if len(self._snapshots) > MAX_SNAPSHOTS:
             del self._snapshots[next(iter(self._snapshots))]
         return snapshot
-
-
-# The names in releases up to 0.4.0.
-MOST_KEYS = MAX_KEYS_PER_CALL
-MOST_SNAPSHOTS = MAX_SNAPSHOTS

@@ -8,8 +8,7 @@ from typing import Any, TypeVar
 
 import httpx
 
-from solvent.connection.endpoint import Call as Call
-from solvent.connection.endpoint import Endpoint, to_http_url
+from solvent.connection.endpoint import Call, Endpoint, to_http_url
 from solvent.connection.failover import Failover
 from solvent.errors import START_A_CHAIN, NodeUnreachable, RateLimited
 

@@ -599,9 +599,3 @@ def _open_session(target: Target) -> aiohttp.ClientSession:
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
     )
-
-
-# The names in releases up to 0.4.0.
-MOST_HOPS = MAX_REDIRECTS
-MOST_RESUMES = MAX_RESUMES
-LEAST_SPEED = MIN_SPEED

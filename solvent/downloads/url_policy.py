@@ -151,7 +151,3 @@ def _address_of(gateway: str) -> str:
     Under the name ``localhost`` a gateway redirects to a subdomain per CID, which many machines cannot resolve.
     """
     return re.sub(r"(?<=://)localhost(?=[:/]|$)", "127.0.0.1", gateway.rstrip("/"))
-
-
-admit = admit_url
-"""The name in releases up to 0.4.0."""

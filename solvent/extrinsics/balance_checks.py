@@ -48,8 +48,3 @@ def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -
     if account == funder or funder_balance is None or funder_balance.free < 2 * missing:
         return ""
     return f" (solvent tx transfer --from {GIVER} --to {to_ss58(account)} {-(-missing // TOKEN)}{url_option})"
-
-
-# The names in releases up to 0.4.0.
-require_means = require_balance
-USUAL_URL = DEFAULT_URL

@@ -80,7 +80,3 @@ def send_all(line: Sender, seed: bytes, pallet: str, calls: Sequence[Record]) ->
 def describe_refusal(outcome: Outcome) -> str:
     """Format a failed call's error for display, noting if it was not sent and so paid no fee."""
     return describe_failure(outcome.error) + ("" if outcome.fee else " (not sent, no fee paid)")
-
-
-Line = Sender
-"""The name in releases up to 0.4.0."""

@@ -27,11 +27,11 @@ def test_a_prompt_accepts_its_answer_from_any_input(typed: str, message: str) ->
 
 def test_an_unanswered_prompt_names_the_option_that_skips_it(tmp_path: Path) -> None:
     asked = CliRunner().invoke(deciding, input="")
-    assert isinstance(asked.exception, prompts.Unanswered)
+    assert isinstance(asked.exception, prompts.CannotPrompt)
     assert str(asked.exception).endswith(": --yes does not ask")
     for arguments, instead in (([], "@FILE"), (["--suri", "//Alice"], "--password-file")):
         secret = CliRunner().invoke(key, ["insert", "--keystore", str(tmp_path), *arguments], input="")
-        assert isinstance(secret.exception, prompts.Unanswered)
+        assert isinstance(secret.exception, prompts.CannotPrompt)
         assert instead in str(secret.exception)
     assert list(tmp_path.iterdir()) == []
 

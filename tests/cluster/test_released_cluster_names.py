@@ -2,15 +2,14 @@
 
 import pytest
 
-from tests.compat.released_names import NEED_DASK, list_lost_names
-from tests.compat.released_signatures import find_breaks
+from tests.compat.released_names import NEED_DASK, find_ineffective_rows, list_lost_names
 
 
 @pytest.mark.extended
-def test_modules_of_0_4_0_that_need_dask_have_all_their_names() -> None:
-    assert not list_lost_names("0.4.0", only=NEED_DASK)
+def test_released_modules_that_need_dask_import_with_their_public_names() -> None:
+    assert not list_lost_names(only=NEED_DASK)
 
 
 @pytest.mark.extended
-def test_calls_of_0_4_0_that_need_dask_still_fit() -> None:
-    assert not find_breaks("0.4.0", only=NEED_DASK)
+def test_every_row_that_needs_dask_takes_effect() -> None:
+    assert not list(find_ineffective_rows(only=NEED_DASK))

@@ -16,6 +16,8 @@ from symtable import symtable
 from types import ModuleType
 from typing import Any
 
+from solvent.compat.tables import OLD_NAMES
+
 REFERENCE = Path(__file__).parents[2] / "docs" / "reference" / "python-api.md"
 ENTRY = re.compile(r"^::: (\S+)\n((?: +.*\n)*)", re.MULTILINE)
 """An mkdocstrings entry: the path of an object, and its indented options."""
@@ -80,8 +82,8 @@ def filter_members(owner: Any, filters: list[str]) -> list[str]:
 
 def offered_by(module: ModuleType) -> list[str]:
     """Return what a module exports, or else defines. A pallet's package imports only in order to export."""
-    if hasattr(module, "__all__"):
-        return list(module.__all__)
+    if "__all__" in vars(module):
+        return [name for name in module.__all__ if name not in OLD_NAMES.get(module.__name__, ())]
     is_pallet_package = hasattr(module, "__path__") and module.__name__.startswith(f"{PALLETS}.")
     symbols = symtable(inspect.getsource(module), module.__name__, "exec").get_symbols()
     names = [

@@ -1,4 +1,4 @@
-"""Every call that fitted a function of 0.4.0 still fits it, documented or not."""
+"""Every call that fitted a public function of 0.4.0 still fits it, and so does every call of a shim."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import inspect
 from collections.abc import Callable
 from importlib import import_module
 from io import StringIO
-from operator import attrgetter
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -19,53 +18,13 @@ from solvent.certificates.evidence import InvalidCertificate
 from solvent.certificates.findings import Findings, show_some
 from solvent.cli import output
 from solvent.cli.demo import environment
-from solvent.compat.keyword_table import RENAMED_KEYWORDS
 from solvent.errors import UnknownTask
-from tests.compat.released_names import NEED_DASK, NEED_TRANSFORMERS
-from tests.compat.released_signatures import find_break, find_breaks, get_renames
-
-MEANT = {
-    "solvent.bench.market.profit_draws:Draw": "a draw names the fault that too many wins would be, not a role",
-    "solvent.bench.market.profit_world:World.plan": "a world plans its own tasks, from its settings alone",
-    "solvent.ml.submitter.sizing:Choice": "its stake depends on the catch chance of the task's pool",
-    **dict.fromkeys(
-        (
-            "solvent.ml.submitter.calls:Payer",
-            "solvent.ml.submitter.calls:TrainingCall.open",
-            "solvent.ml.submitter.calls:TrainingCall.open_released",
-            "solvent.ml.submitter.live:Setup",
-            "solvent.ml.submitter.live:Setup.take_fingerprint",
-            "solvent.ml.submitter.reuse:Wanted",
-            "solvent.ml.submitter.reuse:Wanted.find",
-            "solvent.ml.submitter.reuse:Wanted.open",
-        ),
-        "a step of how `solvent.train` found an earlier payment; a second way to do that could pay twice",
-    ),
-}
-"""The released calls that no longer fit, and why. The changelog names them."""
+from tests.compat.released_signatures import find_break, find_breaks
 
 
 @pytest.mark.extended
-def test_calls_of_0_4_0_still_fit() -> None:
-    breaks = find_breaks("0.4.0", without=NEED_TRANSFORMERS + NEED_DASK)
-    unmeant = {name: reason for name, reason in breaks.items() if name not in MEANT}
-    assert not unmeant, (
-        "enter a renamed parameter in solvent/compat/keyword_table.py; add a new one last, with a default"
-    )
-    assert breaks.keys() == MEANT.keys()
-
-
-@pytest.mark.extended
-def test_every_row_of_the_table_takes_effect() -> None:
-    for module, functions in RENAMED_KEYWORDS.items():
-        if module.startswith(NEED_DASK):
-            continue
-        for name, renames in functions.items():
-            function = attrgetter(name)(import_module(module))
-            parameters = inspect.signature(function).parameters.keys()
-            assert get_renames(function) == renames, f"{module}:{name}"
-            assert parameters >= set(renames.values()), f"{module}:{name}"
-            assert parameters.isdisjoint(renames), f"{module}:{name}"
+def test_public_calls_of_0_4_0_still_fit() -> None:
+    assert not find_breaks("0.4.0"), "keep the parameters of a public function; add a new one last, with a default"
 
 
 @pytest.mark.parametrize(

@@ -2,15 +2,14 @@
 
 import pytest
 
-from tests.compat.released_names import NEED_TRANSFORMERS, list_lost_names
-from tests.compat.released_signatures import find_breaks
+from tests.compat.released_names import NEED_TRANSFORMERS, find_ineffective_rows, list_lost_names
 
 
 @pytest.mark.extended
-def test_modules_of_0_4_0_that_need_transformers_have_all_their_names() -> None:
-    assert not list_lost_names("0.4.0", only=NEED_TRANSFORMERS)
+def test_released_modules_that_need_transformers_import_with_their_public_names() -> None:
+    assert not list_lost_names(only=NEED_TRANSFORMERS)
 
 
 @pytest.mark.extended
-def test_calls_of_0_4_0_that_need_transformers_still_fit() -> None:
-    assert not find_breaks("0.4.0", only=NEED_TRANSFORMERS)
+def test_every_row_that_needs_transformers_takes_effect() -> None:
+    assert not list(find_ineffective_rows(only=NEED_TRANSFORMERS))

@@ -236,7 +236,3 @@ class Outcome:
     """The pot's mean balance, as a share of the balance that full jackpots need."""
     pot_change: float
     """The pot's balance at the end, divided by that in the middle."""
-
-
-Person = Participant
-"""The name in releases up to 0.4.0."""

@@ -204,7 +204,3 @@ def _tables(
             tuple((SWEPT[name], *cells) for name, cells in broken.items()),
         ),
     )
-
-
-MOST_STAMPED = MAX_CARELESS_SHARE
-"""The name in releases up to 0.4.0."""

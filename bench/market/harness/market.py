@@ -215,7 +215,3 @@ class Market(Books):
         """Return every worker's journal."""
         streams = {name: worker.session.journal.stream for name, worker in self.workers.items()}
         return "\n".join(f"--- {name}\n{s.getvalue()}" for name, s in streams.items() if isinstance(s, io.StringIO))
-
-
-AtOnce = InlineJobs
-"""The name in releases up to 0.4.0."""

@@ -215,9 +215,3 @@ class Turns(InlineJobs):
             return False
         self._pauses.pop(task, None)
         return done
-
-
-# The names in releases up to 0.4.0.
-Morning = NetworkSnapshot
-first_morning = initial_snapshot
-Seen = SeenBlock

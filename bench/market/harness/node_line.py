@@ -113,8 +113,3 @@ class NodeConnection(Connection):
                 return Outcome(block.header.number, hash_, index, receipt.ok, error, receipt.fee, [])
             hash_ = block.header.parent
         return None
-
-
-# The names in releases up to 0.4.0.
-Passing = NodeHost
-NodeLine = NodeConnection

@@ -285,8 +285,3 @@ class NotifyingEventLog(EventLog):
     def event(self, name: str, **fields: Field) -> None:
         self._player.count(name, fields)
         super().event(name, **fields)
-
-
-# The names in releases up to 0.4.0.
-Line = PlayerConnection
-CountingJournal = NotifyingEventLog

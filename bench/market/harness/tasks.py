@@ -262,7 +262,3 @@ def build_order(
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))
-
-
-Tiny = TinyTask
-"""The name in releases up to 0.4.0."""

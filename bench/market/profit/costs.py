@@ -81,7 +81,3 @@ def compare(progress: Progress) -> Report:
 def format_cost(name: str, amount: int) -> str:
     """Format a result: gas and blocks as integers, amounts in SOLV."""
     return f"{amount:,}" if name in ("gas", "blocks") else f"{amount / TOKEN:,.2f}"
-
-
-say = format_cost
-"""The name in releases up to 0.4.0."""

@@ -100,8 +100,3 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
 def _list_gains(outcomes: Sequence[Outcome], taken: float) -> list[float]:
     """Return each game's gain, with the part of the expected jackpots that members take."""
     return [game.gain + taken * game.jackpots for game in outcomes]
-
-
-# The names in releases up to 0.4.0.
-FEWEST = FEWEST_AT_THE_END
-MOST = MAX_GAMES

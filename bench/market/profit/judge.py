@@ -28,13 +28,10 @@ from solvent.bench.market.profit.findings import (
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
-from solvent.moved import forward
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import TOLERANT, reservation_of
-
-__getattr__ = forward(__name__)
 
 WORK_PAYMENTS = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
@@ -319,7 +316,3 @@ def _moves_stake(event: Any) -> bool:
 def _explain(event: Any) -> str:
     """Return why an event took a worker's stake."""
     return ": ".join(filter(None, (type(event).__name__, getattr(event, "reason", ""))))
-
-
-WAGES = WORK_PAYMENTS
-"""The name in releases up to 0.4.0."""

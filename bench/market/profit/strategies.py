@@ -7,11 +7,8 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import PRESETS
-
-__getattr__ = forward(__name__)
 
 ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")

@@ -340,10 +340,3 @@ class World:
                 yield from ((name, vote) for name in self.voters)
             elif type(event).__name__ == "Moved":
                 yield from ((name, self.rules.council.Speak(event.motion, False)) for name in self.voters)
-
-
-# The names in releases up to 0.4.0.
-POCKET = SMALL_BALANCE
-PURSE = LARGE_BALANCE
-SMALLEST_BONDS = USEFUL_BONDS | {"whistleblower": 0}
-MOST_STAFF = {"solver": MAX_MEMBER_SOLVERS, "whistleblower": Setting().challengers}

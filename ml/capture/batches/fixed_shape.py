@@ -421,11 +421,3 @@ def measure_tokens(fields: Fields, shapes: Mapping[str, Shape]) -> tuple[int, in
         return sum(map(np.count_nonzero, masks)), sum(mask.size for mask in masks)
     size = max((fields[name].size for name in shapes), default=count_rows(fields))
     return size, size
-
-
-USUAL = ADVISED_QUANTILE
-"""The name in releases up to 0.4.0."""
-
-
-MOST_EXCESS = MAX_EXCESS
-"""The name in releases up to 0.4.0."""

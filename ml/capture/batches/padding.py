@@ -154,7 +154,3 @@ def _are_close(buffers: Mapping[str, Tensor], others: Mapping[str, Tensor]) -> b
         torch.allclose(buffer.double(), others[name].double(), rtol=1e-3, atol=1e-5, equal_nan=True)
         for name, buffer in buffers.items()
     )
-
-
-usual_value = conventional_padding
-"""The name in releases up to 0.4.0."""

@@ -319,7 +319,3 @@ class _ExtremeRandomFloats(ConstantRandomFloats):  # type: ignore[no-untyped-cal
             return result
         self.has_drawn = True
         return result.fill_(value)
-
-
-SameDraws = ConstantRandomFloats
-"""The name in releases up to 0.4.0."""

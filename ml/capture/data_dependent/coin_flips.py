@@ -103,7 +103,3 @@ def flipping_coins() -> Iterator[None]:
 
     with mock.patch.object(nn.Module, "_call_impl", call):
         yield
-
-
-MOST_FLIPS = MAX_FLIPS
-"""The name in releases up to 0.4.0."""

@@ -169,8 +169,3 @@ class AssumeNonEmptyMasks(MaskBranchMode):
 
     def count(self, number: Tensor, mask: Tensor) -> Any:
         return UnreadItem(number)
-
-
-# The names in releases up to 0.4.0.
-Asking = MaskBranchMode
-Assuming = AssumeNonEmptyMasks

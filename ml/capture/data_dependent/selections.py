@@ -305,7 +305,3 @@ def _reduce_rows(selection: Selection, name: str, args: Given, named: Named) -> 
         raise refuse(name)
     summed = selection.counting().sum(0, keepdim=named.get("keepdim", False))
     return summed / selection.divisor if name == "mean" else summed
-
-
-beside = broadcast_mask
-"""The name in releases up to 0.4.0."""

@@ -21,12 +21,9 @@ from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Shape
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.devices import on_cpu
-from solvent.ml.capture.evaluation.binding import LABELS as LABELS
-from solvent.ml.capture.evaluation.binding import MASK as MASK
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS as NEXT_TOKENS
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
-from solvent.ml.capture.evaluation.binding import predict as predict
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
 from solvent.ml.capture.evaluation.column_order import arrange_like
 from solvent.ml.capture.evaluation.modes import find_changed_in_eval

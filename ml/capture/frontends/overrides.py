@@ -98,7 +98,3 @@ def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
 
     with mock.patch.object(Optimizer, "__init__", init_with_options):
         yield
-
-
-read_figures = parse_overrides
-"""The name in releases up to 0.4.0."""

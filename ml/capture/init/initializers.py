@@ -20,10 +20,7 @@ from torch import Tensor, nn
 from torch.nn.modules.conv import _ConvNd
 
 from solvent.ml.capture.builder import Builder, Ref, join
-from solvent.ml.capture.init.distributions import Draw as Draw
-from solvent.ml.capture.init.distributions import Normal as Normal
-from solvent.ml.capture.init.distributions import Uniform as Uniform
-from solvent.ml.capture.init.distributions import normal_of as normal_of
+from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
 from solvent.ml.capture.init.rng_replay import DrawnTensor, find_replayed
 from solvent.ml.capture.user_step.lazy_weights import (
@@ -301,11 +298,3 @@ def _emit_triangle(tensor: Tensor, shift: int, lower: bool, builder: Builder) ->
     inside = builder.emit("equal", [outside, builder.emit("iota", (), (0, 0, 1))])
     result = builder.emit("cast", [inside], [0]) if tensor.dtype == torch.float32 else inside
     return builder.materialise(builder.expand(result, tuple(tensor.shape)))
-
-
-# The names in releases up to 0.4.0.
-Beginning = InitPlan
-find_beginning = plan_init
-MOST_LISTED = MAX_EMBEDDED
-MOST_LISTED_TOGETHER = MAX_EMBEDDED_TOTAL
-MOST_ZERO_ROWS = MAX_ZERO_ROWS

@@ -181,7 +181,3 @@ def _factor(argument: Any) -> float:
     if isinstance(argument, Tensor):
         return float(argument) if argument.numel() == 1 else 0.0
     return float(argument)
-
-
-MOST_NOTED = MAX_NOTED
-"""The name in releases up to 0.4.0."""

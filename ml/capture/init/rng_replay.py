@@ -117,8 +117,3 @@ def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:
 
 def _take(count: int, generator: torch.Generator) -> Tensor:
     return torch.rand(count, generator=generator, dtype=torch.float32)
-
-
-# The names in releases up to 0.4.0.
-Wanted = DrawnTensor
-MOST_PIECES = MAX_PIECES

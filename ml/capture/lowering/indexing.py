@@ -381,8 +381,3 @@ def along(builder: Builder, shape: Shape, axis: int) -> Ref:
     return builder.reshape(
         builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], *(1,) * (len(shape) - axis - 1))
     )
-
-
-# The names in releases up to 0.4.0.
-MOST_SELECTED = MAX_SELECTED
-MOST_COMPARED = MAX_COMPARED

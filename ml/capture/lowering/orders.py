@@ -84,7 +84,3 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
         columns = [builder.reshape(part, (*builder.shape(part), 1)) for part in parts]
         joined.append(builder.permute(join(builder, columns, len(shape) - 1), back))
     return joined[0], joined[1]
-
-
-MOST_PAIRS = MAX_PAIRS
-"""The name in releases up to 0.4.0."""

@@ -86,7 +86,3 @@ def random_integers(builder: Builder, node: Application) -> Ref:
     drawn = builder.emit("cast", [builder.uniform(0.0, float(high - low), node.shape)], [1])
     drawn = builder.emit("add", [drawn, integer(builder, low)])
     return builder.emit("cast", [drawn], [0]) if node.dtype == torch.float32 else drawn
-
-
-MOST_NUMBERS = MAX_INTEGER_RANGE
-"""The name in releases up to 0.4.0."""

@@ -392,7 +392,3 @@ def arange(builder: Builder, node: Application) -> Ref:
 def empty(builder: Builder, node: Application) -> Ref:
     """Memory that is about to be written."""
     return constant(builder, node, 0)
-
-
-MOST_TAPS = MAX_TAPS
-"""The name in releases up to 0.4.0."""

@@ -46,9 +46,3 @@ def get_moment(name: str) -> Tensor | None:
     """Return the carried tensor with this name in the state, such as ``mean.weight``."""
     prefix, _, parameter = name.partition(".")
     return get_parameter_state(parameter).tensors.get(prefix)
-
-
-# The names in releases up to 0.4.0.
-Carried = ParameterState
-carrying = using_optimizer_state
-get_carried = get_parameter_state

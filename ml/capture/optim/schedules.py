@@ -139,11 +139,6 @@ def read_schedule(
     return course.rates, course.changing_momenta
 
 
-def scheduled_rates(scheduler: Any, optimizer: torch.optim.Optimizer, steps: int) -> list[Row]:
-    """Return only the learning rates, for programs written for 0.1.0."""
-    return read_schedule(scheduler, optimizer, steps)[0]
-
-
 def run_schedules(
     schedulers: Sequence[Any],
     optimizers: Sequence[torch.optim.Optimizer],
@@ -242,7 +237,3 @@ def refuse_epochs(name: str, rates: Sequence[float]) -> None:
             f"{name} keeps the learning rate below a tenth of its peak after {last} of {len(rates)} steps; it is "
             f"stepped after every step, so specify its lengths in steps. {BY_EPOCH}"
         )
-
-
-Course = RecordedSchedule
-"""The name in releases up to 0.4.0."""

@@ -91,7 +91,3 @@ def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Te
     if not seen or not isinstance(seen[0], Tensor) or not seen[0].is_floating_point():
         raise TaskFileError("the module that FEATURES names must return one float tensor in every forward pass")
     return seen[0].to(torch.float32)
-
-
-keep_at_home = extract_features_locally
-"""The name in releases up to 0.4.0."""

@@ -206,7 +206,3 @@ def _operand(node: Node, constants: Shape, slot: int) -> Operand:
     if slot < len(node.inputs) + len(constants):
         return ("bits", constants[slot - len(node.inputs)])
     return -1 - (slot - len(node.inputs) - len(constants))
-
-
-Line = FusedKernel
-"""The name in releases up to 0.4.0."""

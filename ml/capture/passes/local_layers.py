@@ -108,10 +108,3 @@ def reproduces_output(rest: Objective, model: Callable[..., Any], batch: Batch, 
         return bool(torch.allclose(again, whole, rtol=TOLERANCE, atol=TOLERANCE * float(whole.abs().max())))
     except (RuntimeError, TypeError, ValueError, IndexError):
         return False
-
-
-# The names in releases up to 0.4.0.
-Reached = FirstPartDone
-Rest = RemoteTraining
-put_into = set_submodules
-gives = reproduces_output

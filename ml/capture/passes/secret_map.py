@@ -211,7 +211,3 @@ def _read_seed() -> bytes:
     if len(seed) != SEED_BYTES:
         raise TaskFileError(f"{path} has {len(seed)} bytes instead of {SEED_BYTES}: restore it, or delete it")
     return seed
-
-
-MOST_NUMBERS = MAX_FEATURES
-"""The name in releases up to 0.4.0."""

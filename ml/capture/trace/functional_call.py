@@ -43,7 +43,3 @@ def with_tensors(model: nn.Module, tensors: dict[str, Tensor]) -> Callable[..., 
             return model(*args, **named)
 
     return call
-
-
-holding = substituting_tensors
-"""The name in releases up to 0.4.0."""

@@ -112,7 +112,3 @@ def _describe(name: str, layer: nn.Module) -> str:
         return f"the model ({type(layer).__name__})"
     what = f"layer {name} ({type(layer).__name__})"
     return f"{BIRTHPLACES[layer]}, {what}" if layer in BIRTHPLACES else what
-
-
-noting_birthplaces = recording_layer_lines
-"""The name in releases up to 0.4.0."""

@@ -311,8 +311,3 @@ def restoring_state(training: Trainable) -> Iterator[None]:
             for group, before in zip(optimizer.param_groups, own_groups, strict=True):
                 group.update(before)
         torch.set_rng_state(drawn)
-
-
-# The names in releases up to 0.4.0.
-HandedDraws = SuppliedRandomNumbers
-putting_back = restoring_state

@@ -275,7 +275,3 @@ def shown_loss(returned: Any) -> Tensor:
         return returned.detach().reshape(()).float()
     what = f"a tensor of shape {list(returned.shape)}" if isinstance(returned, Tensor) else type(returned).__name__
     raise ObjectiveError(f"step() must return a scalar loss, got {what}; end it with `return loss`")
-
-
-unheard = suppressing_output
-"""The name in releases up to 0.4.0."""

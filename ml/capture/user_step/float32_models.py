@@ -83,7 +83,3 @@ def _make_stand_ins(tensors: Iterable[Tensor], seen: FoundWrappers) -> dict[int,
 
 def _is_worth_wrapping(frozen: Tensor) -> bool:
     return frozen.dtype in SUFFIXES or (frozen.dtype == torch.float32 and frozen.numel() >= MIN_LAZY_ELEMENTS)
-
-
-LEAST_LAZY = MIN_LAZY_ELEMENTS
-"""The name in releases up to 0.4.0."""

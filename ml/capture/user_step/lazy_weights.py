@@ -198,7 +198,3 @@ def perturb_reads(tensors: Iterable[Tensor], roundings: int) -> list[Tensor]:
         else:
             others.append(tensor)
     return others
-
-
-Numbers = LazyStorage
-"""The name in releases up to 0.4.0."""

@@ -184,9 +184,6 @@ class PythonState:
             for generator, state in zip(self.chances, chances, strict=True):
                 _set_rng_state(generator, state)
 
-    putting_back = restoring
-    """The name in releases up to 0.4.0."""
-
 
 def _parts_of(value: Any) -> Iterable[Any]:
     """What an object leads to, other than by a variable."""
@@ -283,7 +280,3 @@ def seed_generator(generator: Any, seed: int) -> Any:
     else:
         generator.seed(seed)
     return generator
-
-
-seed_chance = seed_generator
-"""The name in releases up to 0.4.0."""

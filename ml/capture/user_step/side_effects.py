@@ -194,9 +194,3 @@ class TraceableSideEffects(TorchFunctionMode):
             )
             return [single_op(*row, **(kwargs or {})) for row in rows]
         return func(*(as_traced(argument, self.outside) for argument in args), **(kwargs or {}))
-
-
-# The names in releases up to 0.4.0.
-Outside = OutsideTensorFinder
-AsTraced = TraceableSideEffects
-Unread = UnreadItem

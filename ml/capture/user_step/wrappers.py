@@ -189,8 +189,3 @@ def widen(model: nn.Module) -> None:
             model.float()
         for seen in _ACTIVE:
             seen.is_widened = True
-
-
-# The names in releases up to 0.4.0.
-Seen = FoundWrappers
-seeing_through = disabling_wrappers

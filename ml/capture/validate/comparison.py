@@ -641,9 +641,3 @@ def _loaded_files(file: str) -> set[bytes]:
             status = Path(path).stat()
             stamps.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
     return stamps
-
-
-# The names in releases up to 0.4.0.
-Course = ComparisonInputs
-Sides = ComparedRuns
-LeftByTheCapture = CapturedTensorsLeaked

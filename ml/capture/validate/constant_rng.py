@@ -64,8 +64,3 @@ class ConstantRandomNumbers(SuppliedRandomNumbers):  # type: ignore[no-untyped-c
                 np.full((TRIES + 1, *result.shape), SHARE, np.float32),
             ]
         return super().hand(name, func, args, kwargs, result)
-
-
-# The names in releases up to 0.4.0.
-SameDraws = ConstantRandomNumbers
-with_same_draws = with_constant_draws

@@ -504,8 +504,3 @@ def _schedule_on(state: PythonState) -> Iterator[Change]:
     """Advance the schedulers' counters too, since no trial steps them."""
     for place in state.schedulers:
         yield partial(place.write, "last_epoch", ROUND + 1), PYTHON_STATE.format(place.name("last_epoch"))
-
-
-# The names in releases up to 0.4.0.
-Accidents = MistakeDetector
-find_carried = find_state_between_steps

@@ -41,7 +41,3 @@ def find_unlabelled(
             f"Every value of {what} in {len(rows):,} of {len(is_masked):,} samples (rows {listed}), so they teach "
             f"nothing. As in PyTorch, a batch of only such samples reports a loss of nan. {advice}"
         )
-
-
-MOST_NAMED = MAX_NAMED
-"""The name in releases up to 0.4.0."""

@@ -99,7 +99,3 @@ def _list_texts(source: Any) -> list[str]:
 
 def _has_modes(layer: torch.nn.Module) -> bool:
     return isinstance(layer, _BatchNorm) or (isinstance(layer, _DropoutNd) and layer.p > 0)
-
-
-find_surprises = find_suspicious_settings
-"""The name in releases up to 0.4.0."""

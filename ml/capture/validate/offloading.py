@@ -103,8 +103,3 @@ class Offloader:
         self._file.seek(start)
         self._file.readinto(tensor.numpy().data)
         return tensor
-
-
-# The names in releases up to 0.4.0.
-MOST_KEPT = MAX_KEPT_BYTES
-LEAST_MOVED = MIN_MOVED_BYTES

@@ -354,7 +354,3 @@ def _are_equal(batches: Sequence[Fields], others: Sequence[Fields]) -> bool:
         if not all(np.array_equal(batch[name], other[name]) for name in batch):
             return False
     return True
-
-
-MOST_OPERATIONS = MAX_OPERATIONS
-"""The name in releases up to 0.4.0."""

@@ -82,7 +82,3 @@ class ReferenceStep:
             f"Solvent's reading of the set-up differs from a plain loop over your data: {how}; name each field after "
             "the argument of forward() or of the loss that takes it, and remove unused fields"
         )
-
-
-AsGiven = ReferenceStep
-"""The name in releases up to 0.4.0."""

@@ -160,7 +160,3 @@ def _negative_places(array: np.ndarray) -> Iterator[Place]:
 
 def _place(array: np.ndarray, flat: int) -> Place:
     return tuple(int(coordinate) for coordinate in np.unravel_index(flat, array.shape))
-
-
-is_taken = accepts_batch
-"""The name in releases up to 0.4.0."""

@@ -85,7 +85,3 @@ def describe_shorter(rows: int, short: Dataset, batch_size: int, data: Dataset) 
         f"To save memory, the comparison used the same model compiled for batches of {describe(rows, short)}; the task "
         f"trains on {describe(batch_size, data)}."
     )
-
-
-MOST_ACTIVATIONS = MAX_ACTIVATION_BYTES
-"""The name in releases up to 0.4.0."""

@@ -350,7 +350,3 @@ class CudaDevice(Driver):
             f". The driver supports CUDA {release}, but NVRTC is version {compiler[0]}.{compiler[1]}: install a "
             f"driver for that version or a newer one{other}"
         )
-
-
-Card = GpuProperties
-"""The name in releases up to 0.4.0."""

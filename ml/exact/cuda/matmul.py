@@ -135,7 +135,3 @@ def _layout(start: int, count: int, inner: int, row: int, step: int, batch: Sequ
     if row == 1:
         return "ROW_VECTORS" if is_aligned and step % 4 == count % 4 == 0 else "ROW_SCALARS"
     return "STRIDED"
-
-
-Product = MatmulSizes
-"""The name in releases up to 0.4.0."""

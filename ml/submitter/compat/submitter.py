@@ -15,7 +15,6 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
 from solvent.ml.submitter.compat.max_fee import (
-    limit_of,  # noqa: F401 - releases up to 0.4.0 had it here
     start_with_max_fee,
 )
 from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile

@@ -290,7 +290,3 @@ def _price_calls(client: Client, calls: Sequence[tuple[int, int]]) -> int:
 
 def _allow_for_rise(fee: int) -> int:
     return fee + fee // FEE_RISE_DIVISOR
-
-
-RISE = FEE_RISE_DIVISOR
-"""The name in releases up to 0.4.0."""

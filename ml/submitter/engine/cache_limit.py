@@ -147,8 +147,3 @@ def _may_upload(run_folder: Path) -> bool:
     has_one_task = journal.plan.class_path.endswith(f":{Single.__name__}")
     is_submitted = any(entry.state is EntryState.SUBMITTED for entry in journal.get_round(0).values())
     return not (has_one_task and is_submitted)
-
-
-# The names in releases up to 0.4.0.
-Cached = CachedTensor
-USUAL_GIB = DEFAULT_GIB

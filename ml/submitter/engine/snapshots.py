@@ -348,9 +348,6 @@ class Watcher:
             self._versions[version] = (block_number, is_common)
         return is_common
 
-    look = poll
-    """The name in releases up to 0.4.0."""
-
 
 def follow(
     client: Client,
@@ -385,7 +382,3 @@ def follow(
             log(event)
         else:
             yield event
-
-
-look = poll_task
-"""The name in releases up to 0.4.0."""

@@ -212,7 +212,3 @@ def require_public_name(client: Client, name: str) -> None:
 def is_public(client: Client, name: str) -> bool:
     """Return whether the chain would accept a name."""
     return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE
-
-
-USUAL_NAME = DEFAULT_NAME
-"""The name in releases up to 0.4.0."""

@@ -170,11 +170,3 @@ def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Replay:
 
 def _are_equal(first: Tensors, second: Tensors, names: Iterable[str]) -> bool:
     return all(np.array_equal(first[name], second[name]) for name in names)
-
-
-Run = Replay
-"""The name in releases up to 0.4.0."""
-
-
-MOST_OPERATIONS = MAX_OPERATIONS
-"""The name in releases up to 0.4.0."""

@@ -156,6 +156,3 @@ class KeyWatch:
             logger.warning("%s: %s", exposure, error)
         else:
             logger.warning("%s: rotated the key of task 0x%s.", departure, task_id.hex())
-
-    look = rotate_exposed
-    """The name in releases up to 0.4.0."""

@@ -33,7 +33,3 @@ def choose_local_start(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, 
         raise training.tensors.ArtifactError(f"{source} holds no state: {error}") from None
     fitted = fit_to_state(bundle, start, training.tensors.layout_of(state), f"the state in {source}")
     return fitted, training.local.StepRange(first, end, state)
-
-
-choose_course = choose_local_start
-"""The name in releases up to 0.4.0."""

@@ -17,7 +17,6 @@ from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.moved import forward
 from solvent.proxies import find_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import groups, system, workers
@@ -30,7 +29,6 @@ if TYPE_CHECKING:
     from solvent.ml.privacy.keys import Keys
     from solvent.ml.training.bundle import Bundle
 
-__getattr__ = forward(__name__)
 
 OPENED = "up to 4 KiB around each disputed number, which can be a whole sample"
 """What a dispute makes public."""
@@ -200,11 +198,3 @@ def readable_blobs(client: Client, task_id: bytes, blobs: PlainBlobs | None = No
         return store
     keys = kept_keys(task_id)
     return SealedBlobs(store, lambda: keys)
-
-
-# The names in releases up to 0.4.0.
-Chosen = Allowlist
-find_chosen = resolve_allowlist
-find_lacking = explain_allowlist_shortage
-stays_at_home = keeps_samples_local
-who_stayed = list_remaining_workers

@@ -115,7 +115,3 @@ def resumes(bundle: Bundle, base_id: bytes, base: TaskSpec) -> bool:
             f"{record.steps}: give that as `first_step` to resume the schedule, or 0 to repeat it"
         )
     return verdict is Verdict.SAME
-
-
-is_same_course = has_same_steps
-"""The name in releases up to 0.4.0."""

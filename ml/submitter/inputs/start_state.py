@@ -18,7 +18,6 @@ from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, StartMissing
 from solvent.ml.submitter.inputs.task_files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.outputs.results import MODEL, fetch_final_state
-from solvent.moved import forward
 from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import proofs, tasks
@@ -28,8 +27,6 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Layout, Tensors
-
-__getattr__ = forward(__name__)
 
 
 @dataclass(frozen=True)
@@ -250,7 +247,3 @@ def trace_lineage(client: Client, task_id: bytes) -> list[tuple[bytes, Task]]:
         base_ids = [task.spec.base, *(origin.base for origin in merged)]
         queue += [base_id for base_id in base_ids if base_id]
     return list(lineage.items())
-
-
-drawn_anew = list_random_weights
-"""The name in releases up to 0.4.0."""

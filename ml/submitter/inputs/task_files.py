@@ -288,7 +288,3 @@ def _link_or_copy(source: str, target: str) -> None:
             os.link(source, target)
             return
     shutil.copy2(source, target)
-
-
-MOST_RECORD_BYTES = MAX_RECORD_BYTES
-"""The name in releases up to 0.4.0."""

@@ -140,9 +140,6 @@ class Delivery:
             yield Waiting(f"The model of {_label(task_id)} has arrived.")
         return True
 
-    look = secure
-    """The name in releases up to 0.4.0."""
-
     def has_downloaded(self, task_id: bytes, task: Task) -> bool:
         """Return whether `secure` has downloaded the final state of this unsettled proof. The node is not asked."""
         return task.status in proofs.LIVE_STATUSES and (task_id, task.attempt) in self._downloaded

@@ -19,9 +19,6 @@ from solvent.ml.submitter.outputs.verification import Outcome, Verification, Ver
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import Session, claim_folder
 from solvent.ml.workers.telemetry.event_log import EventLog, Field
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 Say = Callable[[str], object]
 

@@ -18,7 +18,6 @@ from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.market import check_programs, find_supporting
 from solvent.ml.submitter.pricing.verifier_pools import Pools
-from solvent.moved import forward
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, workers
@@ -39,7 +38,6 @@ from solvent.runtime.pallets.tasks.window import price_window
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-__getattr__ = forward(__name__)
 
 SEGMENTS_PER_SAMPLE = 16
 """In a full audit, a verifier is by default checked on one in this many of its segments."""
@@ -271,7 +269,3 @@ def _explain_refusal(value: int, choices: list[Choice], least_staked: Choice, st
         f"for a solver of runtime version {tasks.OPTIONS_SINCE} with that much bond, which asks at most "
         f"{least_staked.spec.price_limit:,} nano-SOLV per gas"
     )
-
-
-MOST_SAMPLED = MAXIMUM_SAMPLES
-"""The name in releases up to 0.4.0."""

@@ -63,7 +63,3 @@ def require_block_space(client: Client, submission: tasks.Submit, options: Optio
     excess = load_of(submission, distinct_nodes, options).excess(network.block)
     if excess:
         raise TaskTooLarge(f"this network cannot take the task: {excess}; {ADVICE}")
-
-
-require_room = require_block_space
-"""The name in releases up to 0.4.0."""

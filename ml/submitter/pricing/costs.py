@@ -102,9 +102,3 @@ def paid_for(task: Task) -> int:
     """Return what a task has cost its submitter so far, in nano-SOLV, after refunds from escrow and slashes."""
     refunded = sum(payment.amount for payment in task.payments if payment.role == tasks.PaymentRole.REFUND)
     return task.estimate.escrow - task.escrow - refunded
-
-
-price_fairly = price_covering_fees
-"""The name in releases up to 0.4.0."""
-most_of = maximum_cost
-"""The name in releases up to 0.4.0."""

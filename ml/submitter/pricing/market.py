@@ -14,7 +14,6 @@ from solvent.client import Client
 from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, compute_guarantee
 from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.ml.training.precision.int8_programs import estimate_saving
-from solvent.moved import forward
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
@@ -35,7 +34,6 @@ from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-__getattr__ = forward(__name__)
 
 DEFAULT_PRICE_LIMIT = 100
 """The highest price limit that a task gets by default, in nano-SOLV per gas."""
@@ -312,10 +310,3 @@ def find_supporting(client: Client, role: str, rules: int) -> frozenset[bytes]:
         if worker_role == role and declaration.rules >= rules
     ]
     return members.intersection(declared)
-
-
-# The names in releases up to 0.4.0.
-USUAL_LIMIT = DEFAULT_PRICE_LIMIT
-going_price = market_price
-usual_limit = default_price_limit
-find_knowing = find_supporting

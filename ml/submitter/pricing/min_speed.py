@@ -67,8 +67,3 @@ def choose_deadline_options(client: Client, bundle: Bundle, spec: TaskSpec, gflo
         f"{spec.steps:,} steps need a deadline of {deadline:,} blocks, and this network allows {longest_deadline:,}: "
         f"{advice}"
     )
-
-
-# The names in releases up to 0.4.0.
-MOST_GFLOPS = MAXIMUM_GFLOPS
-choose_pace = choose_deadline_options

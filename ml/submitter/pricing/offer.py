@@ -135,7 +135,3 @@ def offer_as_is(
 def _build_pools(client: Client, bundle: Bundle, request: Request, worker_snapshot: WorkerSnapshot) -> Pools:
     allowlist = resolve_allowlist(client, request.readers)
     return Pools(client, bundle, worker_snapshot, allowlist.accounts if allowlist else None)
-
-
-choose_halves = widen_if_needed
-"""The name in releases up to 0.4.0."""

@@ -175,11 +175,3 @@ def _choose_challenge_window(
     else:
         blocks = requested
     return blocks if blocks > default.challenge_blocks else 0
-
-
-# The names in releases up to 0.4.0.
-USUAL_AUDITS = DEFAULT_AUDITS
-USUAL_STEPS = DEFAULT_TOLERANT_INTERVAL
-LEAST_STEPS = MINIMUM_EXACT_INTERVAL
-thrifty_interval = cheapest_interval
-with_limit = with_price_limit

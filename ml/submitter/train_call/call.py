@@ -52,9 +52,6 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 )
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 
 @dataclass(frozen=True)

@@ -13,11 +13,8 @@ from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantee
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.updates import RECORDED
-from solvent.moved import forward
 from solvent.runtime.parameters import TOKEN
 from solvent.terminal import print_line
-
-__getattr__ = forward(__name__)
 
 FULL_ASSURANCE = 'request=Request(assurance="full")'
 

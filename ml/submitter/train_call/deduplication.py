@@ -28,11 +28,8 @@ from solvent.ml.submitter.train_call.fingerprint import (
 )
 from solvent.ml.submitter.train_call.identity import TrainingIdentity, decode_spec
 from solvent.ml.submitter.train_call.user_objects import UserObjects
-from solvent.moved import forward
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task
-
-__getattr__ = forward(__name__)
 
 LOST = ("failed", "cancelled", "expired")
 """Statuses of tasks that must be submitted again."""
@@ -192,9 +189,3 @@ def _name_after_run(task_id: bytes, note: Note) -> Note:
     if fingerprint is None or fingerprint.stops == SINGLE_TASK or not is_first_part(note):
         return note
     return replace(note, name=note.name.removesuffix(".1"))
-
-
-Known = EarlierTask
-"""The name in releases up to 0.4.0."""
-Wanted = RequestedTraining
-"""The name in releases up to 0.4.0."""

@@ -133,9 +133,3 @@ class TrainingIdentity:
             random_before.update(theirs.fresh.split())
         random_in_both = random_before.intersection(self.fingerprint.fresh.split())
         return starts_alike(earlier_bundle, self.bundle, spec, random_in_both)
-
-
-Call = TrainingIdentity
-"""The name in releases up to 0.4.0."""
-spec_in = decode_spec
-"""The name in releases up to 0.4.0."""

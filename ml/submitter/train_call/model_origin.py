@@ -70,9 +70,6 @@ class Origin:
         """Return the task that produced both the weights and the optimizer state with this digest."""
         return next((task_id for task_id in self.tasks if has_optimizer_state(task_id, optimizer_digest)), None)
 
-    find_whole = find_full_state
-    """The name in releases up to 0.4.0."""
-
 
 def remember_interim_root(task_id: bytes, root: bytes) -> None:
     """Store the final state root of the proof that `remember_result` was called for, before that proof has settled."""

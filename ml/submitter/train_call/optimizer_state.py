@@ -154,8 +154,3 @@ def advance_scheduler(scheduler: LRScheduler, updates: int, interval: Interval) 
     for number in range(1, updates + 1):
         if number % interval.steps < 1:
             scheduler.step()
-
-
-# The names in releases up to 0.4.0.
-read_carried = read_optimizer_state
-digest_carried = digest_optimizer_state

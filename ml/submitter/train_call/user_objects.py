@@ -35,12 +35,9 @@ from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
-from solvent.moved import forward
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
-
-__getattr__ = forward(__name__)
 
 SAME = "network would train the same as PyTorch, apart from random draws such as dropout"
 SCORED_AT_ONCE = 250
@@ -241,11 +238,3 @@ def build_placeholder_init(model: nn.Module) -> dict[str, tuple[float, float]]:
     """Return placeholder distributions for the weights of a model that inherits them from a task."""
     tensors = (*model.named_parameters(), *model.named_buffers())
     return {name: (-1.0, 1.0) for name, tensor in tensors if tensor.is_floating_point()}
-
-
-Setup = UserObjects
-"""The name in releases up to 0.4.0."""
-digest_of = digest_weights
-"""The name in releases up to 0.4.0."""
-stand_ins = build_placeholder_init
-"""The name in releases up to 0.4.0."""

@@ -212,8 +212,3 @@ class CheckpointWriter:
         root, blob = self._picture.hash()
         self._picture.write(self._store.path(step, root))
         saved(step, root, blob)
-
-
-# The names in releases up to 0.4.0.
-Picture = FileImage
-Saver = CheckpointWriter

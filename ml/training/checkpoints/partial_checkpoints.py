@@ -15,9 +15,8 @@ import numpy as np
 import safetensors
 
 from solvent.formats.state_files import LISTING as LISTING
-from solvent.formats.state_files import MAX_LISTING_BYTES as MAX_LISTING_BYTES
+from solvent.formats.state_files import MAX_LISTING_BYTES, Listing
 from solvent.formats.state_files import Elsewhere as Elsewhere
-from solvent.formats.state_files import Listing as Listing
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import hash_tensors, note_root, require_root
 from solvent.ml.training.large_arrays import read_in_pieces
@@ -137,9 +136,3 @@ def is_partial(path: Path) -> bool:
             return LISTING in set(file.keys())
     except (safetensors.SafetensorError, OSError, ValueError):
         return False  # whoever reads it says what is wrong
-
-
-# The names in releases up to 0.4.0.
-LeanStore = PartialCheckpointStore
-is_lean = is_partial
-find_nothing = refuse_omitted

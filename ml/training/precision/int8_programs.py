@@ -142,7 +142,3 @@ class _Writer:
         if (value, transposed) not in self._quantized:
             self._quantized[value, transposed] = self.append(Node(QUANTIZE, (transposed,), (value,)), 2)
         return self._quantized[value, transposed]
-
-
-MOST_GAS = MAX_GAS_SHARE
-"""The name in releases up to 0.4.0."""

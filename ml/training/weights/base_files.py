@@ -180,13 +180,3 @@ def _cast(array: np.ndarray, source: str, target: str) -> Iterator[np.ndarray]:
         yield wide if target == "f32" else narrow_floats(wide, target)
     if target == "f32":
         yield from (widen_halves(narrow_floats(wide, half), half) for half in HALF_FORMATS if half != source)
-
-
-Wanted = TensorIdentity
-"""The name in releases up to 0.4.0."""
-
-
-# The names in releases up to 0.4.0.
-MOST_INDEX_BYTES = MAX_INDEX_BYTES
-MOST_HEADER_BYTES = MAX_HEADER_BYTES
-MOST_SHARDS = MAX_SHARDS

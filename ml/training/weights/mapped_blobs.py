@@ -60,7 +60,3 @@ def _read(path: Path) -> bytes | mmap.mmap:
             with suppress(OSError):  # out of descriptors, or a file system that cannot map
                 return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         return file.read()
-
-
-LEAST_MAPPED = MIN_MAPPED_BYTES
-"""The name in releases up to 0.4.0."""

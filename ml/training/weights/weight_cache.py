@@ -78,7 +78,3 @@ def read_shared(path: Path) -> Tensors:
 def list_shared(path: Path) -> tuple[Elsewhere, ...]:
     """Return the cached tensors that a state file lists."""
     return split_listing(map_file(path))[1]
-
-
-LEAST_SHARED = MIN_SHARED_BYTES
-"""The name in releases up to 0.4.0."""

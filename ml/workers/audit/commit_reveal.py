@@ -200,7 +200,3 @@ def _own_commitments(session: Session, task_id: bytes) -> list[tuple[int, Commit
         for number, entry in session.chain.items(disputes.COMMITMENTS)
         if entry.task == task_id and entry.challenger == session.account
     ]
-
-
-MOST_CLAIMS = MAX_CLAIMS
-"""The name in releases up to 0.4.0."""

@@ -123,7 +123,3 @@ def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) ->
         level = str(turn.game.cursor.level)
         size = len(encode(move))
         session.journal.event("move", dispute=turn.number, number=turn.dispute.moves, kind=kind, tree=level, bytes=size)
-
-
-MOST_AT_ONCE = MAX_MOVES_AT_ONCE
-"""The name in releases up to 0.4.0."""

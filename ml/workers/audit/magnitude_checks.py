@@ -96,7 +96,3 @@ class MagnitudeChecker:
             exact = self.replayer.runner(task_id, spec, 1)
             self._meters[task_id] = MagnitudeMeter(exact.checked, exact.executor.backend)
         return self._meters[task_id]
-
-
-Surveyor = MagnitudeChecker
-"""The name in releases up to 0.4.0."""

@@ -15,15 +15,12 @@ from solvent.ml.workers.audit.result_cache import ResultCache
 from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.service.session import Session, read_options
-from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec, claim_of
 from solvent.runtime.pallets.tasks.footprints import FILE_HEADER
 from solvent.runtime.pallets.tasks.pricing import count_audited
-
-__getattr__ = forward(__name__)
 
 T = TypeVar("T")
 RunnerOf = Callable[[TaskInputs, int], StepRunner]

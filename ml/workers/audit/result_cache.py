@@ -34,7 +34,3 @@ class ResultCache:
 
     def _path(self, task_id: bytes, name: str) -> Path:
         return self.folder / task_id.hex() / f"{name}.note"
-
-
-Notebook = ResultCache
-"""The name in releases up to 0.4.0."""

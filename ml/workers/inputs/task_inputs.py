@@ -277,8 +277,3 @@ def _read_program(session: Session, root: bytes) -> CheckedProgram:
     if not isinstance(data, bytes):
         raise TaskRefused(f"the chain holds no program {root.hex()}")
     return check_program(decode_program(data))
-
-
-# The names in releases up to 0.4.0.
-Materials = TaskInputs
-fetch_materials = fetch_task_inputs

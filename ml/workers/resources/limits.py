@@ -338,7 +338,3 @@ def hold_memory(limit: int) -> None:
     if hard_limit >= 0:  # negative means unlimited
         soft_limit = min(soft_limit, hard_limit)
     resource.setrlimit(resource.RLIMIT_DATA, (soft_limit, hard_limit))
-
-
-Room = Reservations
-"""The name in releases up to 0.4.0."""

@@ -44,7 +44,3 @@ class TolerantRunner:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return TolerantRunner, (self.checked, self.job, self.inputs, self.precision, self.allocation)
-
-
-Learner = TolerantRunner
-"""The name in releases up to 0.4.0."""

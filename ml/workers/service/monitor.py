@@ -278,7 +278,3 @@ class _EventLogHandler(logging.Handler):
         event = getattr(record, "event", "connection")
         if event != RATE_LIMITED:
             self._journal.warn(event, detail=record.getMessage())
-
-
-MOST_PAGES = MAX_PAGES
-"""The name in releases up to 0.4.0."""

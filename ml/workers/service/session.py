@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import InitVar, dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any, Protocol
 
 from solvent.caching import CachingClient
@@ -32,7 +33,6 @@ from solvent.ml.workers.service.retention import Sweeper, awaits_finality
 from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.ml.workers.telemetry.metrics import Metrics, PendingCall
-from solvent.moved import forward
 from solvent.outcomes import describe_failure
 from solvent.runtime import registry
 from solvent.runtime.block import Header
@@ -41,8 +41,6 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, profiles, system, tasks
-
-__getattr__ = forward(__name__)
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
@@ -116,7 +114,7 @@ class Session:
 
     def __post_init__(self, silent_at: str, garble: object) -> None:
         if silent_at:
-            __getattr__("fall_silent")(self, silent_at, garble)
+            resolve_name("solvent.ml.adversaries.silence:fall_silent")(self, silent_at, garble)
 
     @cached_property
     def room(self) -> Reservations:

@@ -4,10 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
-
 
 class Strategy(Protocol):
     """A way to deviate from the protocol."""

@@ -153,8 +153,3 @@ class Notifications:
                     self._ring()
         finally:
             self._hears_requests = False
-
-
-# The names in releases up to 0.4.0.
-Waking = WakeTimer
-News = Notifications

@@ -169,8 +169,3 @@ class LazyUploader:
         else:
             blobs.put_blob(file.path, seed, root)
         return file.path.stat().st_size
-
-
-# The names in releases up to 0.4.0.
-Shelf = LazyUploader
-Kept = LocalFile

@@ -83,7 +83,3 @@ def _plain(value: Field) -> str:
     if isinstance(value, str) and len(value) == 64 and all(letter in "0123456789abcdef" for letter in value):
         return value[:12] + "…"
     return str(value)
-
-
-Journal = EventLog
-"""The name in releases up to 0.4.0."""

@@ -85,8 +85,3 @@ class Metrics:
         for task_id in ended:
             self.progress.pop(task_id, None)
         return ended
-
-
-# The names in releases up to 0.4.0.
-Figures = Metrics
-Unseen = PendingCall

@@ -28,7 +28,6 @@ from solvent.runtime.pallets.disputes.storage import (
     Timeout,
     parameters,
 )
-from solvent.runtime.pallets.disputes.storage import REPLAYS as REPLAYS  # a public name of release 0.4.0
 from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
 from solvent.runtime.pallets.workers.bonds import count_jobs
 from solvent.runtime.state import State

@@ -86,9 +86,6 @@ BEACON_BLOCKS = 64
 TROUBLE = 50_000_000
 """Parts of its bond that a demander pays for an unaudited state. The solver gets its costs, up to half, and the
 treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
-ANSWER_BYTES = 256
-ANSWER_BYTES_EACH = 68
-"""For programs of release 0.4.0: the most that an answer's extrinsic took there, and each of its tensors."""
 DEMANDING_RULES = 4
 """The runtime version from which states can be demanded on networks without holders."""
 DEMANDS_CREDIT = PARTS // 2

@@ -23,7 +23,6 @@ from solvent.runtime.pallets.proofs import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.board import end_window, open_window, put_audit, replace_verifier, tell_jackpot
 from solvent.runtime.pallets.proofs.lost_disputes import convict
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
-from solvent.runtime.pallets.proofs.storage import PASSED as PASSED
 from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Board
 from solvent.runtime.pallets.proofs.verdicts import slash_verifier
 from solvent.runtime.state import State

@@ -71,7 +71,6 @@ from solvent.runtime.pallets.tasks.storage import (
     Task,
     WrongStatus,
 )
-from solvent.runtime.pallets.tasks.storage import PROGRAMS as PROGRAMS
 from solvent.runtime.pallets.tasks.terms import keep_terms
 from solvent.runtime.pallets.tasks.tolerance import (
     DERIVED_BYTES,

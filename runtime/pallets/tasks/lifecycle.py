@@ -15,9 +15,6 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, treasury, workers
 from solvent.runtime.pallets.tasks.accounting import (
     end_silent,
-    escrow_reason,
-    note_payment,
-    note_slash,
     pay,
     pot_budget,
 )
@@ -61,40 +58,6 @@ from solvent.runtime.pallets.tasks.storage import (
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.tasks.window import wait_pay
 from solvent.runtime.state import State
-
-__all__ = [
-    "CANCELLED",
-    "EXPIRED",
-    "FAILED",
-    "LOCATIONS",
-    "MOST_DECLINED",
-    "POOLED",
-    "PROFILING",
-    "PROGRESS",
-    "SETTLED",
-    "STARTS",
-    "TASKS",
-    "TURNS",
-    "WITH_SOLVER",
-    "accept_by",
-    "drop_solver",
-    "enter_pool",
-    "escrow_reason",
-    "fail",
-    "finish",
-    "note_payment",
-    "note_slash",
-    "pay",
-    "penalise_solver",
-    "put_task",
-    "require_status",
-    "require_task",
-    "seek_profile",
-    "set_status",
-    "settle",
-    "wait_again",
-]
-"""With what programs of release 0.1.0 import from here."""
 
 MOST_DECLINED = 64
 """A task that is passed on expires if its ``excluded`` and ``reviewers`` have this many accounts together."""

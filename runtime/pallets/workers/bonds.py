@@ -116,10 +116,6 @@ def spare_bond(state: State, who: bytes, role: str) -> int:
     return _lockable(state, require_worker(state, who, role))
 
 
-payable_bond = spare_bond
-"""For programs of release 0.4.0, in which the two differed by the `fee_reserve`."""
-
-
 def fee_reserve(state: State, who: bytes, more: int = 0) -> int:
     """Return the units of a worker key's cap that are kept for the fees of the account's jobs, and of ``more``. It is
     for programs that read a chain of `RESERVING_VERSION`; no rule here uses it."""

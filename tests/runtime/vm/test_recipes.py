@@ -6,11 +6,12 @@ import pytest
 
 from solvent.runtime.errors import VmHalt
 from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.instructions import LoadAt
 from solvent.runtime.vm.interpreter import evaluate
 from solvent.runtime.vm.opcodes import OPCODES, Opcode
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from solvent.runtime.vm.recipes import Address, Instruction, Load, LoadAt, Recipe, Register, element_recipe
+from solvent.runtime.vm.recipes import Address, Instruction, Load, Recipe, Register, element_recipe
 from solvent.runtime.vm.shuffle import sample_index
 from solvent.runtime.vm.types import Kind, Scalar
 from tests.runtime.vm.programs import classifier, classifier_job, job_for

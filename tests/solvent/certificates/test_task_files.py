@@ -13,6 +13,7 @@ import pytest
 from solvent import Run, Shards
 from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
+from solvent.compat.shims.certified_shards import rebuild_shards
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.inputs import open_source
@@ -149,5 +150,5 @@ def test_rebuild_shards_takes_its_arguments_of_0_4_0(sharded: Sharded, tmp_path:
     bias = read_value(read_scalars(certified.programs[first.spec.init_program])["model.1.bias"])
     file = tmp_path / "fixed_bias.py"
     file.write_text(change_task(f"torch.nn.init.constant_(model[1].bias, {bias})"))
-    bundles = shards.rebuild_shards(certified, file, scratch=tmp_path / "scratch", halves={})
+    bundles = rebuild_shards(certified, file, scratch=tmp_path / "scratch", halves={})
     assert bundles.keys() == certified.lineage.keys()

@@ -13,9 +13,10 @@ from typing import Any
 
 import pytest
 
-from solvent.compat.keyword_table import RENAMED_KEYWORDS
+import solvent
+from solvent.compat.tables import RENAMED_KEYWORDS
 
-NAME = "module_with_renames"
+NAME = "solvent.module_with_renames"
 SOURCE = '''
 """Every kind of definition."""
 from contextlib import contextmanager
@@ -87,11 +88,11 @@ LISTED = [
 
 @pytest.fixture
 def module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
-    (tmp_path / f"{NAME}.py").write_text(SOURCE)
-    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "module_with_renames.py").write_text(SOURCE)
+    monkeypatch.setattr(solvent, "__path__", [*solvent.__path__, str(tmp_path)])
     monkeypatch.setitem(RENAMED_KEYWORDS, NAME, {name: {"old": "new"} for name in LISTED})
     yield import_module(NAME)
-    del sys.modules[NAME]
+    del sys.modules[NAME], solvent.module_with_renames
 
 
 def test_a_function_takes_either_name_but_not_both(module: Any) -> None:

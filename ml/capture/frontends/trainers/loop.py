@@ -58,9 +58,6 @@ from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recorder, Recording, seeded
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""

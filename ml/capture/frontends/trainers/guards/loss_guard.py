@@ -170,7 +170,3 @@ def _join_names(variables: Iterable[Variable]) -> str:
     for variable in variables:
         names.setdefault(variable.key, variable.name)
     return ", ".join(list(names.values())[:MAX_NAMED])
-
-
-MOST_NAMED = MAX_NAMED
-"""The name in releases up to 0.4.0."""

@@ -68,9 +68,6 @@ from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.moved import forward
-
-__getattr__ = forward(__name__)
 
 COUNT = "num_items_in_batch"
 ACCUMULATED = "current_gradient_accumulation_steps"

@@ -55,11 +55,8 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.user_step.python_state import PythonState
-from solvent.moved import forward
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
-
-__getattr__ = forward(__name__)
 
 DATA = ("train_dataloaders", "val_dataloaders", "datamodule")
 """The arguments of ``fit`` that hold the user's data."""

@@ -1,4 +1,4 @@
-"""Names of capture up to 0.4.0 that Solvent no longer uses. `solvent.moved` serves them under their old names."""
+"""Names of capture up to 0.4.0 that Solvent no longer uses."""
 
 from __future__ import annotations
 
@@ -8,16 +8,15 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import Any
 
-from torch import nn
+from torch import nn, optim
 
 from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.companions import save_wrapper
-from solvent.ml.capture.compiler import on_cpu
-from solvent.ml.capture.config import DEFAULT_BATCH_SIZE
+from solvent.ml.capture.optim.schedules import Row, read_schedule
 from solvent.ml.progress import TERMINAL, stage
 
-USUAL_BATCH, on_processor = DEFAULT_BATCH_SIZE, on_cpu
 WRAPPER = "SentenceTransformer"
 
 
@@ -44,3 +43,8 @@ def save_companions(model: nn.Module, found: ModelFormat | None, folder: Path) -
     shutil.rmtree(folder, ignore_errors=True)
     if found and found.files and any(kind.__name__ == WRAPPER for kind in type(model).__mro__):
         save_wrapper(model, folder)
+
+
+def scheduled_rates(scheduler: Any, optimizer: optim.Optimizer, steps: int) -> list[Row]:
+    """Return only the learning rates of `read_schedule`."""
+    return read_schedule(scheduler, optimizer, steps)[0]

@@ -1,4 +1,4 @@
-"""Names of 0.4.0's certificates that Solvent no longer uses. `solvent.moved` serves them from their old modules."""
+"""Names of 0.4.0's certificates that Solvent no longer uses."""
 
 from solvent.certificates.evidence import InvalidCertificate, require, show_hash
 from solvent.certificates.findings import Findings

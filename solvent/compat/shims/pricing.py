@@ -1,4 +1,4 @@
-"""Pricing functions with their arguments of release 0.4.0. `solvent.moved` serves them from their old modules."""
+"""Pricing functions with their arguments of release 0.4.0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of 0.4.0's commands that Solvent no longer uses. `solvent.moved` serves them from their old modules.
+"""Names of 0.4.0's commands that Solvent no longer uses.
 
 New code prints with `solvent.cli.output`, which escapes control characters, and gets ports from `solvent.cli.ports`.
 """

@@ -1,4 +1,4 @@
-"""A function of 0.4.0's checks that Solvent no longer uses. `solvent.moved` serves it from its old module."""
+"""A function of 0.4.0's checks that Solvent no longer uses."""
 
 from pathlib import Path
 
