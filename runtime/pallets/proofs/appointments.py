@@ -78,7 +78,8 @@ def process_appointments(ctx: Context) -> None:
     """Process the due appointments, oldest first. Stale ones, and those that wait for a beacon, take little weight."""
     market = workers.parameters(ctx.state)
     due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state))
-    for item in chain(due, SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)):
+    repeated_searches = SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)
+    for item in chain(due, repeated_searches):
         ctx.consume(CALLS["system.stale"])
         board = AUDITS.get(ctx.state, item.task)
         if board is None or not _is_current(ctx, item, board):
@@ -87,19 +88,20 @@ def process_appointments(ctx: Context) -> None:
         if since is not None and ctx.clock < system.beacon_due(ctx.state, since):
             APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), item)
             continue
-        counted = CALLS["proofs.deadline_audit"] * sum(audit.status != REPLACED for audit in board.audits)
-        ctx.consume(CALLS["proofs.deadline"] + counted if since is None else CALLS["proofs.beacon"])
+        if since is None:
+            active_audits = sum(audit.status != REPLACED for audit in board.audits)
+            ctx.consume(CALLS["proofs.deadline"] + CALLS["proofs.deadline_audit"] * active_audits)
+        else:
+            ctx.consume(CALLS["proofs.beacon"])
         task = tasks.require_task(ctx.state, item.task)
         if item.status == SEARCHING:
             _search(ctx, item, task, board, market)
         elif item.status == QUIET:
             conclude(ctx, item.task, board)
-        elif item.status != WINDOW:
+        elif item.status == WINDOW:
+            _on_window_deadline(ctx, item.task, task, board)
+        else:
             _attend(ctx, item, task, board, market)
-        elif not is_quiet(board):
-            begin_hearing(ctx, item.task, board)
-        elif (proof := PROOFS.get(ctx.state, item.task)) is not None:
-            end_window(ctx, item.task, task, proof, board)
 
 
 def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
@@ -123,6 +125,16 @@ def _beacon_block(item: Appointment, board: Board) -> int | None:
         audit = board.audits[item.place]
         return audit.accepted if item.status == ACCEPTED else audit.sealed
     return board.since if item.status == SEARCHING else None
+
+
+def _on_window_deadline(ctx: Context, task_id: bytes, task: Task, board: Board) -> None:
+    """End a challenge window, with a hearing if a commitment or dispute is open."""
+    if not is_quiet(board):
+        begin_hearing(ctx, task_id, board)
+        return
+    proof = PROOFS.get(ctx.state, task_id)
+    if proof is not None:
+        end_window(ctx, task_id, task, proof, board)
 
 
 def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
@@ -179,10 +191,11 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
     pool = verifiers.pool(randomness, drawn_before, replaced)
     options = tasks.options_of(ctx.state, item.task)
-    shortage = apply_wait(ctx, item.task, task, pool) if count_missing(task, board, options) else None
-    if shortage is not None:
-        _wait_for_pool(ctx, item, board, shortage, market)
-        return
+    if count_missing(task, board, options):
+        shortage = apply_wait(ctx, item.task, task, pool)
+        if shortage is not None:
+            _wait_for_pool(ctx, item, board, shortage, market)
+            return
     before = board
     board = _draw_verifiers(ctx, item.task, task, board, verifiers, randomness)
     # A share that a draw leaves open goes to one of those who were drawn earlier.
@@ -190,11 +203,14 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if len(board.audits) > len(drawn_before) or may_be_taken:
         note_pool(ctx.state, item.task, before, pool)
     task = refresh_status(ctx, task, board)
-    missing, waited = count_missing(task, board, options), ctx.clock - board.begun
+
+    missing = count_missing(task, board, options)
+    waited = ctx.clock - board.begun
     has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
     if missing and waited < search_blocks(market, task, board) and has_room:
         _search_again(ctx, item, replace(board, since=tasks.next_draw(ctx, market, waited)))
         return
+
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
         ctx.deposit(SearchEnded(task=item.task, passed=passed, wanted=task.spec.verifiers))
@@ -231,7 +247,8 @@ def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> task
     After half of the time, or after the wait for a pool, those with too little stake qualify too, which is better than
     none. So does the submitter of a proof that nobody else can refute.
     """
-    market, lock = workers.parameters(ctx.state), tasks.reservation_of(ctx.state, task, workers.VERIFIER)
+    market = workers.parameters(ctx.state)
+    lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2 and not is_wait_over(ctx, name)
     barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]
     if is_early or not is_unaudited(board) or not tasks.may_audit_own(ctx.state, task):
@@ -255,9 +272,9 @@ def _draw_verifiers(
         ctx.consume(CALLS["proofs.beacon_verifier"])
         spare = verifiers.spare(verifier)
         stake = min(lock.stake, spare)
-        workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))
-        figures = (0, False, required, ())
-        audit = Audit(verifier, DRAWN, b"", 0, b"", b"", (), (), 0, deadline, b"", (), 0, b"", b"", *figures)
+        reserve = min(lock.reserve, spare - stake)
+        workers.lock(ctx, verifier, workers.VERIFIER, name, stake, reserve)
+        audit = Audit.drawn(verifier, required=required, deadline=deadline)
         board = put_audit(ctx, name, board, len(board.audits), audit)
         ctx.deposit(
             VerifierDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)

@@ -80,7 +80,8 @@ AWAITED: Map[bytes, Awaited] = PALLET.map("awaited", Hash, Awaited)
 def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
     """Return the task, its proof and its audits. Raises `UnknownTask`, or `NoProof` where no proof stands."""
     task = tasks.require_task(state, name)
-    proof, board = PROOFS.get(state, name), AUDITS.get(state, name)
+    proof = PROOFS.get(state, name)
+    board = AUDITS.get(state, name)
     if proof is None or board is None or task.status not in LIVE_STATUSES:
         raise NoProof(f"the task is {task.status}")
     return task, proof, board
@@ -100,15 +101,19 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
         board = AUDITS.get(state, args.task)
-        place = None if board is None else find_audit(board, origin)
-        return board is not None and place is not None and is_live(board) and board.audits[place].status == status
+        if board is None:
+            return False
+        place = find_audit(board, origin)
+        return place is not None and is_live(board) and board.audits[place].status == status
 
     return is_asked
 
 
 def weigh_share(state: State, name: bytes) -> int:
     """Return the weight of going through a verifier's segments in a full audit, which can be all of the task's."""
-    task = tasks.TASKS.get(state, name) if tasks.options_of(state, name).full_audit else None
+    if not tasks.options_of(state, name).full_audit:
+        return 0
+    task = tasks.TASKS.get(state, name)
     return 0 if task is None else CALLS["proofs.submit_verdict.segment"] * tasks.segment_count(task.spec)
 
 
@@ -143,7 +148,12 @@ def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit)
 
 def refresh_status(ctx: Context, task: Task, board: Board) -> Task:
     """Update the task's status from its board."""
-    status = DISPUTED if board.disputes + board.contested else AUDITING if board.audits else PROVED
+    if board.disputes + board.contested:
+        status = DISPUTED
+    elif board.audits:
+        status = AUDITING
+    else:
+        status = PROVED
     return tasks.set_status(ctx, task, status)
 
 

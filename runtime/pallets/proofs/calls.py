@@ -127,39 +127,57 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
     moved = wanted - 1 if task.spec.mode == tasks.TOLERANT else 0
     if len(args.magnitudes) != moved:
         raise WrongMagnitudes(f"{len(args.magnitudes)} magnitudes; a proof of this task has {moved}")
-    where = (args.checkpoints, args.magnitudes, args.manifest)
-    proof = Proof(args.task, task.attempt, origin, *where, ctx.number)
+    proof = Proof(
+        task=args.task,
+        attempt=task.attempt,
+        solver=origin,
+        checkpoints=args.checkpoints,
+        magnitudes=args.magnitudes,
+        manifest=args.manifest,
+        registered=ctx.number,
+    )
     PROOFS.put(ctx.state, args.task, proof)
     forget_draws(ctx.state, args.task)
-    figures = (task.attempt, wanted, args.checkpoints[-1], args.manifest)
-    ctx.deposit(ProofRegistered(args.task, origin, *figures))
+    ctx.deposit(
+        ProofRegistered(
+            task=args.task,
+            solver=origin,
+            attempt=task.attempt,
+            checkpoints=wanted,
+            final_root=args.checkpoints[-1],
+            manifest=args.manifest,
+        )
+    )
     tasks.set_status(ctx, task, PROVED)
     required = required_segments(proof, workers.parameters(ctx.state).largest_audits)
-    start_search(
-        ctx,
-        args.task,
-        Board(
-            attempt=task.attempt,
-            phase=SEARCHING,
-            audits=(),
-            since=0,
-            begun=0,
-            window=0,
-            disputes=0,
-            commitments=0,
-            contested=0,
-            required=required,
-        ),
+    board = Board(
+        attempt=task.attempt,
+        phase=SEARCHING,
+        audits=(),
+        since=0,
+        begun=0,
+        window=0,
+        disputes=0,
+        commitments=0,
+        contested=0,
+        required=required,
     )
+    start_search(ctx, args.task, board)
 
 
 @PALLET.call(weight=CALLS["proofs.accept_audit"], operational=owes(DRAWN))
 def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
     """Accept an audit. The beacon after this block selects the segments, so nobody knows them yet."""
     _, _, board, place, audit = require_audit(ctx.state, args.task, origin, DRAWN)
-    changes = {"accepted": ctx.number, "deadline": ctx.number}
-    posted = replace(audit, commitment=args.commitment, forcing=args.forcing)
-    put_audit(ctx, args.task, board, place, replace(posted, status=ACCEPTED, **changes))
+    accepted = replace(
+        audit,
+        status=ACCEPTED,
+        commitment=args.commitment,
+        forcing=args.forcing,
+        accepted=ctx.number,
+        deadline=ctx.number,  # not the verifier's: the hook looks for the beacon from then on
+    )
+    put_audit(ctx, args.task, board, place, accepted)
     ctx.deposit(AuditAccepted(task=args.task, verifier=origin, commitment=args.commitment))
 
 
@@ -167,7 +185,7 @@ def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     """Decline an audit without a fine: a verifier may be unable to fetch the data. Another one is drawn."""
     task, _, board, place, _ = require_audit(ctx.state, args.task, origin, DRAWN)
-    task, board = replace_verifier(ctx, args.task, task, board, place, 0, "declined")
+    task, board = replace_verifier(ctx, args.task, task, board, place, parts=0, reason="declined")
     advance(ctx, args.task, task, board)
 
 
@@ -193,20 +211,36 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
         _require_reports(audit, segments, args.failed)
     if len(args.seals) != (0 if args.failed else 2) or args.seals != tuple(sorted(args.seals)):
         raise WrongSeal(f"{len(args.seals)} seals: a pass has two in ascending order, a fail none")
+
     gas = tasks.replayed_gas(task.spec, task.estimate, segments)
     if not options.full_audit:  # a segment that every verifier must audit is rare, and not in an exact task's price
         gas = min(gas, task.estimate.audit_gas)
     opening = workers.parameters(ctx.state).dispute_opening_blocks
-    deadline = ctx.clock + opening if args.failed else ctx.number
-    changes = {"secret": args.secret, "segments": segments, "failed": args.failed, "gas": gas, "deadline": deadline}
-    changes |= {"seals": args.seals, "sealed": ctx.number}
+    if args.failed:
+        status = FAILED
+        deadline = ctx.clock + opening
+    else:
+        status = SEALED
+        deadline = ctx.number  # not the verifier's: the hook looks for the beacon from then on
+    jackpot = audit.jackpot
     if not groups.is_closed(ctx.state, args.task):
         sample = list_sampled(task.spec, segments)[: task.spec.audits] if options.full_audit else segments
         witnessed = witnessed_gas(task.spec, task.estimate, sample)
         offered = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)
-        changes["jackpot"] = min(offered, funded_jackpot(ctx.state, task, board.audits))
-    given = replace(audit, status=FAILED if args.failed else SEALED, **changes)
-    board = put_audit(ctx, args.task, board, place, given)
+        jackpot = min(offered, funded_jackpot(ctx.state, task, board.audits))
+    audit = replace(
+        audit,
+        status=status,
+        secret=args.secret,
+        segments=segments,
+        failed=args.failed,
+        gas=gas,
+        deadline=deadline,
+        seals=args.seals,
+        sealed=ctx.number,
+        jackpot=jackpot,
+    )
+    board = put_audit(ctx, args.task, board, place, audit)
     ctx.deposit(VerdictGiven(task=args.task, verifier=origin, segments=segments, failed=args.failed, gas=gas))
     advance(ctx, args.task, task, board)
 

@@ -206,14 +206,15 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
     place = find_audit(board, challenger)
     if place is not None and board.audits[place].status == DISPUTING and segment in board.audits[place].failed:
-        task, _ = tasks.end_refuted(ctx, task, challenger, ())
-        task, board = replace_verifier(ctx, name, task, board, place, 0, "failed a segment that stands")
+        task, _ = tasks.end_refuted(ctx, task, challenger, winners=())
+        task, board = replace_verifier(ctx, name, task, board, place, parts=0, reason="failed a segment that stands")
     _go_on(ctx, name, task, board)
 
 
 def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
     """Close a demand whose state was placed."""
-    _go_on(ctx, name, *_close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True)))
+    task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True))
+    _go_on(ctx, name, task, board)
 
 
 def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:

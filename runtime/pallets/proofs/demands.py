@@ -65,9 +65,14 @@ def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
     there are none, of the board's required segments."""
     if board.phase != WINDOW:
         return []
-    passed = (segment for audit in board.audits if audit.status == PASSED for segment in audit.segments)
-    starts = set(board.required if is_unaudited(board) else passed) - {0}
-    return sorted(starts | {segment + 1 for segment in starts if spec.mode == tasks.TOLERANT})
+    if is_unaudited(board):
+        segments = set(board.required)
+    else:
+        segments = {segment for audit in board.audits if audit.status == PASSED for segment in audit.segments}
+    states = segments - {0}  # the initialisation starts from no checkpoint
+    if spec.mode == tasks.TOLERANT:  # its audits also read the state in which a segment ends
+        states |= {segment + 1 for segment in states}
+    return sorted(states)
 
 
 def on_state_demanded(
@@ -89,9 +94,11 @@ def on_state_demanded(
     key = DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {name.hex()}")
-    place = find_audit(board, demander) if secret or demander != task.submitter else None  # it may audit, too
+    # A submitter can be a verifier too. Without a secret, it demands as the submitter.
+    as_submitter = demander == task.submitter and not secret
+    place = None if as_submitter else find_audit(board, demander)
     if place is not None:
-        board = _extend_audit(ctx, name, task, board, place, _Wait(segment, secret, until))
+        board = _extend_audit(ctx, name, task, board, place, _Wait(segment=segment, secret=secret, until=until))
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
     AUDITS.put(ctx.state, name, board)
@@ -108,7 +115,7 @@ def on_state_awaited(ctx: Context, name: Hash, segment: int, verifier: Hash, sec
     place = find_audit(board, verifier)
     if place is None or board.audits[place].deadline >= until + task.estimate.verdict_blocks:
         return False
-    _extend_audit(ctx, name, task, board, place, _Wait(segment, secret, until))
+    _extend_audit(ctx, name, task, board, place, _Wait(segment=segment, secret=secret, until=until))
     return True
 
 
@@ -123,7 +130,8 @@ class _Wait(NamedTuple):
 
 def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: int, wait: _Wait) -> Board:
     """Give a verifier that cannot replay yet the time until it can, once for each segment that it drew."""
-    audit, segment = board.audits[place], wait.segment
+    audit = board.audits[place]
+    segment = wait.segment
     if audit.status != OPENED:
         raise RoleConflict(f"this verifier's audit is {audit.status}, so it needs no state")
     if draw_commitment(wait.secret, audit.verifier, name) != audit.commitment:
@@ -180,7 +188,8 @@ def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
     """Leave the open audits and the challenge window their whole time from clock height ``until`` on, because a
     demanded state may not be placed before."""
     task, _, board = require_board(ctx.state, name)
-    deadline, end = until + task.estimate.verdict_blocks, until + task.estimate.challenge_blocks
+    deadline = until + task.estimate.verdict_blocks
+    end = until + task.estimate.challenge_blocks
     for place, audit in enumerate(board.audits):
         if audit.status == OPENED and audit.deadline < deadline:
             board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
@@ -210,7 +219,8 @@ def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> 
     waited = ctx.clock - max(awaited.since, board.begun)
     if fetching and board.phase == WINDOW:
         awaited = replace(awaited, window=max(awaited.window, ctx.clock + fetching - waited))
-    if others := tuple(one for one in awaited.segments if one != segment):
+    others = tuple(one for one in awaited.segments if one != segment)
+    if others:
         AWAITED.put(ctx.state, name, replace(awaited, segments=others))
         return
     AWAITED.delete(ctx.state, name)

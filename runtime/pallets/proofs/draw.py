@@ -74,5 +74,7 @@ def find_largest(magnitudes: Sequence[int], count: int) -> list[int]:
 
 def find_standstill(checkpoints: Sequence[bytes]) -> int:
     """Return the first segment that ends in a state which the next segment does not change; 0 for none."""
-    pairs = enumerate(pairwise(checkpoints[1:]), 1)
-    return next((segment for segment, (end, later) in pairs if end == later), 0)
+    for segment, (end, next_end) in enumerate(pairwise(checkpoints[1:]), start=1):
+        if end == next_end:
+            return segment
+    return 0

@@ -117,7 +117,8 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
     if task.status in OVER:
         raise tasks.WrongStatus(f"the task is {task.status}: its bases can be recorded only while it is open")
     groups.require_reader(ctx, args.base, origin)
-    known, end = ORIGINS.get(ctx.state, args.task) or (), find_end(ctx.state, args.base)
+    known = ORIGINS.get(ctx.state, args.task) or ()
+    end = find_end(ctx.state, args.base)
     if len(known) == MOST_ORIGINS or not args.tensors or len(args.prefix) > MAXIMUM_NAME:
         raise WrongOrigin(
             f"{len(args.tensors)} tensors of base {len(known) + 1}, after a prefix of {len(args.prefix)} characters: "
@@ -134,8 +135,8 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
 
 
 def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) -> None:
-    kind = (tensor.dtype, tensor.shape, tensor.root)
-    here, there = state_leaf(args.prefix + tensor.name, *kind), state_leaf(tensor.name, *kind)
+    here = state_leaf(args.prefix + tensor.name, tensor.dtype, tensor.shape, tensor.root)
+    there = state_leaf(tensor.name, tensor.dtype, tensor.shape, tensor.root)
     if not verify_path(start, args.width, tensor.place, here, tensor.path):
         raise WrongOrigin(f"{args.prefix + tensor.name!r} is not tensor {tensor.place} of the start {start.hex()}")
     if not verify_path(end, args.base_width, tensor.base_place, there, tensor.base_path):
@@ -145,7 +146,8 @@ def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) 
 def find_end(state: State, name: bytes) -> bytes:
     """Return the state in which a task has settled or, by the proof that stands now, will settle. Raises
     `WrongOrigin`."""
-    task, proof = TASKS.get(state, name), PROOFS.get(state, name)
+    task = TASKS.get(state, name)
+    proof = PROOFS.get(state, name)
     if task is not None and task.status == SETTLED:
         return task.final_root
     if task is not None and task.status in (PROVED, AUDITING, DISPUTED) and proof is not None:
@@ -165,15 +167,19 @@ def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
     footings: dict[bytes, Footing] = {}
     waiting = list(names)
     while waiting:
-        if (name := waiting.pop()) in footings:
+        name = waiting.pop()
+        if name in footings:
             continue
         footings[name] = "proven"
         for base in _list_bases(state, name):
-            footing, is_final = judged[base] = judged.get(base) or _judge_base(state, *base)
+            base_id, end = base
+            if base not in judged:
+                judged[base] = _judge_base(state, base_id, end)
+            footing, is_final = judged[base]
             footings[name] = max(footings[name], footing, key=WORST_LAST.index)
             if not is_final:
-                heirs.setdefault(base[0], []).append(name)
-                waiting.append(base[0])
+                heirs.setdefault(base_id, []).append(name)
+                waiting.append(base_id)
     waiting = list(footings)
     while waiting:
         name = waiting.pop()
@@ -193,7 +199,8 @@ def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
 
 def _judge_base(state: State, name: bytes, end: bytes) -> tuple[Footing, bool]:
     """Return the footing that a base's state ``end`` gives, and whether its own ancestors can change that no more."""
-    base, is_proven = TASKS.get(state, name), FOOTINGS.get(state, name)
+    base = TASKS.get(state, name)
+    is_proven = FOOTINGS.get(state, name)
     if base is None or is_proven is False or (base.status in OVER and base.final_root != end):
         return "fallen", True
     is_final = bool(is_proven) or not (base.spec.base or ORIGINS.contains(state, name))

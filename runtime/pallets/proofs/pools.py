@@ -75,16 +75,14 @@ def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | 
     earlier = SHORTAGES.get(ctx.state, name)
     was_waiting = earlier is not None and earlier.is_waiting
     required = tasks.requirements_of(ctx.state, name).pool_stake
-    is_waiting = count_towards_floor(pool) < (_resuming_stake(required) if was_waiting else required)
+    stake = count_towards_floor(pool)
+    needed = _resuming_stake(required) if was_waiting else required
+    is_waiting = stake < needed
     if not is_waiting and not was_waiting:
         return None
     until = earlier.until if earlier else ctx.clock + workers.parameters(ctx.state).pool_blocks
     shortage = Shortage(
-        attempt=task.attempt,
-        until=until,
-        stake=count_towards_floor(pool),
-        wanted=_resuming_stake(required),
-        is_waiting=is_waiting,
+        attempt=task.attempt, until=until, stake=stake, wanted=_resuming_stake(required), is_waiting=is_waiting
     )
     SHORTAGES.put(ctx.state, name, shortage)
     return shortage

@@ -62,8 +62,8 @@ def note_report(ctx: Context, name: bytes, verifier: bytes, secret: bytes, segme
     initialisation = range(tasks.first_segment(task.spec), 1)
     done = tuple(sorted((*initialisation, *audit.reported, segment)))
     gas = tasks.replayed_gas(task.spec, task.estimate, done)
-    changes = {"secret": secret, "segments": done, "failed": (segment,), "gas": gas, "deadline": 0}
-    put_audit(ctx, name, board, place, replace(audit, status=ACCUSING, **changes))
+    accusing = replace(audit, status=ACCUSING, secret=secret, segments=done, failed=(segment,), gas=gas, deadline=0)
+    put_audit(ctx, name, board, place, accusing)
 
 
 def on_report_contested(ctx: Context, name: bytes) -> None:

@@ -46,7 +46,8 @@ def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
 
 def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
     """Return what the pot is owed for the jackpots of these audits: their expected value and its margin."""
-    market, offered = terms_of(state, task_id(task.spec)), sum(audit.jackpot for audit in audits if audit.seals)
+    market = terms_of(state, task_id(task.spec))
+    offered = sum(audit.jackpot for audit in audits if audit.seals)
     if not offered or predates_upgrade(state, task):
         return 0
     return -(-offered * market.jackpot_share // market.jackpot)
@@ -57,7 +58,8 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
     what is due for it; of the stake, half is for challengers, and the audits and the task's value come first."""
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT
-    market, verifiers = terms_of(state, task_id(task.spec)), task.spec.verifiers
+    market = terms_of(state, task_id(task.spec))
+    verifiers = task.spec.verifiers
     claims = verifiers * task.estimate.verifier_fee + options_of(state, task_id(task.spec)).value
     funds = min(pot_budget(task), task.estimate.solver_lock // 2 - claims)
     share = min(funds // verifiers, funds - pot_due(state, task, audits))

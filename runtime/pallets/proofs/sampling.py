@@ -79,9 +79,10 @@ def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
     if len(args.witnesses) != len(sample):
         raise WrongSeal(f"{len(args.witnesses)} witnesses for the segments {sample}")
     for segment, one in zip(sample, args.witnesses, strict=True):
-        where = len(audit.segments), audit.segments.index(segment)
+        width = len(audit.segments)
+        position = audit.segments.index(segment)
         is_complete = len(one.leaves) == len(witnessed_steps(task.spec, (segment,)))
-        if not is_complete or not verify_path(args.root, *where, Tree(one.leaves).root, one.path):
+        if not is_complete or not verify_path(args.root, width, position, Tree(one.leaves).root, one.path):
             raise WrongSeal(f"the witness of segment {segment} is not the one that was sealed")
     witness = Tree([leaf for one in args.witnesses for leaf in one.leaves]).root
     board = put_audit(ctx, args.task, board, place, replace(audit, status=PASSED, witness=witness, deadline=0))
@@ -126,7 +127,8 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     workers.lock(ctx, origin, workers.VERIFIER, args.task, stake, lock.reserve)
     due = min(pot_due(ctx.state, task, (audit,)), pot_budget(task))
     tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
-    deadline, required = ctx.clock + task.estimate.verdict_blocks, tuple(sorted((*audit.required, *shares[0])))
+    deadline = ctx.clock + task.estimate.verdict_blocks
+    required = tuple(sorted((*audit.required, *shares[0])))
     unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)
     put_audit(ctx, args.task, board, place, replace(unsealed, status=OPENED, required=required, deadline=deadline))
     ctx.deposit(AuditOpened(task=args.task, verifier=origin, beacon=audit.beacon, deadline=deadline))

@@ -51,15 +51,15 @@ def hash_record(record: Proof | Settlement) -> bytes:
 
 def note_settlement(ctx: Context, proof: Proof, board: Board) -> None:
     """Store the record of a task that settles, and its hash. Call it before the stakes are unlocked."""
-    state, name = ctx.state, proof.task
-    passed = (audit for audit in board.audits if audit.status == PASSED)
-    replays = tuple(
-        Replay(verifier=one.verifier, segments=one.segments, stake=workers.locked(state, one.verifier, name))
-        for one in passed
-    )
-    record = Settlement(
-        task=name, proof=hash_record(proof), stake=workers.locked(state, proof.solver, name), replays=replays
-    )
+    state = ctx.state
+    name = proof.task
+    replays = []
+    for audit in board.audits:
+        if audit.status == PASSED:
+            stake = workers.locked(state, audit.verifier, name)
+            replays.append(Replay(verifier=audit.verifier, segments=audit.segments, stake=stake))
+    solver_stake = workers.locked(state, proof.solver, name)
+    record = Settlement(task=name, proof=hash_record(proof), stake=solver_stake, replays=tuple(replays))
     SETTLEMENTS.put(state, name, record)
     SETTLEMENT_HASHES.put(state, name, SettlementHash(record=hash_record(record), block=ctx.number))
 

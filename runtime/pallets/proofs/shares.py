@@ -20,7 +20,8 @@ from solvent.runtime.trees import hash_tagged
 
 def list_shares(spec: TaskSpec) -> list[tuple[int, ...]]:
     """Divide the training segments among the verifiers, as evenly as possible."""
-    segments, count = segment_count(spec) - 1, spec.verifiers
+    segments = segment_count(spec) - 1
+    count = spec.verifiers
     return [tuple(range(1 + segments * place // count, 1 + segments * (place + 1) // count)) for place in range(count)]
 
 
@@ -58,5 +59,7 @@ def checked_segments(spec: TaskSpec, options: Options, audit: Audit) -> tuple[in
 def sample_of(spec: TaskSpec, segments: Sequence[int], beacon: bytes) -> tuple[int, ...]:
     """Return the initialisation, if it is among a verifier's ``segments``, and those that a beacon selects."""
     sampled = list_sampled(spec, segments)
-    places = draw_segments(hash_tagged(b"solvent:draw", b"sample" + beacon), len(sampled) + 1, spec.audits)[1:]
-    return (*((0,) if 0 in segments else ()), *(sampled[place - 1] for place in places))
+    randomness = hash_tagged(b"solvent:draw", b"sample" + beacon)
+    positions = draw_segments(randomness, len(sampled) + 1, spec.audits)[1:]  # they count from 1
+    initialisation = (0,) if 0 in segments else ()
+    return (*initialisation, *(sampled[position - 1] for position in positions))

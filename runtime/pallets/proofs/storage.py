@@ -30,10 +30,20 @@ class AuditStatus(StrEnum):
     VOIDED = "voided"
 
 
-DRAWN, ACCEPTED, OPENED, PASSED, FAILED, DISPUTING, ACCUSING, SEALED, CALLED, CONFIRMED, REPLACED, VOIDED = map(
-    str, AuditStatus
-)
-"""The values as plain strings, as records store them."""
+# `AuditStatus` as plain strings, which is what records hold.
+DRAWN = str(AuditStatus.DRAWN)
+ACCEPTED = str(AuditStatus.ACCEPTED)
+OPENED = str(AuditStatus.OPENED)
+PASSED = str(AuditStatus.PASSED)
+FAILED = str(AuditStatus.FAILED)
+DISPUTING = str(AuditStatus.DISPUTING)
+ACCUSING = str(AuditStatus.ACCUSING)
+SEALED = str(AuditStatus.SEALED)
+CALLED = str(AuditStatus.CALLED)
+CONFIRMED = str(AuditStatus.CONFIRMED)
+REPLACED = str(AuditStatus.REPLACED)
+VOIDED = str(AuditStatus.VOIDED)
+
 
 UNDECIDED = (DRAWN, ACCEPTED, OPENED, SEALED, CALLED, FAILED, DISPUTING, ACCUSING)
 """An audit in one of these keeps the challenge window from starting."""
@@ -53,8 +63,15 @@ class BoardPhase(StrEnum):
     DONE = "done"
 
 
-SEARCHING, AUDITS_RUN, WINDOW, HEARING, REVEALING, VOID, DONE = map(str, BoardPhase)
-"""The values as plain strings, as records store them."""
+# `BoardPhase` as plain strings, which is what records hold.
+SEARCHING = str(BoardPhase.SEARCHING)
+AUDITS_RUN = str(BoardPhase.AUDITS_RUN)
+WINDOW = str(BoardPhase.WINDOW)
+HEARING = str(BoardPhase.HEARING)
+REVEALING = str(BoardPhase.REVEALING)
+VOID = str(BoardPhase.VOID)
+DONE = str(BoardPhase.DONE)
+
 
 QUIET = "quiet"
 """An appointment's status: process the board, because every dispute about it has ended."""
@@ -110,6 +127,31 @@ class Audit(Record):
     proven: bool
     required: tuple[U32, ...]
     reported: tuple[U32, ...]
+
+    @classmethod
+    def drawn(cls, verifier: bytes, *, required: tuple[int, ...], deadline: int) -> Audit:
+        """Return the audit of a newly drawn verifier, which must accept before clock height ``deadline``."""
+        return cls(
+            verifier=verifier,
+            status=DRAWN,
+            commitment=b"",
+            accepted=0,
+            beacon=b"",
+            secret=b"",
+            segments=(),
+            failed=(),
+            gas=0,
+            deadline=deadline,
+            forcing=b"",
+            seals=(),
+            sealed=0,
+            decider=b"",
+            witness=b"",
+            jackpot=0,
+            proven=False,
+            required=required,
+            reported=(),
+        )
 
 
 class Board(Record):

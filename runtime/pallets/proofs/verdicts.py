@@ -67,7 +67,8 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
         key = LossKey(task=name, attempt=board.attempt, loser=audit.verifier)
         loss = LOSSES.get(ctx.state, key)
         if loss is not None and audit.status != REPLACED:
-            reconsider(ctx, name, _refute_verifier(ctx, key, loss, task, board, place))
+            board = _refute_verifier(ctx, key, loss, task, board, place)
+            reconsider(ctx, name, board)
             return
     key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     loss = LOSSES.get(ctx.state, key)
@@ -80,8 +81,10 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
     """Slash a verifier whose report or pass was false, and have others audit the segment that it was about. Those who
     have bet against its witness win, too: else its friend could take their reward by a sham dispute."""
-    bettors = (who for find in BETTORS for who in find(ctx.state, key.task, board, place))
-    loss = replace(loss, winners=tuple(dict.fromkeys((*loss.winners, *bettors)))[:MAXIMUM_WINNERS])
+    # Those who bet on its witness win too. Otherwise its accomplice could take their reward by a sham dispute.
+    bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, place))
+    winners = tuple(dict.fromkeys((*loss.winners, *bettors)))
+    loss = replace(loss, winners=winners[:MAXIMUM_WINNERS])
     task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(
@@ -93,7 +96,8 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     refuted = (*loss.refuted, *loss.conceded)[0]
     board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
     reason = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
-    return replace_verifier(ctx, key.task, task, board, place, 0, reason)[1]
+    _, board = replace_verifier(ctx, key.task, task, board, place, parts=0, reason=reason)
+    return board
 
 
 def slash_verifier(
@@ -103,7 +107,8 @@ def slash_verifier(
     audit = board.audits[place]
     due = pot_due(ctx.state, task, (audit,))
     task, spoils = tasks.end_refuted(ctx, task, audit.verifier, winners, pot=due)
-    if 0 < due <= spoils.taken - spoils.share * len(winners):
+    left_after_winners = spoils.taken - spoils.share * len(winners)
+    if 0 < due <= left_after_winners:
         board = with_audit(board, place, replace(audit, jackpot=0))
     return task, board, spoils
 
@@ -117,9 +122,20 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
         task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due)
         LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     else:
-        task, spoils = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due), Spoils(0, 0, 0, 0)
-    figures = (spoils.share, spoils.taken, spoils.repaid, spoils.to_treasury)
-    ctx.deposit(ProofVoided(key.task, key.loser, loss.winners, *figures))
+        # Without a slash, the escrow pays the pot.
+        task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
+        spoils = Spoils(taken=0, share=0, repaid=0, to_treasury=0)
+    ctx.deposit(
+        ProofVoided(
+            task=key.task,
+            solver=key.loser,
+            challengers=loss.winners,
+            share=spoils.share,
+            slashed=spoils.taken,
+            audits_repaid=spoils.repaid,
+            to_treasury=spoils.to_treasury,
+        )
+    )
     lost = (*loss.refuted, *loss.conceded)
     audits = (replace(audit, status=VOIDED) if contradicts(audit, lost) else audit for audit in board.audits)
     _end_attempt(ctx, key.task, task, replace(board, audits=tuple(audits)), loss.winners)
@@ -142,12 +158,15 @@ def _end_attempt(ctx: Context, name: bytes, task: Task, board: Board, challenger
 
 def forget_proof(state: State, name: bytes, task: Task) -> None:
     """Prune the proofs of a task. A settled one keeps the location of its model."""
-    proof, board = PROOFS.get(state, name), AUDITS.get(state, name)
+    proof = PROOFS.get(state, name)
+    board = AUDITS.get(state, name)
     audits = board.audits if board else ()
     if proof is not None and board is not None and task.status == tasks.TaskStatus.SETTLED:
         RESULTS.put(state, name, Result(manifest=proof.manifest, audited=not is_unaudited(board)))
-    everybody = (task.solver, *task.excluded, *task.reviewers, *(audit.verifier for audit in audits))
-    for who in dict.fromkeys(filter(None, everybody)):
+    accounts = (task.solver, *task.excluded, *task.reviewers, *(audit.verifier for audit in audits))
+    for who in dict.fromkeys(accounts):
+        if not who:  # the task has no solver
+            continue
         if (DELIVERIES.get(state, who) or 0) <= system.CLOCK.get(state):
             DELIVERIES.delete(state, who)
         for attempt in range(workers.parameters(state).maximum_attempts + 1):
