@@ -1,4 +1,8 @@
-"""The hook that draws verifiers, opens their segments, replaces the silent, and settles."""
+"""The pallet's hook, which handles its deadlines (*appointments*).
+
+It draws verifiers, hands them their beacons, fines and replaces those that miss a deadline, ends challenge windows, and
+concludes proofs whose disputes have ended. Start at `process_appointments`.
+"""
 
 from __future__ import annotations
 
@@ -58,10 +62,9 @@ from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_BOARD = 64
-"""Audits of one proof, replaced ones counted."""
+"""The most audits of one proof, including replaced ones."""
 OWED = {DRAWN: ACCEPT_AUDIT, OPENED: REPLAY, CALLED: OPEN_WITNESS, FAILED: FOLLOW_UP}
-"""What a verifier must do, by the status of its audit. Nobody has to continue with a doomed proof, except a verifier
-that has claimed to know why."""
+"""Status of an audit -> the verifier's duty in it, which names the fine for missing its deadline."""
 
 
 tasks.LATER_STAGES.append(APPOINTMENTS)
@@ -69,7 +72,7 @@ tasks.LATER_STAGES.append(APPOINTMENTS)
 
 @PALLET.on_upgrade(4)
 def start_searches(state: State) -> None:
-    """Start the new queue at the current height."""
+    """Start the `SEARCHES` queue at the current clock height."""
     SEARCHES.cursor.put(state, Cursor(block=system.CLOCK.get(state), index=0))
 
 
@@ -105,6 +108,7 @@ def process_appointments(ctx: Context) -> None:
 
 
 def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
+    """Return whether an appointment still applies: its board or audit has not moved on, nor been given more time."""
     if board.attempt != item.attempt:
         return False
     if item.status == SEARCHING:
@@ -138,7 +142,8 @@ def _on_window_deadline(ctx: Context, task_id: bytes, task: Task, board: Board) 
 
 
 def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
-    """Handle a deadline of one audit."""
+    """Give an audit the beacon that it waits for, or else fine and replace its verifier, which has missed a
+    deadline."""
     audit = board.audits[item.place]
     if audit.status == ACCEPTED:
         _open(ctx, item, task, board, audit)
@@ -148,6 +153,7 @@ def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: M
         return
     is_sample = audit.status == CALLED and tasks.options_of(ctx.state, item.task).full_audit
     duty = OPEN_SAMPLE if is_sample else OWED[audit.status]
+    # Nobody has to continue with a doomed proof, except a verifier that has claimed to know an error in it.
     is_spared = audit.status != FAILED and is_doomed(ctx.state, item.task, task)
     parts = 0 if is_spared else duty.parts(market)
     task, board = replace_verifier(ctx, item.task, task, board, item.place, parts, duty.missed)
@@ -177,7 +183,7 @@ def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: M
 
 
 def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
-    """Draw the verifiers that are missing, and look again later where there are too few."""
+    """Draw the missing verifiers. If too few are found, schedule another draw, or go on without them after a time."""
     identity = encode((item.task, item.attempt, len(board.audits)))
     beacon = system.beacon(ctx.state, board.since, b"verifiers", identity)
     if beacon is None:
@@ -223,7 +229,10 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
 
 
 def _wait_for_pool(ctx: Context, item: Appointment, board: Board, shortage: Shortage, market: MarketParameters) -> None:
-    """Look again later. The search begins anew then, so the wait takes none of its time, and no share is offered."""
+    """Postpone a draw whose pool has too little stake.
+
+    The search restarts then, so the wait takes none of its time, and no share is offered (`is_share_offered`).
+    """
     waited = max(market.pool_blocks - (shortage.until - ctx.clock), 0) if shortage.is_waiting else 0
     since = max(min(tasks.next_draw(ctx, market, waited), shortage.until), ctx.number)
     _search_again(ctx, item, replace(board, since=since, begun=since))
@@ -236,16 +245,16 @@ def _search_again(ctx: Context, item: Appointment, board: Board) -> None:
 
 
 def compute_jackpot(state: State, fee: int) -> int:
-    """Return what a forced error of an audit pays whose replay is worth that ``fee``, as full as the pot is now."""
+    """Return the jackpot that the pool's present balance allows for replays worth ``fee`` units."""
     spare = balances.free(state, treasury.POT) - balances.existential_deposit(state)
     return offered_jackpot(fee, spare, workers.parameters(state))
 
 
 def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> tasks.Candidates:
-    """Return the verifiers that have no other role on the task.
+    """Return the candidates for an audit: verifiers that have no other role on the task.
 
-    After half of the time, or after the wait for a pool, those with too little stake qualify too, which is better than
-    none. So does the submitter of a proof that nobody else can refute.
+    After half of the search, or after the wait for a pool, those that cannot lock the full stake qualify too, since any
+    audit is better than none. So does the submitter of an unaudited proof, if it `tasks.may_audit_own`.
     """
     market = workers.parameters(ctx.state)
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
@@ -260,7 +269,7 @@ def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> task
 def _draw_verifiers(
     ctx: Context, name: bytes, task: Task, board: Board, verifiers: tasks.Candidates, randomness: bytes
 ) -> Board:
-    """Fill the board with verifiers, as far as they can be found."""
+    """Draw as many of the missing verifiers as can be found, lock their stakes, and add their audits to the board."""
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     if tasks.options_of(ctx.state, name).full_audit:
         shares = shuffle_shares(list_open_shares(task.spec, board), randomness)

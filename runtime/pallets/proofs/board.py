@@ -1,4 +1,8 @@
-"""The state machine of a proof's audits: appointments, replacements, the challenge window, and settlement."""
+"""The transitions of a board and its audits: replacing a verifier, the challenge window, and settlement.
+
+The pallet's docstring has the tables of transitions. A parameter ``name`` is a task's id, and ``place`` is an index
+into `Board.audits`. Records are immutable, so a caller must continue with the task or board that a function returns.
+"""
 
 from __future__ import annotations
 
@@ -54,31 +58,35 @@ from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
 BETTORS: list[Callable[[State, bytes, Board, int], list[bytes]]] = []
-"""What lists the accounts with a sealed bet against the witness of an audit. The jackpot pallet enters itself."""
+"""Callbacks that list the accounts with an unrevealed bet on an audit's witness. The jackpot pallet registers one."""
 IS_DOUBTED: list[Callable[[State, bytes, Board, int], bool]] = []
-"""What says whether somebody has bet against the witness of an audit. The jackpot pallet enters itself."""
+"""Callbacks that return whether an audit's witness has undecided bets. The jackpot pallet registers one."""
 
 LIVE_STATUSES = (PROVED, AUDITING, DISPUTED)
-"""Statuses of a task whose proof stands until now."""
+"""The statuses of a task whose proof is registered, and neither settled nor void."""
 
 
 class Awaited(Record):
-    """The open demands on a proof: for the states before ``segments``, each of which takes ``blocks`` of its solver's
-    queue. A demander may have to wait for ``allowance`` blocks. The first was made at clock height ``since``, when the
-    challenge window was to end at ``window``; that is 0 if none was open."""
+    """The open demands for states of one proof."""
 
     segments: tuple[U32, ...]
+    """The segments whose start states are demanded."""
     blocks: U63
+    """The blocks that each delivery takes in the solver's queue."""
     allowance: U63
+    """The most blocks that a demander may have to wait. They are added to the challenge window."""
     since: U63
+    """The clock height of the first demand."""
     window: U63
+    """The clock height at which the challenge window ends, less the time spent waiting; 0 if none was open."""
 
 
 AWAITED: Map[bytes, Awaited] = PALLET.map("awaited", Hash, Awaited)
+"""Task -> its open demands, if it has any."""
 
 
 def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
-    """Return the task, its proof and its audits. Raises `UnknownTask`, or `NoProof` where no proof stands."""
+    """Return a task, its live proof and its board. Raises `UnknownTask` or `NoProof`."""
     task = tasks.require_task(state, name)
     proof = PROOFS.get(state, name)
     board = AUDITS.get(state, name)
@@ -88,7 +96,7 @@ def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
 
 
 def find_audit(board: Board, account: bytes) -> int | None:
-    """Return the place of an account's audit, if it was ever drawn for this proof."""
+    """Return the index of an account's audit, even a replaced one; None if it was never drawn for this proof."""
     for place, audit in enumerate(board.audits):
         if audit.verifier == account:
             return place
@@ -96,8 +104,10 @@ def find_audit(board: Board, account: bytes) -> int | None:
 
 
 def owes(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Return whether an account's audit has that status, so that the chain waits for its word: it may use the reserved
-    share of a block, because the account loses its lock with the time."""
+    """Return a predicate for `Pallet.call`: whether the sender's audit has this ``status``.
+
+    Such a call may use a block's reserved share, so that filling blocks cannot make a verifier miss its deadline.
+    """
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
         board = AUDITS.get(state, args.task)
@@ -118,13 +128,15 @@ def weigh_share(state: State, name: bytes) -> int:
 
 
 def with_audit(board: Board, place: int, audit: Audit) -> Board:
-    """Return the board with another audit at that place."""
+    """Return a copy of the board with ``audit`` at index ``place``, without storing it."""
     return replace(board, audits=(*board.audits[:place], audit, *board.audits[place + 1 :]))
 
 
 def require_audit(state: State, name: bytes, account: bytes, status: str) -> tuple[Task, Proof, Board, int, Audit]:
-    """Return the task, proof and board, and the index and record of an account's audit. Raises `NotTheVerifier`, or
-    `WrongAuditStatus` unless the audit has that ``status``."""
+    """Return the task, its proof, its board, and the index and record of an account's audit.
+
+    Raises `NotTheVerifier`, or `WrongAuditStatus` unless the audit has this ``status``.
+    """
     task, proof, board = require_board(state, name)
     place = find_audit(board, account)
     if place is None:
@@ -136,7 +148,7 @@ def require_audit(state: State, name: bytes, account: bytes, status: str) -> tup
 
 
 def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit) -> Board:
-    """Store an audit (a new one where ``place`` is one past the last), and have its deadline looked at."""
+    """Store an audit at index ``place``, and schedule its deadline. An index one past the last appends it."""
     changed = with_audit(board, place, audit)
     AUDITS.put(ctx.state, name, changed)
     if audit.deadline:
@@ -158,7 +170,7 @@ def refresh_status(ctx: Context, task: Task, board: Board) -> Task:
 
 
 def forcing_beacon(state: State, name: bytes, board: Board, audit: Audit) -> bytes | None:
-    """Return what decides, with the verifier's secret, whether its error is forced; None while nobody can know."""
+    """Return the beacon that decides, with a verifier's secret, whether its error is forced; None until it is final."""
     return system.beacon(state, audit.sealed, b"forcing", encode((name, board.attempt, audit.verifier)))
 
 
@@ -171,7 +183,8 @@ def count_missing(task: Task, board: Board, options: tasks.Options = tasks.NO_OP
 
 
 def start_search(ctx: Context, name: bytes, board: Board) -> Board:
-    """Look for verifiers with the beacon of this block. The time for that begins when the clock gets here."""
+    """Start a search for verifiers, with the beacon after this block. Its time runs once the clock reaches this
+    block."""
     searching = replace(board, phase=SEARCHING, since=ctx.number, begun=ctx.number)
     AUDITS.put(ctx.state, name, searching)
     APPOINTMENTS.schedule(
@@ -183,9 +196,14 @@ def start_search(ctx: Context, name: bytes, board: Board) -> Board:
 def replace_verifier(
     ctx: Context, name: bytes, task: Task, board: Board, place: int, parts: int, reason: str
 ) -> tuple[Task, Board]:
-    """Take an audit, and parts of its fee, from a verifier, and look for another one. Who was refuted has lost its
-    stake before. A missing verdict costs nothing while a demand is open: the verifier may lack a state, too."""
+    """End a verifier's job without pay, and search for another verifier unless the proof is doomed.
+
+    :param parts: The fine, in parts per billion of the verifier's fee. It is 0 for a verifier that declined, and for a
+        refuted one, which the caller has already slashed.
+    :param reason: The text for `VerifierReplaced`.
+    """
     audit = board.audits[place]
+    # While a demand is open, this verifier may lack a state too, so a missing verdict is not its fault.
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
     task, taken = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
@@ -199,7 +217,10 @@ def replace_verifier(
 
 
 def advance(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Open the challenge window once every audit is decided. One that is doomed only waits for its end."""
+    """Open the challenge window if the search has ended and every audit is decided.
+
+    An unaudited proof first waits for its open disputes and demands. A doomed one gets no window (`reconsider`).
+    """
     if is_doomed(ctx.state, name, task):
         reconsider(ctx, name, board)
         return board
@@ -211,45 +232,47 @@ def advance(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
 
 
 def is_unaudited(board: Board) -> bool:
-    """Return whether no verifier has passed a proof, because none was there.
+    """Return whether no verifier has passed a proof.
 
-    Its solver is paid all the same, if nobody refutes it: it has done its work, and cannot help it. People have as long
-    again as a search and an audit take, and the submitter, who keeps the fees of the audits, may challenge it, too. To
-    cheat and hope for this does not pay, since a solver never knows that nobody will come.
+    Unless the proof is refuted, its solver is still paid: it has done its work, and the lack of verifiers is not its
+    fault. The proof stays open for `unaudited_blocks` longer, and the submitter keeps the audit fees. A cheat cannot
+    count on this, since it never knows that no verifier will come.
     """
     return not any(audit.status == PASSED for audit in board.audits)
 
 
 def search_blocks(market: MarketParameters, task: Task, board: Board) -> int:
-    """Return how long to look for verifiers. Nobody else can tell that a tolerant proof is false, so that the search
-    for its first one takes the time, too, in which everybody can challenge an unaudited exact proof: whoever becomes a
-    verifier meanwhile is drawn."""
+    """Return the most blocks that a search for verifiers takes.
+
+    Only a verifier can refute a tolerant proof's training. So the extra time for an unaudited proof goes to its search,
+    whereas an exact proof gets it in the challenge window.
+    """
     is_alone = task.spec.mode == tasks.TOLERANT and is_unaudited(board)
     return market.verifier_search_blocks + (unaudited_blocks(market, task) if is_alone else 0)
 
 
 def unaudited_blocks(market: MarketParameters, task: Task) -> int:
-    """Return how much longer people have to look into a proof that no verifier has passed."""
+    """Return the extra blocks for checking a proof that no verifier has passed: those of a search and an audit."""
     return market.verifier_search_blocks + task.estimate.verdict_blocks
 
 
 def is_quiet(board: Board) -> bool:
-    """Return whether nobody disputes the proof or a report about it, or has committed to doing so."""
+    """Return whether a board counts no open dispute, demand or commitment."""
     return board.disputes + board.contested + board.commitments == 0
 
 
 def is_doomed(state: State, name: bytes, task: Task) -> bool:
-    """Return whether the solver has lost a dispute about its proof, which is void when the others have ended."""
+    """Return whether the solver has a recorded loss, so that its proof cannot settle and will be voided."""
     return LOSSES.contains(state, LossKey(task=name, attempt=task.attempt, loser=task.solver))
 
 
 def is_awaited(board: Board) -> bool:
-    """Return whether a verifier may still object to a proof that is doomed already, and earn its share."""
+    """Return whether a doomed proof must wait for a verifier that may still dispute it, and so share the reward."""
     return board.phase == AUDITS_RUN and any(audit.status in MAY_OBJECT for audit in board.audits)
 
 
 def reconsider(ctx: Context, name: bytes, board: Board) -> None:
-    """Schedule a board whose disputes and commitments have all ended (`verdicts`)."""
+    """Schedule `verdicts.conclude` for a board, if all its disputes, demands and commitments have ended."""
     if is_quiet(board):
         APPOINTMENTS.schedule(
             ctx.state, ctx.number, Appointment(task=name, attempt=board.attempt, place=0, status=QUIET)
@@ -265,7 +288,10 @@ def begin_hearing(ctx: Context, name: bytes, board: Board) -> Board:
 
 
 def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool = False) -> Board:
-    """End a board: free every verifier's bond and store the last phase."""
+    """End a board in its last ``phase``: unlock the verifiers' stakes, release placed states, and have bets refunded.
+
+    If the task was ``completed``, each passed audit counts as a completed job of its verifier.
+    """
     for audit in board.audits:
         if audit.status != REPLACED:
             workers.unlock(ctx, audit.verifier, name, completed=completed and audit.status == PASSED)
@@ -285,9 +311,9 @@ def tell_jackpot(ctx: Context, name: bytes, board: Board, when: int) -> None:
 
 
 def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
-    """End a challenge window in which nothing was found, and pay everyone.
+    """Settle a proof that has stood its challenge window, or begin the phase ``revealing`` if a witness has bets.
 
-    A witness with bets against it must first be shown to be a forced error or not. The other verifiers may be offline.
+    Only verifiers with bets on their witnesses must answer in that phase. The others may be offline.
     """
     passed = [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
     doubted = {place for place in passed if any(ask(ctx.state, name, board, place) for ask in IS_DOUBTED)}
@@ -319,8 +345,10 @@ def delivery_wait(ctx: Context, solver: bytes) -> int:
 
 
 def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Add the longest wait for an open demand to the challenge window. Else a cheat could have its friends demand
-    other states first, and deliver when nobody can commit any more."""
+    """Extend the challenge window to its minimum plus the longest wait for an open demand.
+
+    Otherwise a cheat could have accomplices demand other states first, and deliver when nobody can commit any more.
+    """
     awaited = AWAITED.get(ctx.state, name)
     end = shortest_window(ctx.state, task, board) + (awaited.allowance if awaited else 0)
     return move_window(ctx, name, board, end) if end > board.window else board
@@ -335,7 +363,7 @@ def shortest_window(state: State, task: Task, board: Board) -> int:
 
 
 def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
-    """Let the challenge window end at another clock height."""
+    """Set the end of the challenge window to clock height ``end``, and schedule it."""
     moved = replace(board, window=end)
     AUDITS.put(ctx.state, name, moved)
     APPOINTMENTS.schedule(ctx.state, end, Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW))
@@ -343,7 +371,7 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
 
 
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
-    """Settle a proof that nothing stands against, and pay everyone."""
+    """Settle a task whose proof has stood: store its records, pay its workers, and unlock their stakes."""
     note_settlement(ctx, proof, board)
     note_replaced(ctx.state, name, board)
     passed = [audit for audit in board.audits if audit.status == PASSED]
@@ -356,5 +384,5 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
 
 
 def is_live(board: Board) -> bool:
-    """Return whether the board's proof still stands or falls."""
+    """Return whether a board's proof is neither settled nor void. A doomed proof is still live."""
     return board.phase not in (VOID, DONE)

@@ -1,4 +1,4 @@
-"""Extrinsics of the proofs pallet, for solvers and verifiers, and the pallet's invariants."""
+"""The calls of solvers and verifiers, in the order of an audit, and the pallet's invariants."""
 
 from __future__ import annotations
 
@@ -64,48 +64,60 @@ from solvent.runtime.weights import CALLS
 
 
 class RegisterProof(Record):
-    """State roots after the initialisation and at every checkpoint, and the blob root of the artifacts' manifest. Where
-    there is no initialisation, the first root is that of the task's start, which the chain knows. A tolerant proof also
-    says how far each training segment moved the state (`solvent.runtime.vm.tolerance.magnitude_program`)."""
+    """Register the proof-of-learning of a task that this account has trained."""
 
     task: Hash
+    """The task's id."""
     checkpoints: tuple[Hash, ...]
+    """The state roots after the initialisation and after each training segment. Without an initialisation, the first is
+    the task's start state."""
     magnitudes: tuple[U32, ...]
+    """In a tolerant task, how far each training segment moved the state (`magnitude_program`); otherwise empty."""
     manifest: Hash
+    """The blob root of the manifest that locates the checkpoints' files."""
 
 
 class AcceptAudit(Record):
-    """Commit to the secret that will draw the segments, `draw_commitment` (secret, verifier, task), and to the one that
-    will decide about a forced error, `forcing_commitment`."""
+    """Accept an audit, and commit to its two secrets."""
 
     task: Hash
+    """The task's id."""
     commitment: Hash
+    """The `draw_commitment` to the secret that will select the segments."""
     forcing: Hash
+    """The `forcing_commitment` to the secret that will decide whether an error is forced."""
 
 
 class Decline(Record):
     """Decline an audit."""
 
     task: Hash
+    """The task's id."""
 
 
 class SubmitVerdict(Record):
-    """Open the secret, and name the drawn segments whose replay ended elsewhere (ascending). A pass, which names none,
-    comes with two seals in ascending order: of the true witness and of a false one. A fail has none. Of a tolerant task
-    only the initialisation can fail here; reports (`solvent.runtime.pallets.reports`) speak of the other segments."""
+    """Pass or fail the segments of an audit."""
 
     task: Hash
+    """The task's id."""
     secret: Hash
+    """The secret behind the audit's `draw_commitment`."""
     failed: tuple[U32, ...]
+    """The audited segments whose replay did not end in the solver's checkpoint, ascending; empty for a pass. In a
+    tolerant task only the initialisation can fail here, since reports cover the other segments."""
     seals: tuple[Hash, ...]
+    """For a pass, the `witness_seal` of the true witness and of a false one, ascending; otherwise empty."""
 
 
 class OpenWitness(Record):
     """Open one of the seals: the false one if `is_forced`, else the true one."""
 
     task: Hash
+    """The task's id."""
     witness: Hash
+    """The witness behind that seal."""
     salt: Hash
+    """The salt of that seal."""
 
 
 def _registration_weight(args: RegisterProof) -> int:
@@ -195,8 +207,10 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     load=lambda state, args: weigh_share(state, args.task),
 )
 def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None:
-    """Report the result of the replay. After a pass the verifier must open a witness; after a fail it must dispute a
-    failed segment."""
+    """Report the result of the replay.
+
+    After a pass, the verifier must open a witness. After a fail, it must dispute a failed segment.
+    """
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, OPENED)
     if draw_commitment(args.secret, origin, args.task) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
@@ -246,7 +260,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
 
 
 def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int, ...]) -> None:
-    """Require the reports of a tolerant task: its verdict covers only the initialisation, and reports the rest."""
+    """Raise `BadVerdict` unless a tolerant verdict fails only segment 0, or has a report for each training segment."""
     missing = [segment for segment in segments if segment and segment not in audit.reported]
     if failed not in ((), (0,)):
         raise BadVerdict(f"segments {failed} of a tolerant task: use reports for training segments")
@@ -256,10 +270,12 @@ def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int,
 
 @PALLET.call(weight=CALLS["proofs.open_witness"], operational=owes(CALLED))
 def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
-    """Open a witness, once it is decided which one it must be."""
+    """Open the witness that the beacon and the forcing secret select, which completes a pass."""
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, CALLED)
     if tasks.options_of(ctx.state, args.task).full_audit:
         raise WrongSeal("a full audit opens its sample: use proofs.open_sample")
+    # Either seal is accepted, since the forcing secret is still hidden. A bet makes the verifier reveal it
+    # (`jackpot.expose`).
     if witness_seal(args.witness, args.salt, origin, args.task) not in audit.seals:
         raise WrongSeal("witness and salt open neither of the seals")
     opened = replace(audit, status=PASSED, witness=args.witness, deadline=0)

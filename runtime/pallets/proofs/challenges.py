@@ -1,11 +1,11 @@
-"""Open disputes about a proof: how challenges are counted, won and lost.
+"""How disputes with the solver change a board. The disputes pallet calls these functions.
 
 A challenger commits while the window is open, and reveals the segment in the *hearing*, when nobody can commit any
 more. So nobody can copy a challenge, and an accomplice cannot shut others out by being first: all winners share
 (`lost_disputes`). Verifiers need no commitment, since their verdicts precede the window.
 
-Once its solver has lost a dispute, a proof is *doomed*: nothing new can begin, and it is voided when the open disputes
-and audits have ended (`verdicts`).
+Once its solver has lost a dispute, a proof is *doomed* (`doom`): it takes no new verifiers, commitments or demands, and
+is voided when the open disputes and replays have ended (`verdicts`).
 """
 
 from __future__ import annotations
@@ -54,12 +54,15 @@ from solvent.runtime.vm.job import Claim
 
 
 def on_commitment(ctx: Context, name: bytes, challenger: bytes) -> tuple[Task, Board]:
-    """Count a challenge that somebody commits to. Raises `NoProof`, `WindowClosed`, or `RoleConflict` for the
-    task's solvers and this proof's verifiers. Verifiers of a tolerant task may: their reports say nothing of
-    magnitudes, and nobody has the states at hand as they do. The submitter challenges as anybody else does."""
+    """Count a new commitment to a challenge, which keeps the task from settling.
+
+    Raises `NoProof`, `WindowClosed`, or `RoleConflict` for the task's solvers and the verifiers of an exact proof. The
+    submitter challenges as anybody else does.
+    """
     task, _, board = require_board(ctx.state, name)
     if board.phase != WINDOW or ctx.clock >= board.window:
         raise WindowClosed(f"the proof is {board.phase}; its window ends at block {board.window}, now is {ctx.clock}")
+    # Verifiers of a tolerant task may challenge: their reports do not cover magnitudes, and they have the states.
     is_verifier = task.spec.mode == tasks.EXACT and find_audit(board, challenger) is not None
     if is_verifier or challenger in (task.solver, *task.excluded):
         raise RoleConflict("solvers and verifiers of a task cannot challenge it")
@@ -76,13 +79,13 @@ def require_hearing(ctx: Context, name: bytes) -> None:
 
 
 def hearing_opens(ctx: Context, name: bytes) -> int:
-    """Return the clock height from which on commitments can be opened, as far as it is known; 0 where they can be
-    now."""
+    """Return the earliest clock height, as known now, at which commitments can be revealed; 0 if they can be now."""
     _, _, board = require_board(ctx.state, name)
     return 0 if _is_heard(ctx, board) else max(board.window, ctx.clock + 1)
 
 
 def _is_heard(ctx: Context, board: Board) -> bool:
+    """Return whether a board is in its hearing, and the clock has reached the block that began it."""
     return board.phase == HEARING and ctx.clock >= board.window
 
 
@@ -97,11 +100,13 @@ def on_commitment_ended(ctx: Context, name: bytes) -> None:
 def on_dispute_opened(
     ctx: Context, task: bytes, segment: int, challenger: bytes, committed: bool = False, is_magnitude: bool = False
 ) -> Claim:
-    """Count a dispute about a segment, audited or not, and return the solver's claim about it. One that
-    ``is_magnitude`` is not about where the segment ends, but about how far that is.
+    """Count a dispute about a segment, audited or not, and return the solver's claim about it.
 
-    Raises `NoProof`, `UnknownSegment`, `NoExactClaim`, `AlreadyDisputed`, `CommitFirst` for somebody who neither had
-    ``committed`` to it nor is a verifier, or `RoleConflict` for one whose verdict did not fail that segment.
+    :param committed: Whether the challenger has revealed a commitment. If not, it must be a verifier that failed the
+        segment, or this raises `CommitFirst` or `RoleConflict`.
+    :param is_magnitude: Whether the dispute is about how far the segment moved the state, not about its end state.
+
+    Also raises `NoProof`, `UnknownSegment`, `NoExactClaim` or `AlreadyDisputed`.
     """
     found, proof, board = require_board(ctx.state, task)
     first = tasks.first_segment(found.spec)
@@ -123,7 +128,7 @@ def on_dispute_opened(
 
 
 def _follow_up(ctx: Context, name: bytes, board: Board, segment: int, verifier: bytes) -> Board:
-    """Note that a verifier disputes what it failed."""
+    """Mark the audit of a verifier that disputes a segment it failed. The dispute's clocks replace its deadline."""
     place = find_audit(board, verifier)
     if place is None:
         raise CommitFirst("commit to the challenge, and reveal it when the window has ended")
@@ -136,12 +141,12 @@ def _follow_up(ctx: Context, name: bytes, board: Board, segment: int, verifier: 
 def on_challenger_won(
     ctx: Context, name: bytes, segment: int, challenger: bytes, by_silence: bool, is_magnitude: bool = False
 ) -> None:
-    """Convict the solver, which lost a dispute about a segment."""
+    """Doom the proof of a solver that lost a dispute about a segment. ``by_silence`` means that it timed out."""
     _win(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False), by_silence, is_magnitude)
 
 
 def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
-    """Convict the solver, which did not place the state that a segment starts from."""
+    """Doom the proof of a solver that did not deliver the demanded start state of a segment."""
     _win(
         ctx,
         DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True),
@@ -151,7 +156,7 @@ def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) 
 
 
 def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
-    """Convict the solver, which a reader has shown to have placed the wrong start state of a segment.
+    """Doom the proof of a solver that placed a wrong encrypted state, as a reader of the private task has shown.
 
     Raises `WindowClosed`, or `RoleConflict` for the task's solvers.
     """
@@ -164,6 +169,7 @@ def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) ->
 
 
 def _win(ctx: Context, key: DisputeKey, by_silence: bool, is_magnitude: bool) -> None:
+    """Stop counting a dispute or demand that the solver lost, and doom its proof."""
     DISPUTES.delete(ctx.state, key)
     task, _, board = require_board(ctx.state, key.task)
     board = replace(board, disputes=board.disputes - 1)
@@ -181,8 +187,14 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     is_magnitude: bool = False,
     is_spared: bool = False,
 ) -> None:
-    """Convict the solver, or only void its proof if it ``is_spared``. Others may still prove what they have begun to
-    look into, but nothing new begins."""
+    """Record the solver's loss to ``challenger``, and end the proof's search or challenge window.
+
+    Nobody is slashed here: open disputes and replays go on, and `verdicts.conclude` follows the last of them.
+
+    :param by_silence: Whether the solver lost otherwise than by the game's computation, such as by a timeout.
+    :param is_magnitude: Whether it lost over a magnitude, which contradicts no verifier's verdict.
+    :param is_spared: Whether this loss only voids the proof, with no winner and no slash.
+    """
     key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     if is_spared:
         LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
@@ -202,7 +214,10 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
 
 
 def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes) -> None:
-    """Handle a lost challenge. Others may still dispute; a verifier that had failed it is slashed and replaced."""
+    """Close a dispute that the solver won. Others may still dispute the segment.
+
+    If the challenger is a verifier that failed the segment, it loses its whole stake at once and is replaced.
+    """
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
     place = find_audit(board, challenger)
     if place is not None and board.audits[place].status == DISPUTING and segment in board.audits[place].failed:
@@ -218,6 +233,7 @@ def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes)
 
 
 def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
+    """Stop counting a dispute or demand that did the proof no harm."""
     DISPUTES.delete(ctx.state, key)
     task, _, board = require_board(ctx.state, key.task)
     board = replace(board, disputes=board.disputes - 1)
@@ -227,6 +243,7 @@ def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
 
 
 def _go_on(ctx: Context, name: bytes, task: Task, board: Board) -> None:
+    """Let a proof take the next step that a dispute or demand may have held up."""
     task = refresh_status(ctx, task, board)
     reconsider(ctx, name, board)
     advance(ctx, name, task, board)

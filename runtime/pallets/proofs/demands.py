@@ -61,8 +61,10 @@ BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
 
 
 def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
-    """Return the states that anybody may demand for free in the challenge window: those of the passed audits, or, if
-    there are none, of the board's required segments."""
+    """Return the states that anybody may demand without a bond in the challenge window.
+
+    They are those that the passed audits needed or, if there are none, that the board's required segments need.
+    """
     if board.phase != WINDOW:
         return []
     if is_unaudited(board):
@@ -78,8 +80,10 @@ def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
 def on_state_demanded(
     ctx: Context, name: Hash, segment: int, demander: Hash, secret: bytes, until: int
 ) -> tuple[Task, Proof, bool]:
-    """Count a demand for the state that a segment starts from. Returns whether the demander is a verifier that drew the
-    segment: it opens its ``secret`` to show so, and has all the time for its verdict from clock height ``until`` on.
+    """Count a demand for the state that a segment starts from.
+
+    A verifier reveals its ``secret`` to show that it drew the segment. It then has the whole time for its verdict from
+    clock height ``until`` on. Returns the task, its proof, and whether the demander is such a verifier.
 
     Raises `UnknownSegment`, `WindowClosed`, `AlreadyDisputed`, `WrongSecret`, or `RoleConflict`.
     """
@@ -108,9 +112,11 @@ def on_state_demanded(
 
 
 def on_state_awaited(ctx: Context, name: Hash, segment: int, verifier: Hash, secret: bytes, until: int) -> bool:
-    """Give a verifier the time to wait for a state that somebody else has demanded, and that is there at clock height
-    ``until``; whether it needs any. It gets none twice: every new deadline is work for a later block. Raises what
-    `on_state_demanded` does."""
+    """Extend a verifier's deadline for a state that another account has demanded, due at clock height ``until``.
+
+    Returns whether it was extended. It is not extended twice for the same wait, since every new deadline is work for a
+    later block. Raises `WrongSecret` or `RoleConflict`.
+    """
     task, _, board = require_board(ctx.state, name)
     place = find_audit(board, verifier)
     if place is None or board.audits[place].deadline >= until + task.estimate.verdict_blocks:
@@ -120,16 +126,18 @@ def on_state_awaited(ctx: Context, name: Hash, segment: int, verifier: Hash, sec
 
 
 class _Wait(NamedTuple):
-    """Why a verifier cannot replay yet: the state before ``segment`` is there at clock height ``until``. Its ``secret``
-    shows what it drew."""
+    """A verifier's wait for a demanded state."""
 
     segment: int
+    """The segment that starts from the state."""
     secret: bytes
+    """The verifier's secret, which shows which segments it drew."""
     until: int
+    """The clock height by which the state is due."""
 
 
 def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: int, wait: _Wait) -> Board:
-    """Give a verifier that cannot replay yet the time until it can, once for each segment that it drew."""
+    """Give a verifier the whole time for its verdict from the end of a wait on, if its audit needs that state."""
     audit = board.audits[place]
     segment = wait.segment
     if audit.status != OPENED:
@@ -145,7 +153,7 @@ def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: in
 
 
 def compute_queue_wait(ctx: Context, name: bytes, solver: bytes, transfer: int) -> int:
-    """Return the blocks until a solver must begin to deliver a newly demanded state, whose ``transfer`` takes so many.
+    """Return the blocks until a solver must begin to deliver a newly demanded state, which takes ``transfer`` blocks.
 
     The solver can choose its other tasks, so their deliveries count only as far as one that is under way can take.
     Beyond that, it shares its bandwidth equally among its jobs.
@@ -160,8 +168,10 @@ def compute_queue_wait(ctx: Context, name: bytes, solver: bytes, transfer: int) 
 
 
 def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, allowance: int = 0) -> None:
-    """Put a delivery of ``blocks`` behind the others that the task's solver owes, and extend an open challenge window
-    until the demander can have the state: ``allowance`` blocks from now."""
+    """Queue a delivery that takes ``blocks`` behind the others that the task's solver owes.
+
+    An open challenge window grows by the longest ``allowance``: the blocks that a demander may have to wait.
+    """
     task, _, board = require_board(ctx.state, name)
     window = board.window if board.phase == WINDOW else 0
     before = AWAITED.get(ctx.state, name) or Awaited(
@@ -185,8 +195,7 @@ def add_queue_waits(state: State) -> None:
 
 
 def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
-    """Leave the open audits and the challenge window their whole time from clock height ``until`` on, because a
-    demanded state may not be placed before."""
+    """Give opened audits and the challenge window their whole time from clock height ``until``, when a state is due."""
     task, _, board = require_board(ctx.state, name)
     deadline = until + task.estimate.verdict_blocks
     end = until + task.estimate.challenge_blocks
@@ -204,8 +213,11 @@ def keep_window_open(ctx: Context, name: bytes, end: int) -> None:
 
 
 def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> None:
-    """Take a demand that has ended off its solver's queue. After the last one on a proof, the challenge window keeps
-    only the time that was really spent waiting, but at least ``fetching`` blocks from now."""
+    """Take a demand that has ended off its solver's queue.
+
+    After the last one on a proof, the challenge window keeps only the extra time that was really spent waiting. It is
+    not shortened to less than ``fetching`` blocks from now.
+    """
     awaited = AWAITED.get(ctx.state, name)
     if awaited is None or segment not in awaited.segments:  # it was made under an earlier runtime
         return
@@ -231,13 +243,17 @@ def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> 
 
 
 def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
-    """Doom a proof for a failed demand that earns its demander nothing. The solver loses its stake only if the failure
-    ``is_fault`` of its own (`verdicts`)."""
+    """Doom a proof for a failed demand that earns its demander no reward.
+
+    This costs the solver its stake only if the failure is its own fault (``is_fault``).
+    """
     task = tasks.require_task(ctx.state, name)
     key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
     before = LOSSES.get(ctx.state, key) or NOTHING
     on_state_withheld(ctx, name, segment, demander)
     after = LOSSES.get(ctx.state, key) or NOTHING
+    # That has recorded a winner and a conceded segment. Take back the winner, or both: an empty loss voids the proof
+    # and slashes nobody.
     LOSSES.put(ctx.state, key, replace(after, winners=before.winners) if is_fault else before)
 
 

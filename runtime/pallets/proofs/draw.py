@@ -25,8 +25,7 @@ from solvent.runtime.trees import hash_tagged
 
 
 def draw_commitment(secret: bytes, verifier: bytes, task: bytes) -> bytes:
-    """Return what a verifier posts when it accepts an audit. Bound to account and task: copying another's is
-    useless."""
+    """Return a verifier's commitment to its secret. It is bound to the account and task, so a copy is useless."""
     return hash_tagged(b"solvent:commit", verifier + task + secret)
 
 
@@ -36,8 +35,7 @@ def draw_randomness(beacon: bytes, secret: bytes, verifier: bytes, task: bytes) 
 
 
 def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]:
-    """Return segment 0 and ``audits`` different ones of 1 .. count - 1, ascending. All of them where there are no
-    more."""
+    """Return segment 0 and ``audits`` distinct ones of 1 .. count - 1, ascending; all of them if there are fewer."""
     left = list(range(1, count))
     drawn: list[int] = []
     while left and len(drawn) < audits:
@@ -49,8 +47,7 @@ def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]
 
 
 def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes, options: Options = NO_OPTIONS) -> tuple[int, ...]:
-    """Return the segments that a verifier must replay, once its audit is opened. Chain and verifier both compute
-    this."""
+    """Return the segments that the verifier of an opened audit must replay. Chain and verifier both compute this."""
     if options.full_audit:
         return (0, *audit.required)[first_segment(spec) :]
     randomness = draw_randomness(audit.beacon, secret, audit.verifier, task_id(spec))
@@ -59,15 +56,18 @@ def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes, options: Options
 
 
 def required_segments(proof: Proof, largest: int, refuted: int = 0) -> tuple[int, ...]:
-    """Return the segments that every verifier of a proof must audit besides those that it draws: at most ``largest``
-    and one. ``refuted`` is one on which a report was refuted, 0 for none."""
+    """Return the segments that every verifier must audit besides those that it draws.
+
+    :param largest: How many of the segments with the largest magnitudes are required.
+    :param refuted: A segment on which a verifier was refuted, or 0. It is required unless the proof has a standstill.
+    """
     special = find_standstill(proof.checkpoints) or refuted
     return tuple(sorted({*find_largest(proof.magnitudes, largest), special} - {0}))
 
 
 def find_largest(magnitudes: Sequence[int], count: int) -> list[int]:
-    """Return the segments that moved the state farthest, the first of equals. The bits of numbers from +0 on are in
-    order, and above them come infinity, NaN, and what no measurement gives."""
+    """Return the ``count`` segments that moved the state farthest, the earlier one in a tie."""
+    # The bits of f32 values from +0 up sort as the values do. Infinity, NaN and negative values sort above them.
     places = sorted(range(len(magnitudes)), key=lambda place: (-magnitudes[place], place))
     return [place + 1 for place in places[:count]]
 

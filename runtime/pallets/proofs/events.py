@@ -1,4 +1,4 @@
-"""Events of the proofs pallet, in the order in which they occur."""
+"""Events of the proofs pallet."""
 
 from __future__ import annotations
 
@@ -11,22 +11,33 @@ class ProofRegistered(Record):
     """A solver posted its proof; the next beacon draws the verifiers."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     checkpoints: U32
+    """The number of state roots in the proof."""
     final_root: Hash
+    """The root of the claimed final state."""
     manifest: Hash
+    """The blob root of the manifest that locates the checkpoints' files."""
 
 
 @PALLET.event
 class VerifierDrawn(Record):
-    """A verifier was drawn of ``candidates``; ``lock`` of its bond is locked, and it must accept by ``deadline``."""
+    """A verifier was drawn to audit a proof."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     candidates: U32
+    """The number of verifiers whose ask is within the task's price limit, whether they qualify or not."""
     lock: U63
+    """The units of its bond that are locked as its stake."""
     deadline: U63
+    """The clock height before which it must accept or decline."""
 
 
 @PALLET.event
@@ -34,146 +45,200 @@ class AuditAccepted(Record):
     """A verifier committed to the secret that will draw its segments with the next beacon."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     commitment: Hash
+    """The `draw_commitment` to that secret."""
 
 
 @PALLET.event
 class AuditOpened(Record):
-    """The beacon is final: the verifier knows its segments, and owes a verdict by ``deadline``."""
+    """A verifier's segments are fixed, and it owes a verdict on them."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     beacon: Hash
+    """The beacon that selects the segments, with the verifier's secret."""
     deadline: U63
+    """The clock height before which the verdict is due."""
 
 
 @PALLET.event
 class VerdictGiven(Record):
-    """A verifier revealed its secret and its verdict: the segments it replayed, their gas, and those that failed."""
+    """A verifier revealed its secret, and passed or failed its segments."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segments: tuple[U32, ...]
+    """The segments of its audit."""
     failed: tuple[U32, ...]
+    """Those that it found wrong; empty for a pass."""
     gas: U63
+    """The gas that it is paid for."""
 
 
 @PALLET.event
 class WitnessCalled(Record):
-    """The beacon is final: the verifier knows which witness it must open, by ``deadline``."""
+    """A verifier that passed its segments must now open one of its two witnesses."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     beacon: Hash
+    """The beacon that selects the witness, with the verifier's forcing secret."""
     deadline: U63
+    """The clock height before which the witness is due."""
 
 
 @PALLET.event
 class WitnessOpened(Record):
-    """A verifier opened one of its two seals: a replay of its segments gives this witness, or another one."""
+    """A verifier opened a witness, which completes its pass."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     witness: Hash
+    """The witness. A whistleblower whose replay gives another one can bet on that."""
 
 
 @PALLET.event
 class RevealingBegan(Record):
-    """The window has ended: verifiers open their forcing secrets, and whistleblowers what they committed to, before
-    clock height ``end``."""
+    """The challenge window ended with bets on witnesses. Their verifiers must answer, and the bettors then reveal."""
 
     task: Hash
+    """The task's id."""
     end: U63
+    """The latest clock height at which the time to reveal bets ends."""
 
 
 @PALLET.event
 class VerifierReplaced(Record):
-    """A verifier lost ``penalty`` and the audit; ``reason`` says why. Another one is drawn."""
+    """A verifier lost its audit. Another one is sought, unless the solver has already lost."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     reason: str
+    """Why: it declined, missed a deadline or was refuted."""
     penalty: U63
+    """Its fine, in units. The slash of a refuted verifier is not included."""
 
 
 @PALLET.event
 class SearchEnded(Record):
-    """The search for verifiers timed out, with ``passed`` of ``wanted`` audits."""
+    """The search for verifiers gave up, and the proof goes on with too few."""
 
     task: Hash
+    """The task's id."""
     passed: U32
+    """The number of audits that have passed so far."""
     wanted: U32
+    """The number of verifiers that the task asked for."""
 
 
 @PALLET.event
 class WindowOpened(Record):
-    """All audits passed; challengers must commit before clock height ``end``."""
+    """Every audit is decided, and the challenge window is open."""
 
     task: Hash
+    """The task's id."""
     passed: U32
+    """The number of audits that passed; 0 for an unaudited proof."""
     end: U63
+    """The clock height before which challengers must commit. Demands for states can move it."""
 
 
 @PALLET.event
 class ClaimDisputed(Record):
-    """A dispute about a segment began; ``disputes`` are open now, and none may be when the task settles."""
+    """A dispute with the solver, or a demand for a state, began. The task cannot settle while it is open."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that is disputed, or whose start state is demanded."""
     challenger: AccountId
+    """The account that disputes or demands."""
     disputes: U32
+    """The number of open disputes and demands, including this one."""
 
 
 @PALLET.event
 class HearingBegan(Record):
-    """The window has ended: the challengers must open their ``commitments``, once this block is final."""
+    """The challenge window has ended. Challengers must reveal their commitments once this block is final."""
 
     task: Hash
+    """The task's id."""
     commitments: U32
+    """The number of commitments to reveal."""
 
 
 @PALLET.event
 class ClaimRefuted(Record):
-    """The solver lost a dispute about a segment, or withheld the state before it: the proof is void as soon as all
-    disputes about it have ended, of which ``disputes`` are open."""
+    """The solver lost a dispute, an accusation or a demand. Its proof is voided once all disputes and replays end."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that it lost over."""
     challenger: AccountId
+    """The account that it lost to."""
     disputes: U32
+    """The number of disputes and demands that are still open."""
 
 
 @PALLET.event
 class VerifierRefuted(Record):
-    """A verifier lost ``slashed`` over its reports: each of ``challengers`` was paid ``share`` of it."""
+    """A verifier was slashed, because it lost a dispute about its report or its pass."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     challengers: tuple[AccountId, ...]
+    """The accounts that won against it, or had bet on its witness."""
     share: U63
+    """The units paid to each of them."""
     slashed: U63
+    """The units that the verifier lost."""
 
 
 @PALLET.event
 class DisputeClosed(Record):
-    """A dispute ended without harm to the proof; ``disputes`` are still open."""
+    """A dispute or demand ended without harm to the proof."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that was disputed, or whose start state was demanded."""
     challenger: AccountId
+    """The account that disputed or demanded."""
     disputes: U32
+    """The number of disputes and demands that are still open."""
 
 
 @PALLET.event
 class ProofVoided(Record):
-    """The proof was voided. Of ``slashed`` units, each of ``challengers`` received ``share``, verifiers
-    ``audits_repaid``, and the treasury ``to_treasury``. The rest went to the pot and the submitter."""
+    """A proof was voided. What the fields below leave of the slash went to the jackpot pool and the submitter."""
 
     task: Hash
+    """The task's id."""
     solver: AccountId
+    """The solver's account."""
     challengers: tuple[AccountId, ...]
+    """The accounts that share the reward."""
     share: U63
+    """The units paid to each of them."""
     slashed: U63
+    """The units that the solver lost; 0 if it was not shown to be at fault."""
     audits_repaid: U63
+    """The units paid to verifiers for their audits."""
     to_treasury: U63
+    """The units paid to the treasury."""

@@ -35,28 +35,31 @@ from solvent.runtime.trees import verify_path
 from solvent.runtime.weights import CALLS, PER_ITEM
 
 MOST_ORIGINS = 64
-"""Bases of a task."""
+"""The most bases of one task."""
 ITEM_LETTERS = 8
 """Characters of a tensor's name that take as long to hash and quote as a short item takes to decode."""
 
 
 class Origin(Record):
-    """The number of ``tensors`` of a task's start that come from state ``end`` of ``base``. ``last`` is the index of
-    the last of them."""
+    """The tensors of a task's start state that were shown to come from one base."""
 
     base: Hash
+    """The id of the task that they come from."""
     end: Hash
+    """The root of the base's final state, as claimed when they were traced."""
     tensors: U32
+    """The number of those tensors."""
     last: U32
+    """The index of the last of them in the start state."""
 
 
 ORIGINS: Map[bytes, tuple[Origin, ...]] = PALLET.map("origins", Hash, tuple[Origin, ...])
-"""Task -> what has been shown of where its start comes from, in the order of the start's tensors."""
+"""Task -> the traced origins of its start state, in the order of that state's tensors."""
 
 
 Footing = Literal["proven", "open", "fallen"]
-"""What becomes of a task with its bases: all have settled in the states that were taken, some have yet to, or one never
-will."""
+"""The status of a task's ancestry: all bases have settled in the states that were taken (``proven``), some have yet to
+(``open``), or one never will (``fallen``)."""
 WORST_LAST: tuple[Footing, ...] = ("proven", "open", "fallen")
 FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 """Settled task -> whether it is proven, if that was final when it settled. `find_footing` looks no further back."""
@@ -64,11 +67,14 @@ FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 
 @PALLET.event
 class StartTraced(Record):
-    """The task's start has so many ``tensors`` from the claimed final state of ``base``."""
+    """Tensors of a task's start state were shown to be in the claimed final state of another task."""
 
     task: Hash
+    """The task's id."""
     base: Hash
+    """The id of that other task."""
     tensors: U32
+    """The number of those tensors."""
 
 
 @PALLET.error
@@ -77,30 +83,41 @@ class WrongOrigin(DispatchError):
 
 
 class Shared(Record):
-    """A tensor of two states: its ``place`` and ``path`` in the tree over the start, and in that over the base's end.
-    ``name`` is what the base calls it."""
+    """A tensor, with Merkle proofs that it is in both a task's start state and its base's final state."""
 
     name: str
+    """Its name in the base."""
     dtype: str
+    """Its element type."""
     shape: tuple[int, ...]
+    """Its dimensions."""
     root: Hash
+    """The Merkle root of its contents."""
     place: U32
+    """Its index in the start state."""
     path: tuple[Hash, ...]
+    """Its Merkle path in the start state."""
     base_place: U32
+    """Its index in the base's final state."""
     base_path: tuple[Hash, ...]
+    """Its Merkle path in the base's final state."""
 
 
 class TraceStart(Record):
-    """Show which tensors that a task starts from are those in which another one ended. The task calls them ``prefix``
-    and their name there. ``width`` and ``base_width`` are how many tensors the two states have. Tensors come in the
-    order of their places, and after those of the bases that were shown before."""
+    """Prove that tensors of a task's start state come from the final state of another task."""
 
     task: Hash
+    """The task's id."""
     base: Hash
+    """The id of that other task."""
     prefix: str
+    """What the task puts before each tensor's name in the base."""
     width: U32
+    """The number of tensors in the start state."""
     base_width: U32
+    """The number of tensors in the base's final state."""
     tensors: tuple[Shared, ...]
+    """The shared tensors, by ascending index in the start state, and after all that were traced before."""
 
 
 def _weigh(args: TraceStart) -> int:
@@ -135,6 +152,7 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
 
 
 def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) -> None:
+    """Raise `WrongOrigin` unless a tensor's paths lead to both state roots."""
     here = state_leaf(args.prefix + tensor.name, tensor.dtype, tensor.shape, tensor.root)
     there = state_leaf(tensor.name, tensor.dtype, tensor.shape, tensor.root)
     if not verify_path(start, args.width, tensor.place, here, tensor.path):
@@ -144,8 +162,7 @@ def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) 
 
 
 def find_end(state: State, name: bytes) -> bytes:
-    """Return the state in which a task has settled or, by the proof that stands now, will settle. Raises
-    `WrongOrigin`."""
+    """Return the root of a task's final state, as settled or as its live proof claims. Raises `WrongOrigin`."""
     task = TASKS.get(state, name)
     proof = PROOFS.get(state, name)
     if task is not None and task.status == SETTLED:
@@ -156,7 +173,7 @@ def find_end(state: State, name: bytes) -> bytes:
 
 
 def find_footing(state: State, name: bytes) -> Footing:
-    """Return what has become of everything that a task descends from. One without bases is proven by itself."""
+    """Return the worst `Footing` among all that a task descends from. A task without bases is proven."""
     return find_footings(state, (name,))[name]
 
 
@@ -165,6 +182,7 @@ def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
     judged: dict[tuple[bytes, bytes], tuple[Footing, bool]] = {}
     heirs: dict[bytes, list[bytes]] = {}
     footings: dict[bytes, Footing] = {}
+    # Walk up to the ancestors, and judge each task by its direct bases.
     waiting = list(names)
     while waiting:
         name = waiting.pop()
@@ -180,6 +198,7 @@ def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
             if not is_final:
                 heirs.setdefault(base_id, []).append(name)
                 waiting.append(base_id)
+    # Walk back down, and pass each worse footing on.
     waiting = list(footings)
     while waiting:
         name = waiting.pop()
@@ -198,7 +217,7 @@ def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def _judge_base(state: State, name: bytes, end: bytes) -> tuple[Footing, bool]:
-    """Return the footing that a base's state ``end`` gives, and whether its own ancestors can change that no more."""
+    """Return the footing that a base's state ``end`` gives, and whether the base's own ancestors can be ignored."""
     base = TASKS.get(state, name)
     is_proven = FOOTINGS.get(state, name)
     if base is None or is_proven is False or (base.status in OVER and base.final_root != end):

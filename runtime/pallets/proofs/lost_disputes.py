@@ -19,30 +19,38 @@ class LossKey(Record):
     """An account that is liable for a claim about an attempt's proof: its solver, or one of its verifiers."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     loser: AccountId
+    """The account of the solver or verifier."""
 
 
 class Loss(Record):
-    """What became of somebody's claims: ``winners`` of disputes about them, the first `MAXIMUM_WINNERS`; the segments
-    that the game computed to be wrong (``refuted``), and those that were lost by silence (``conceded``). ``share`` is
-    what each winner was paid, once the loser is punished. What no verdict speaks of is in neither list."""
+    """The disputes that one worker has lost in one attempt. A lost magnitude is in neither list of segments."""
 
     winners: tuple[AccountId, ...]
+    """The first `MAXIMUM_WINNERS` accounts that won against it."""
     refuted: tuple[U32, ...]
+    """The segments that the dispute game computed to be wrong."""
     conceded: tuple[U32, ...]
+    """The segments that it lost otherwise: by a timeout, over a demanded state, or to an accusation."""
     share: U63
+    """The units paid to each winner; 0 until the loser is slashed."""
 
 
 NOTHING = Loss(winners=(), refuted=(), conceded=(), share=0)
+"""An empty loss. Stored for a solver, it voids the proof without a slash."""
 
 LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
-"""The losses are kept, so that everybody can read what a dispute paid."""
+"""Worker -> its lost disputes. They are kept until the task is pruned, so that clients can read what a dispute paid."""
 
 
 def convict(state: State, key: LossKey, winner: bytes, segment: int | None, by_silence: bool) -> None:
-    """Note that somebody lost a dispute about a segment; None where it was about something that no verdict speaks of.
-    Nobody counts twice, however often it won."""
+    """Record a lost dispute, without slashing yet. A winner counts once, however often it wins.
+
+    ``segment`` is None for a magnitude. It counts as conceded if it was lost ``by_silence``, and otherwise as refuted.
+    """
     loss = LOSSES.get(state, key) or NOTHING
     if winner not in loss.winners and len(loss.winners) < MAXIMUM_WINNERS:
         loss = replace(loss, winners=(*loss.winners, winner))
@@ -54,5 +62,5 @@ def convict(state: State, key: LossKey, winner: bytes, segment: int | None, by_s
 
 
 def share_of(loss: Loss | None, challenger: bytes) -> int:
-    """Return what a challenger earned of a loser's stake; 0 before that is known, and for who is no winner."""
+    """Return the units that a challenger earned of a loser's stake; 0 before the slash, or if it is not a winner."""
     return loss.share if loss is not None and challenger in loss.winners else 0

@@ -1,4 +1,4 @@
-"""The pools of a proof's draws (`tasks.pool`): their record, and the wait for the pool that a task requires.
+"""A proof's *pool*, the verifiers that could be drawn (`tasks.pool`): its record, and the wait for a large enough one.
 
 While the pool is below the task's ``pool_stake``, nobody is drawn. The wait ends after ``pool_blocks``: the solver has
 done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
@@ -24,29 +24,34 @@ from solvent.runtime.state import Map, State, Value
 
 
 class DrawnPool(Record):
-    """Of all draws of verifiers for the proof of one ``attempt``, the ``pool`` with the lowest share. ``required`` is
-    the task's ``pool_stake``. If the wait for that was ``waited_out``, a draw went ahead without it.
-
-    ``replaced`` is set when the task settles: how many drawn verifiers declined, missed a deadline or were refuted.
-    Each gives a cheat's accomplices another draw, which the pool's share hardly shows.
-    """
+    """The worst pool from which a proof's verifiers were drawn."""
 
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     pool: Pool
+    """Of all draws for the proof, the pool with the lowest share of all verifier stake."""
     required: U63
+    """The task's ``pool_stake``, in units."""
     waited_out: bool
+    """Whether a draw went ahead with less than that, because the wait had run out."""
     replaced: U32 = 0
+    """How many drawn verifiers declined, missed a deadline or were refuted; set when the task settles. Each gives a
+    cheat's accomplices another draw, which the pool's share hardly shows."""
 
 
 class Shortage(Record):
-    """A proof's pool has been too small, and its draws wait at most ``until`` that clock height. At the last look,
-    ``stake`` counted towards the ``wanted`` stake, and ``is_waiting`` says whether the wait went on."""
+    """A proof's wait for a pool with enough stake."""
 
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     until: U63
+    """The clock height at which draws go ahead in any case."""
     stake: U63
+    """The units of stake that counted at the last check."""
     wanted: U63
+    """The units of stake that end the wait."""
     is_waiting: bool
+    """Whether the wait went on after the last check."""
 
 
 POOLS: Map[bytes, DrawnPool] = PALLET.map("pools", Hash, DrawnPool)
@@ -110,14 +115,14 @@ def count_replaced(board: Board) -> int:
 
 
 def note_replaced(state: State, name: bytes, board: Board) -> None:
-    """Complete the record of a task that settles."""
+    """Add the number of replaced verifiers to the pool's record, when the task settles."""
     record = POOLS.get(state, name)
     if record is not None and count_replaced(board):
         POOLS.put(state, name, replace(record, replaced=count_replaced(board)))
 
 
 def forget_draws(state: State, name: bytes) -> None:
-    """Delete what the draws for a task's proof have left."""
+    """Delete the pool and the shortage of a task's proof."""
     POOLS.delete(state, name)
     SHORTAGES.delete(state, name)
 
@@ -131,6 +136,7 @@ def find_milestone(state: State, name: bytes) -> bytes | None:
 
 
 def _forget(state: State, name: bytes, task: Task) -> None:
+    """Prune a task's pool. If no milestone has a settled task's pool yet, make the parent block one."""
     if task.status == tasks.TaskStatus.SETTLED and POOLS.contains(state, name) and not find_milestone(state, name):
         parent = system.NUMBER.get(state) - 1
         parent_hash = system.block_hash(state, parent)

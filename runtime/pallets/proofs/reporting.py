@@ -29,8 +29,11 @@ from solvent.runtime.state import State
 
 
 def noise_seed(beacon: bytes, verifier: bytes, segment: int, number: int) -> int:
-    """Return the noise of a verifier's ``number``-th perturbed replay of a segment, 64 bits. Nobody knew it before the
-    audit was opened: no solver could aim at it, and no verifier can use another one's replay."""
+    """Return the 64-bit random seed of a verifier's ``number``-th perturbed replay of a segment.
+
+    Nobody knew it before the audit was opened, so no solver could aim at it. It depends on the account, so no verifier
+    can use another one's replay.
+    """
     label = verifier + segment.to_bytes(4, "big") + number.to_bytes(4, "big")
     return derive_number(beacon, b"noise" + label, 1 << 64)
 
@@ -38,8 +41,10 @@ def noise_seed(beacon: bytes, verifier: bytes, segment: int, number: int) -> int
 def require_reporter(
     state: State, name: bytes, verifier: bytes, secret: bytes, segment: int
 ) -> tuple[Task, Proof, Audit]:
-    """Return the task, its proof and the audit of a verifier that owes a report on that segment. Raises
-    `NotTheVerifier`, `WrongAuditStatus`, `WrongSecret` or `UnknownSegment`."""
+    """Return the task, its proof and the audit of a verifier that owes a report on this segment.
+
+    Raises `NotTheVerifier`, `WrongAuditStatus`, `WrongSecret` or `UnknownSegment`.
+    """
     task, proof, _, _, audit = require_audit(state, name, verifier, OPENED)
     if draw_commitment(secret, verifier, name) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
@@ -50,7 +55,7 @@ def require_reporter(
 
 
 def note_report(ctx: Context, name: bytes, verifier: bytes, secret: bytes, segment: int, passed: bool) -> None:
-    """Note what a verifier that owed it has reported: a segment passed, or an accusation, which ends its audit."""
+    """Record a report in its verifier's audit. A failing one is an accusation, and takes the place of the verdict."""
     task, _, board = require_board(ctx.state, name)
     place = find_audit(board, verifier)
     assert place is not None
@@ -67,7 +72,7 @@ def note_report(ctx: Context, name: bytes, verifier: bytes, secret: bytes, segme
 
 
 def on_report_contested(ctx: Context, name: bytes) -> None:
-    """Count a dispute about a report: the task does not settle before it has ended."""
+    """Count a dispute about a report or a pass. The task cannot settle while it is open."""
     task, _, board = require_board(ctx.state, name)
     board = replace(board, contested=board.contested + 1)
     AUDITS.put(ctx.state, name, board)
@@ -75,7 +80,7 @@ def on_report_contested(ctx: Context, name: bytes) -> None:
 
 
 def on_verifier_lost(ctx: Context, name: bytes, verifier: bytes, segment: int, winner: bytes, by_silence: bool) -> None:
-    """Convict a verifier whose report was refuted, or not defended."""
+    """Record the loss of a verifier whose report or pass was refuted, or not defended."""
     task = tasks.require_task(ctx.state, name)
     convict(ctx.state, LossKey(task=name, attempt=task.attempt, loser=verifier), winner, segment, by_silence)
 

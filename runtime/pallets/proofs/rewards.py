@@ -1,4 +1,7 @@
-"""Rewards for finding an error, and what funds them. ``solvent.bench.market.economics`` uses the same functions.
+"""Rewards for finding an error, and what funds them.
+
+A *jackpot* is the reward for finding a forced error (`witness`). The *pot*, or jackpot pool, is the account that pays
+it. ``solvent.bench.market.economics`` uses the same functions.
 
 A reward from a stake is at most half of it, so that a dispute against oneself loses.
 
@@ -26,21 +29,22 @@ __all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "ref
 
 @PALLET.on_upgrade(4)
 def leave_margin(state: State) -> None:
-    """Give the pot its margin."""
+    """Lower the network's jackpot, so that the pot expects to take in more than it pays out (`with_margin`)."""
     network = system.PARAMETERS.get(state)
     system.PARAMETERS.put(state, replace(network, market=with_margin(network.market)))
 
 
 def with_margin(market: MarketParameters) -> MarketParameters:
-    """Lower the jackpot by a tenth if the pot expects to pay out exactly what it takes in, as on every preset. A
-    validator that withholds blocks gets more forced errors than others, and would drain a pot without a margin."""
+    """Lower the jackpot by a tenth if the pot expects to pay out exactly what it takes in, as on every preset.
+
+    A validator that withholds blocks gets more forced errors than others, and would drain a pot without a margin.
+    """
     is_even = market.jackpot == market.jackpot_share * market.forced_rarity
     return replace(market, jackpot=market.jackpot * 9 // 10) if is_even else market
 
 
 def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
-    """Return what a forced error of an audit with that fee pays: so many times the fee, and at most a tenth of the
-    pot."""
+    """Return an audit's jackpot: a multiple of its ``fee``, and at most a tenth of the pot's ``spare`` balance."""
     return min(parts_of(fee, market.jackpot), spare // 10)
 
 
@@ -54,8 +58,11 @@ def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
 
 
 def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
-    """Return the largest jackpot of one more audit besides these. Both the escrow and the solver's stake must cover
-    what is due for it; of the stake, half is for challengers, and the audits and the task's value come first."""
+    """Return the largest jackpot that one more audit, besides these, can have.
+
+    Both the escrow and the solver's stake must cover what the pot is due for it. Half of the stake is for challengers,
+    and the audits and the task's value come first.
+    """
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT
     market = terms_of(state, task_id(task.spec))
@@ -67,12 +74,13 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
 
 
 def jackpot_share(jackpot: int, count: int) -> int:
-    """Return what each of ``count`` whistleblowers earns: J / 2^(count - 1), so that one who poses as two earns no
-    more."""
+    """Return what each of ``count`` whistleblowers earns: J / 2^(count - 1), so that Sybil accounts gain nothing."""
     return jackpot >> (count - 1)
 
 
 def refuted_share(jackpot: int, stake: int, count: int) -> int:
-    """Return what each of ``count`` whistleblowers earns that proved a verifier's witness false, where that had locked
-    the jackpot besides its stake, as runtime version 1 asked for."""
+    """Return what each of ``count`` whistleblowers earns for refuting a witness under runtime version 1.
+
+    In that version, a verifier locks the jackpot besides its stake.
+    """
     return jackpot_share(min(jackpot + max(stake - jackpot, 0) // 2, stake), count)

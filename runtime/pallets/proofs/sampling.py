@@ -38,28 +38,34 @@ from solvent.runtime.weights import CALLS
 
 
 class SegmentWitness(Record):
-    """The ``leaves`` of one segment's witness, and the Merkle ``path`` from their root to that of the share."""
+    """The witness of one segment of a full audit."""
 
     leaves: tuple[Hash, ...]
+    """Its `witness_leaves`, one for each witnessed step."""
     path: tuple[Hash, ...]
+    """The Merkle path from the root of those leaves to the root of the verifier's tree."""
 
 
 class OpenSample(Record):
-    """Open one of a full audit's seals, the false one if `is_forced`: the ``root`` of its tree, and the witness of each
-    of `checked_segments`."""
+    """Open one of a full audit's seals: the false one if `is_forced`, else the true one."""
 
     task: Hash
+    """The task's id."""
     root: Hash
+    """The root of the tree behind that seal, which has one witness for each segment."""
     salt: Hash
+    """The salt of that seal."""
     witnesses: tuple[SegmentWitness, ...]
+    """The witness of each of `checked_segments`, in order."""
 
 
 class TakeShare(Record):
-    """Replay a share for which no verifier was found, besides the one that this verifier has passed. ``forcing`` is a
-    new `forcing_commitment`."""
+    """Replay a share for which no verifier was found, besides the one that this verifier has passed."""
 
     task: Hash
+    """The task's id."""
     forcing: Hash
+    """A new `forcing_commitment`."""
 
 
 def _weigh_opening(args: OpenSample) -> int:
@@ -93,10 +99,10 @@ def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
 
 
 def _prolong_search(ctx: Context, name: bytes, board: Board) -> Board:
-    """Give a verifier that has just passed a whole search's time to take an open share. A pending draw keeps its
-    beacon, or the verifier could choose another one by the time of its call."""
+    """Give a verifier that has just passed the time of a whole search to take an open share."""
     if board.phase != SEARCHING:
         return start_search(ctx, name, board)
+    # A pending draw keeps its beacon, or the verifier could choose another one by timing its call.
     prolonged = replace(board, begun=max(board.begun, ctx.number))
     AUDITS.put(ctx.state, name, prolonged)
     return prolonged
@@ -113,8 +119,7 @@ def _weigh_shares(state: State, args: TakeShare) -> int:
 
 @PALLET.call(weight=CALLS["proofs.take_share"], load=_weigh_shares)
 def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
-    """Add the first open share to a passed audit, which locks another stake and needs a new verdict on all its
-    segments. The pot is paid for the pass that this replaces, so a second chance of a forced error is not free."""
+    """Add the first open share to a passed audit. This locks another stake, and needs a new verdict on all segments."""
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, PASSED)
     shares = list_open_shares(task.spec, board) if tasks.options_of(ctx.state, args.task).full_audit else []
     if not shares or not is_share_offered(board):
@@ -125,6 +130,7 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     stake = workers.locked(ctx.state, origin, args.task) + lock.stake
     workers.unlock(ctx, origin, args.task)
     workers.lock(ctx, origin, workers.VERIFIER, args.task, stake, lock.reserve)
+    # The pot is paid for the pass that this replaces, so a second chance of a forced error is not free.
     due = min(pot_due(ctx.state, task, (audit,)), pot_budget(task))
     tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
     deadline = ctx.clock + task.estimate.verdict_blocks

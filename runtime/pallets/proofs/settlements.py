@@ -15,33 +15,42 @@ from solvent.runtime.trees import hash_tagged
 
 
 class Replay(Record):
-    """The ``segments`` that one verifier replayed and passed, with ``stake`` units locked."""
+    """One passed audit of a settled task."""
 
     verifier: AccountId
+    """The verifier's account."""
     segments: tuple[U32, ...]
+    """The segments that the verifier passed."""
     stake: U63
+    """The units that it had locked."""
 
 
 class Settlement(Record):
-    """A settled task's record. ``proof`` is the `hash_record` of its proof, which names solver and checkpoints, and
-    ``stake`` the units that the solver had locked."""
+    """The record of who vouched for a settled task, and with what stake."""
 
     task: Hash
+    """The task's id."""
     proof: Hash
+    """The `hash_record` of its proof, which names the solver and the checkpoints."""
     stake: U63
+    """The units that the solver had locked."""
     replays: tuple[Replay, ...]
+    """Its passed audits."""
 
 
 class SettlementHash(Record):
-    """The `hash_record` of a settlement record, and the block that stored it."""
+    """The permanent commitment to a settlement record."""
 
     record: Hash
+    """The record's `hash_record`."""
     block: U63
+    """The block that stored it."""
 
 
 SETTLEMENTS: Map[bytes, Settlement] = PALLET.map("settlements", Hash, Settlement)
+"""Settled task -> its record, until the task is pruned."""
 SETTLEMENT_HASHES: Map[bytes, SettlementHash] = PALLET.map("settlement_hashes", Hash, SettlementHash)
-"""Never pruned. Tasks that settled before runtime version 4 have none."""
+"""Settled task -> the hash of its record; never pruned. Tasks that settled before runtime version 4 have none."""
 
 
 def hash_record(record: Proof | Settlement) -> bytes:

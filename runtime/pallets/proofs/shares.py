@@ -42,15 +42,19 @@ def shuffle_shares(shares: Sequence[tuple[int, ...]], randomness: bytes) -> list
 
 
 def list_sampled(spec: TaskSpec, segments: Sequence[int]) -> list[int]:
-    """Return those of a verifier's ``segments`` that a sample is drawn from: the training segments, without a last one
-    of a single step, which has no witness."""
+    """Return those of a verifier's ``segments`` that a sample is drawn from.
+
+    They are its training segments. A last one of a single step has no witness, and is left out if there are others.
+    """
     training = [segment for segment in segments if segment]
     return training[:-1] if len(training) > 1 and segment_steps(spec, training[-1]) == 1 else training
 
 
 def checked_segments(spec: TaskSpec, options: Options, audit: Audit) -> tuple[int, ...]:
-    """Return the segments that an audit's opened witness covers, and that whistleblowers therefore replay. Those of a
-    full audit are the initialisation and its sample; it has none before the beacon that follows its verdict."""
+    """Return the segments that an audit's opened witness covers, and that whistleblowers therefore replay.
+
+    Those of a full audit are the initialisation and its sample. It has none before the beacon that follows its verdict.
+    """
     if not options.full_audit:
         return audit.segments
     return sample_of(spec, audit.segments, audit.decider) if audit.decider else ()

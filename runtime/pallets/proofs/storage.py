@@ -14,20 +14,32 @@ PALLET = Pallet("proofs")
 
 
 class AuditStatus(StrEnum):
-    """The stage of a verifier's audit; `Audit` explains each."""
+    """The stage of a verifier's audit. The pallet's docstring has the transitions."""
 
     DRAWN = "drawn"
+    """The verifier must accept or decline."""
     ACCEPTED = "accepted"
+    """It has committed to its secrets, and waits for the beacon that selects its segments."""
     OPENED = "opened"
+    """Its segments are fixed. It must replay them and give a verdict."""
     PASSED = "passed"
+    """It has passed its segments and opened a witness."""
     FAILED = "failed"
+    """It has failed a segment, and must open a dispute about it."""
     DISPUTING = "disputing"
+    """It disputes a segment that it failed."""
     ACCUSING = "accusing"
+    """It has reported that a segment of a tolerant task is out of tolerance. The solver may dispute that."""
     SEALED = "sealed"
+    """It has passed its segments and committed to two witnesses, and waits for the beacon that selects one."""
     CALLED = "called"
+    """That beacon is final. The verifier must open the selected witness."""
     CONFIRMED = "confirmed"
+    """The solver has lost to it: in a dispute, by an accusation, or over a demanded state."""
     REPLACED = "replaced"
+    """It declined, missed a deadline or was refuted. The audit no longer counts."""
     VOIDED = "voided"
+    """It passed a segment over which the proof was voided. That proves nothing against it, so it is not slashed."""
 
 
 # `AuditStatus` as plain strings, which is what records hold.
@@ -46,21 +58,28 @@ VOIDED = str(AuditStatus.VOIDED)
 
 
 UNDECIDED = (DRAWN, ACCEPTED, OPENED, SEALED, CALLED, FAILED, DISPUTING, ACCUSING)
-"""An audit in one of these keeps the challenge window from starting."""
+"""The statuses in which an audit keeps the challenge window from opening."""
 MAY_OBJECT = (OPENED, FAILED, DISPUTING, ACCUSING)
-"""Verifiers with these have begun to replay, or have found something: a proof that is doomed waits for it."""
+"""The statuses of a verifier that is replaying, or has found an error. A doomed proof waits for these audits."""
 
 
 class BoardPhase(StrEnum):
-    """The stage of a proof; `Board` explains each."""
+    """The stage of a proof. The pallet's docstring has the transitions."""
 
     SEARCHING = "searching"
+    """Verifiers are being drawn. Those drawn so far already work."""
     AUDITS_RUN = "auditing"
+    """The search has ended, and the verifiers work."""
     WINDOW = "window"
+    """The challenge window: third parties may commit to challenges, and bet on witnesses."""
     HEARING = "hearing"
+    """Challengers reveal their commitments, and their disputes are played."""
     REVEALING = "revealing"
+    """Verifiers show whether their witnesses were forced errors, and whistleblowers reveal their bets."""
     VOID = "void"
+    """The solver has lost, and its attempt is over."""
     DONE = "done"
+    """The task has settled."""
 
 
 # `BoardPhase` as plain strings, which is what records hold.
@@ -78,55 +97,66 @@ QUIET = "quiet"
 
 
 class Proof(Record):
-    """A proof-of-learning: the state root after the initialisation and at every checkpoint, and where the artifacts
-    lie (``manifest`` is a blob root). ``registered`` is the block it came in. Of a tolerant task, ``magnitudes`` say
-    how far each training segment moved the whole state, as f32 bits."""
+    """A proof-of-learning: the solver's claim of the state in which each segment of a task ends."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     solver: AccountId
+    """The solver's account."""
     checkpoints: tuple[Hash, ...]
+    """The state root at the end of each segment. Segment 0 is the initialisation."""
     magnitudes: tuple[U32, ...]
+    """In a tolerant task, how far each training segment moved the whole state, as f32 bits; otherwise empty."""
     manifest: Hash
+    """The blob root of the manifest that locates the checkpoints' files."""
     registered: U63
+    """The block in which the proof was registered."""
 
 
 class Audit(Record):
-    """One verifier's audit of a proof.
-
-    ``drawn``: the verifier must accept; ``accepted``: it committed to a secret in block ``accepted``; ``opened``: the
-    ``beacon`` is there, so segments are fixed and a verdict is due; ``sealed`` or ``failed``: ``secret``, ``segments``
-    and ``failed`` are known; ``called``: the ``decider``, a beacon after the verdict, is there, and one of the
-    ``seals`` must be opened; ``passed``: the ``witness`` is known; a failed one must dispute (``disputing``);
-    ``accusing``: its report says that a segment of a tolerant task is too far off, which the solver may dispute now;
-    ``confirmed``: the solver lost to it, or withheld what it needed;
-    ``replaced``: it counts no more; ``voided``: it passed a segment about which the solver then lost a dispute by
-    silence, which says nothing: it is repaid. ``deadline`` is a clock height, 0 for none; ``gas`` is what the
-    verdict's replay took. ``forcing`` is the commitment to the secret that decides about a forced error, ``sealed`` the
-    block of the verdict, ``jackpot`` what a forced error of this audit pays. The witness of a ``proven`` one has stood
-    its window. ``required`` are segments that it must audit besides those that it draws (`draw`), or its share of a
-    full audit (`shares`). In a tolerant task, ``reported`` are the segments that a report of it has passed.
-    """
+    """One verifier's audit of a proof. A field is empty or 0 until the audit reaches the stage that sets it."""
 
     verifier: AccountId
+    """The verifier's account."""
     status: str
+    """An `AuditStatus`."""
     commitment: bytes
+    """The `draw_commitment` to ``secret``, posted on acceptance."""
     accepted: U63
+    """The block in which the verifier accepted."""
     beacon: bytes
+    """The beacon after block ``accepted``. With ``secret``, it selects the segments."""
     secret: bytes
+    """The secret behind ``commitment``, stored with the verdict or accusation."""
     segments: tuple[U32, ...]
+    """The segments that the verdict or accusation covers, ascending."""
     failed: tuple[U32, ...]
+    """Those of ``segments`` that the verifier found wrong."""
     gas: U63
+    """The gas that the verifier is paid for."""
     deadline: U63
+    """The clock height at which the verifier's time ends, or a beacon is first looked for; 0 for none."""
     forcing: bytes
+    """The `forcing_commitment` to the secret that decides whether an error is forced."""
     seals: tuple[Hash, ...]
+    """After a passing verdict, the `witness_seal` of the true witness and of a false one, ascending."""
     sealed: U63
+    """The block of the verdict."""
     decider: bytes
+    """The beacon after block ``sealed``. It selects the seal to open, with the forcing secret, and a full audit's
+    sample."""
     witness: bytes
+    """The witness that the verifier opened, which may be a forced error."""
     jackpot: U63
+    """The reward for finding a forced error in this audit, in units."""
     proven: bool
+    """Whether the witness has stood a challenge window, and so takes no more bets."""
     required: tuple[U32, ...]
+    """The segments to audit besides the drawn ones; in a full audit, the verifier's share."""
     reported: tuple[U32, ...]
+    """In a tolerant task, the segments that the verifier's reports have passed."""
 
     @classmethod
     def drawn(cls, verifier: bytes, *, required: tuple[int, ...], deadline: int) -> Audit:
@@ -155,74 +185,87 @@ class Audit(Record):
 
 
 class Board(Record):
-    """All audits of the latest proof of a task, those of replaced verifiers too.
-
-    ``phase``: ``searching`` for verifiers, ``auditing``, the challenge ``window`` until clock height ``window``;
-    the ``hearing`` of challenges that were committed to, which began in block ``window``; ``revealing`` whose witness
-    was a forced error, then ``done``; ``void`` after disputes that the solver lost. ``since`` is the
-    block whose beacon draws the next verifiers. The search, or the window, began at clock height ``begun``.
-    ``disputes`` counts the open ones, and ``commitments`` the challenges that somebody has committed to and not
-    revealed yet. ``contested`` counts open disputes about verifiers' reports and passes; ``required`` are the segments
-    that the next verifiers must audit in any case (`draw.required_segments`); if no verifier is found, those of one
-    drawn audit are added for whistleblowers.
-    """
+    """The phase of a task's latest proof, and all its audits."""
 
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     phase: str
+    """A `BoardPhase`."""
     audits: tuple[Audit, ...]
+    """The audits in the order of their draws. Replaced ones stay, so an audit's index never changes."""
     since: U63
+    """The block whose beacon draws the next verifiers."""
     begun: U63
+    """The clock height from which the latest search or challenge window counts."""
     window: U63
+    """The clock height at which the phase ``window`` or ``revealing`` ends; in a hearing, the block that began it."""
     disputes: U32
+    """The number of open disputes with the solver, including demands for states."""
     commitments: U32
+    """The number of challenges that are committed to and not yet revealed."""
     contested: U32
+    """The number of open disputes about verifiers' reports and passes."""
     required: tuple[U32, ...]
+    """The segments that each new verifier must audit (`required_segments`). If no verifier is found, those of one
+    random audit are added, for whistleblowers."""
 
 
 class Result(Record):
-    """What remains of a settled task's proof after pruning: the ``manifest`` that locates the model, and whether any
-    verifier ``audited`` it."""
+    """What remains of a settled task's proof after pruning."""
 
     manifest: Hash
+    """The blob root of the manifest that locates the model."""
     audited: bool
+    """Whether any verifier passed the proof."""
 
 
 class Appointment(Record):
-    """A deadline. ``status`` of an audit: look at audit ``place`` if it still has it. A phase of the board: look at the
-    board if it is still in it; while searching, ``place`` is the block whose beacon draws."""
+    """An item of this pallet's deadline queues. It is never cancelled: the hook checks whether it still applies."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     place: U63
+    """The audit's index. For a search, the block whose beacon draws; in `REVELATIONS`, the number of audits; else 0."""
     status: str
+    """The `AuditStatus` or `BoardPhase` that the deadline was set for, or `QUIET`."""
 
 
 class DisputeKey(Record):
-    """Who disputes which segment of which task, or (``is_demand``) demands the state that it starts from. Somebody may
-    do both at once: solvers that withhold a state from all others may well give it to those who demand it."""
+    """The key of an open dispute with a solver, or of an open demand for a state.
+
+    One account may have both about a segment: a solver that withholds a state from others may give it to the demander.
+    """
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that is disputed, or whose start state is demanded."""
     challenger: AccountId
+    """The account that disputes or demands."""
     is_demand: bool
+    """Whether this is a demand."""
 
 
 # --- storage
 
 PROOFS: Map[bytes, Proof] = PALLET.map("proofs", Hash, Proof)
-"""The latest proof of each task."""
+"""Task -> its latest proof."""
 AUDITS: Map[bytes, Board] = PALLET.map("audits", Hash, Board)
+"""Task -> the board of its latest proof."""
 RESULTS: Map[bytes, Result] = PALLET.map("results", Hash, Result)
-"""The results of settled tasks whose proofs are pruned."""
+"""Settled task whose proof is pruned -> its result."""
 DISPUTES: Map[DisputeKey, int] = PALLET.map("disputes", DisputeKey, U32)
 """Open disputes -> the attempt that they are about."""
 CONTESTED: Map[tuple[bytes, bytes, bytes], int] = PALLET.map("contested", tuple[Hash, AccountId, AccountId], U63)
 """(task, verifier, challenger) -> the open dispute about that verifier's pass."""
 DELIVERIES: Map[bytes, int] = PALLET.map("deliveries", AccountId, U63)
-"""Solver -> the clock height until which it takes to deliver the states that were demanded, one after the other."""
+"""Solver -> the clock height by which it can have delivered all demanded states, one after the other."""
 PLACED_STATES: Map[bytes, tuple[bytes, ...]] = PALLET.map("placed_states", Hash, tuple[Hash, ...])
-"""Placements of states of each task's proof, to be released with it."""
+"""Task -> the placements that answered demands, which are released when its proof ends."""
 APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments", Appointment)
+"""The deadlines of audits and boards, which `process_appointments` handles."""
 SEARCHES: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "searches", Appointment)
 """Repeated draws of verifiers. They have their own queue, so that proofs which find none delay no others."""
 REVELATIONS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "revelations", Appointment)

@@ -1,8 +1,9 @@
-"""The end of a proof's disputes: losers are slashed, and winners are paid.
+"""What follows once all disputes about a proof have ended: losers are slashed, and winners are paid.
 
-A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the challengers. The
-rest repays the voided audits, so that the escrow still covers the next attempt, then the pot, then the submitter. A
-verifier whose own report, witness or pass was refuted loses its stake in the same way.
+Start at `conclude`. A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the
+challengers. The rest pays the attempt's audits, so that the escrow still covers the next attempt, then the jackpot pool
+(the *pot*), the submitter and the treasury. A verifier whose own report, witness or pass was refuted loses its whole
+stake too.
 
 A solver can lose a dispute about a true segment on purpose, so its loss proves nothing about verifiers that passed the
 segment. Unless they lose a dispute of their own (`jackpot.passes`), their audits are *voided* and repaid.
@@ -58,7 +59,12 @@ from solvent.runtime.weights import CALLS
 
 
 def conclude(ctx: Context, name: bytes, board: Board) -> None:
-    """Slash one of the losers, verifiers first, or continue after a hearing that has found nothing."""
+    """Take the next step for a board without open disputes: the first of these that applies.
+
+    1. If a verifier has lost, slash and replace it, and schedule this function again.
+    2. If nobody has lost in a hearing, end the challenge window.
+    3. If the solver has lost, and no verifier may still object, void the proof.
+    """
     if not is_live(board) or not is_quiet(board) or board.phase == REVEALING:
         return
     ctx.consume(CALLS["proofs.ending"])
@@ -79,8 +85,7 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
-    """Slash a verifier whose report or pass was false, and have others audit the segment that it was about. Those who
-    have bet against its witness win, too: else its friend could take their reward by a sham dispute."""
+    """Slash and replace a verifier whose report or pass was refuted."""
     # Those who bet on its witness win too. Otherwise its accomplice could take their reward by a sham dispute.
     bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, place))
     winners = tuple(dict.fromkeys((*loss.winners, *bettors)))
@@ -93,6 +98,7 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
         )
     )
     _, proof, _ = require_board(ctx.state, key.task)
+    # Later verifiers audit this segment, so that nobody can hide a bad one by losing a dispute about it.
     refuted = (*loss.refuted, *loss.conceded)[0]
     board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
     reason = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
@@ -114,7 +120,7 @@ def slash_verifier(
 
 
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
-    """Slash the solver if it is at fault, pay what is owed, and look for another solver."""
+    """Void a doomed proof. If the solver is at fault, slash it, and pay winners, audits and the pot from its stake."""
     due = pot_due(ctx.state, task, board.audits)
     if loss.winners or loss.conceded:
         done = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
@@ -142,14 +148,16 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
 
 
 def contradicts(audit: Audit, segments: Collection[int]) -> bool:
-    """Return whether a verdict passed one of these segments: it was drawn, and nothing was failed. One failure decides
-    an audit, so a fail says nothing about the other segments."""
+    """Return whether an audit's verdict passed one of these segments.
+
+    One failure decides an audit, so a failing verdict says nothing about its other segments.
+    """
     is_pass = audit.status != REPLACED and not audit.failed
     return is_pass and any(segment in segments for segment in audit.segments)
 
 
 def _end_attempt(ctx: Context, name: bytes, task: Task, board: Board, challengers: Sequence[bytes]) -> None:
-    """Look for another solver, which may be none of this proof's verifiers and challengers."""
+    """Close a void board and drop its solver. Its verifiers and winning challengers may not solve the task either."""
     close(ctx, name, board, VOID)
     roles = [*(audit.verifier for audit in board.audits), *challengers]
     fresh = [account for account in dict.fromkeys(roles) if account not in task.reviewers]

@@ -1,12 +1,18 @@
-"""Witnesses and forced errors: proof that a verifier has replayed, and the secret bit that makes it show a false one.
+"""Witnesses and forced errors: evidence that a verifier has replayed, and the lottery that makes it show a false one.
 
 A *witness* is the Merkle root over H(verifier, state root) at up to eight evenly spaced inner steps of every segment
 that the verifier drew. The solver published no state inside a segment, and every verifier's hashes are its own, so
-there is no witness without a replay (a segment of a single step has none). With a passing verdict a verifier *seals*
-two salted hashes, one of the true witness and one of a false one. Once the next beacon is known it opens one: the
-false one if the *forcing* secret that it committed to on acceptance says so, which happens with a fixed chance. Nobody
-else can tell a forced error from a lie before the secret is opened, so that whistleblowers find something now and
-then. After Teutsch and Reitwiessner, "A scalable verification solution for blockchains" (2019).
+there is no witness without a replay. A segment of a single step has none.
+
+If verifiers were always right, whistleblowers would earn nothing and leave, and verifiers could then stop replaying. So
+a verifier must sometimes show a false witness, a *forced error*, whose finders win a jackpot:
+
+1. On accepting an audit, it commits to a *forcing secret*.
+2. With a passing verdict, it posts two *seals*: salted hashes of the true witness and of a false one.
+3. The next beacon and the secret decide which one it must open (`is_forced`).
+
+Nobody else can tell a forced error from a lie until the secret is revealed, in the jackpot pallet. After Teutsch and
+Reitwiessner, "A scalable verification solution for blockchains" (2019).
 """
 
 from __future__ import annotations
@@ -21,11 +27,11 @@ from solvent.runtime.trees import Tree, hash_tagged
 from solvent.runtime.vm.job import Claim
 
 INNER_STEPS = 8
+"""The most steps of one segment that a witness covers."""
 
 
 def inner_steps(steps: int) -> tuple[int, ...]:
-    """Return the steps of a segment whose states are witnessed: eight evenly spaced ones, neither the start nor the
-    end."""
+    """Return the witnessed steps of a segment: up to `INNER_STEPS` evenly spaced ones, without its start and end."""
     count = min(INNER_STEPS, steps - 1)
     return tuple(number * steps // (count + 1) for number in range(1, count + 1))
 
@@ -36,8 +42,10 @@ def witnessed_steps(spec: TaskSpec, segments: Sequence[int]) -> list[tuple[int, 
 
 
 def witnessed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
-    """Return the gas of auditing those segments that have inner steps, so that a witness proves a replay. Jackpots
-    follow from it, and so does what a task pays into their pot."""
+    """Return the gas of auditing those segments that have inner steps, whose replay a witness can show.
+
+    Jackpots follow from it, and so does what a task pays into the jackpot pool.
+    """
     inner = [segment for segment in segments if segment and inner_steps(segment_steps(spec, segment))]
     return replayed_gas(spec, estimate, inner)
 
@@ -53,12 +61,12 @@ def witness_leaves(verifier: bytes, roots: Sequence[bytes]) -> tuple[bytes, ...]
 
 
 def witness_seal(witness: bytes, salt: bytes, verifier: bytes, task: bytes) -> bytes:
-    """Return what hides a witness until it is opened."""
+    """Return the salted hash with which a verifier commits to a witness."""
     return hash_tagged(b"solvent:seal", verifier + task + witness + salt)
 
 
 def forcing_commitment(secret: bytes, verifier: bytes, task: bytes) -> bytes:
-    """Return what a verifier posts of its forcing secret when it accepts an audit."""
+    """Return the commitment to its forcing secret that a verifier posts when it accepts an audit."""
     return hash_tagged(b"solvent:commit", verifier + task + b"forcing" + secret)
 
 
@@ -70,8 +78,8 @@ def is_forced(secret: bytes, beacon: bytes, rarity: int) -> bool:
 def inner_claim(
     spec: TaskSpec, checkpoints: Sequence[bytes], segments: Sequence[int], leaf: int, root: bytes
 ) -> tuple[int, Claim]:
-    """Return what leaf ``leaf`` of a witness says: the segment's job, stopped at that step, ends in ``root``. Returns
-    the segment, too."""
+    """Return the segment of a witness's ``leaf``, and the claim that its job, stopped at that step, ends in
+    ``root``."""
     segment, step = witnessed_steps(spec, segments)[leaf]
     job = replace(claim_of(spec, checkpoints, segment).job, steps=step)
     return segment, Claim(job=job, end=root)
