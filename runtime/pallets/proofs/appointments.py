@@ -82,53 +82,53 @@ def process_appointments(ctx: Context) -> None:
     market = workers.parameters(ctx.state)
     due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, draw_budget(ctx.state))
     repeated_searches = SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)
-    for item in chain(due, repeated_searches):
+    for appointment in chain(due, repeated_searches):
         ctx.consume(CALLS["system.stale"])
-        board = AUDITS.get(ctx.state, item.task)
-        if board is None or not _is_current(ctx, item, board):
+        board = AUDITS.get(ctx.state, appointment.task)
+        if board is None or not _is_current(ctx, appointment, board):
             continue
-        since = _beacon_block(item, board)
-        if since is not None and ctx.clock < system.beacon_due(ctx.state, since):
-            APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), item)
+        beacon_block = _beacon_block(appointment, board)
+        if beacon_block is not None and ctx.clock < system.beacon_due(ctx.state, beacon_block):
+            APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, beacon_block), appointment)
             continue
-        if since is None:
+        if beacon_block is None:
             active_audits = sum(audit.status != REPLACED for audit in board.audits)
             ctx.consume(CALLS["proofs.deadline"] + CALLS["proofs.deadline_audit"] * active_audits)
         else:
             ctx.consume(CALLS["proofs.beacon"])
-        task = tasks.require_task(ctx.state, item.task)
-        if item.status == SEARCHING:
-            _search(ctx, item, task, board, market)
-        elif item.status == QUIET:
-            conclude(ctx, item.task, board)
-        elif item.status == WINDOW:
-            _on_window_deadline(ctx, item.task, task, board)
+        task = tasks.require_task(ctx.state, appointment.task)
+        if appointment.status == SEARCHING:
+            _search(ctx, appointment, task, board, market)
+        elif appointment.status == QUIET:
+            conclude(ctx, appointment.task, board)
+        elif appointment.status == WINDOW:
+            _on_window_deadline(ctx, appointment.task, task, board)
         else:
-            _attend(ctx, item, task, board, market)
+            _on_audit_deadline(ctx, appointment, task, board, market)
 
 
-def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
+def _is_current(ctx: Context, appointment: Appointment, board: Board) -> bool:
     """Return whether an appointment still applies: its board or audit has not moved on, nor been given more time."""
-    if board.attempt != item.attempt:
+    if board.attempt != appointment.attempt:
         return False
-    if item.status == SEARCHING:
-        return board.phase == SEARCHING and board.since == item.place
-    if item.status == WINDOW:
+    if appointment.status == SEARCHING:
+        return board.phase == SEARCHING and board.since == appointment.place
+    if appointment.status == WINDOW:
         return board.phase == WINDOW and board.window <= ctx.clock
-    if item.status == QUIET:
+    if appointment.status == QUIET:
         return True
-    if item.place >= len(board.audits):  # the item is of a pruned task with the same id
+    if appointment.place >= len(board.audits):  # the item is of a pruned task with the same id
         return False
-    audit = board.audits[item.place]
-    return board.phase in (SEARCHING, AUDITS_RUN) and audit.status == item.status and audit.deadline <= ctx.clock
+    audit = board.audits[appointment.place]
+    return board.phase in (SEARCHING, AUDITS_RUN) and audit.status == appointment.status and audit.deadline <= ctx.clock
 
 
-def _beacon_block(item: Appointment, board: Board) -> int | None:
+def _beacon_block(appointment: Appointment, board: Board) -> int | None:
     """Return the block whose beacon an appointment needs, if it needs one."""
-    if item.status in (ACCEPTED, SEALED):
-        audit = board.audits[item.place]
-        return audit.accepted if item.status == ACCEPTED else audit.sealed
-    return board.since if item.status == SEARCHING else None
+    if appointment.status in (ACCEPTED, SEALED):
+        audit = board.audits[appointment.place]
+        return audit.accepted if appointment.status == ACCEPTED else audit.sealed
+    return board.since if appointment.status == SEARCHING else None
 
 
 def _on_window_deadline(ctx: Context, task_id: bytes, task: Task, board: Board) -> None:
@@ -141,107 +141,123 @@ def _on_window_deadline(ctx: Context, task_id: bytes, task: Task, board: Board) 
         end_window(ctx, task_id, task, proof, board)
 
 
-def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
+def _on_audit_deadline(
+    ctx: Context, appointment: Appointment, task: Task, board: Board, market: MarketParameters
+) -> None:
     """Give an audit the beacon that it waits for, or else fine and replace its verifier, which has missed a
     deadline."""
-    audit = board.audits[item.place]
+    audit = board.audits[appointment.place]
     if audit.status == ACCEPTED:
-        _open(ctx, item, task, board, audit)
+        _open_audit(ctx, appointment, task, board, audit)
         return
     if audit.status == SEALED:
-        _call(ctx, item, board, audit, market)
+        _call_for_witness(ctx, appointment, board, audit, market)
         return
-    is_sample = audit.status == CALLED and tasks.options_of(ctx.state, item.task).full_audit
+    is_sample = audit.status == CALLED and tasks.options_of(ctx.state, appointment.task).full_audit
     duty = OPEN_SAMPLE if is_sample else OWED[audit.status]
     # Nobody has to continue with a doomed proof, except a verifier that has claimed to know an error in it.
-    is_spared = audit.status != FAILED and is_doomed(ctx.state, item.task, task)
-    parts = 0 if is_spared else duty.parts(market)
-    task, board = replace_verifier(ctx, item.task, task, board, item.place, parts, duty.missed)
-    advance(ctx, item.task, task, board)
+    is_spared = audit.status != FAILED and is_doomed(ctx.state, appointment.task, task)
+    fine_parts = 0 if is_spared else duty.parts(market)
+    task, board = replace_verifier(ctx, appointment.task, task, board, appointment.place, fine_parts, duty.missed)
+    advance(ctx, appointment.task, task, board)
 
 
-def _open(ctx: Context, item: Appointment, task: Task, board: Board, audit: Audit) -> None:
+def _open_audit(ctx: Context, appointment: Appointment, task: Task, board: Board, audit: Audit) -> None:
     """Give a verifier the beacon that, with its secret, selects its segments."""
-    beacon = system.beacon(ctx.state, audit.accepted, b"segments", encode((item.task, item.attempt, item.place)))
+    beacon = system.beacon(
+        ctx.state, audit.accepted, b"segments", encode((appointment.task, appointment.attempt, appointment.place))
+    )
     if beacon is None:
-        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
+        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, appointment)
         return
     deadline = ctx.clock + task.estimate.verdict_blocks
-    put_audit(ctx, item.task, board, item.place, replace(audit, status=OPENED, beacon=beacon, deadline=deadline))
-    ctx.deposit(AuditOpened(task=item.task, verifier=audit.verifier, beacon=beacon, deadline=deadline))
+    put_audit(
+        ctx, appointment.task, board, appointment.place, replace(audit, status=OPENED, beacon=beacon, deadline=deadline)
+    )
+    ctx.deposit(AuditOpened(task=appointment.task, verifier=audit.verifier, beacon=beacon, deadline=deadline))
 
 
-def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: MarketParameters) -> None:
+def _call_for_witness(
+    ctx: Context, appointment: Appointment, board: Board, audit: Audit, market: MarketParameters
+) -> None:
     """Give a verifier the beacon that, with its forcing secret, selects the witness that it must open."""
-    decider = forcing_beacon(ctx.state, item.task, board, audit)
+    decider = forcing_beacon(ctx.state, appointment.task, board, audit)
     if decider is None:
-        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
+        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, appointment)
         return
     deadline = ctx.clock + market.dispute_opening_blocks
-    put_audit(ctx, item.task, board, item.place, replace(audit, status=CALLED, decider=decider, deadline=deadline))
-    ctx.deposit(WitnessCalled(task=item.task, verifier=audit.verifier, beacon=decider, deadline=deadline))
+    put_audit(
+        ctx,
+        appointment.task,
+        board,
+        appointment.place,
+        replace(audit, status=CALLED, decider=decider, deadline=deadline),
+    )
+    ctx.deposit(WitnessCalled(task=appointment.task, verifier=audit.verifier, beacon=decider, deadline=deadline))
 
 
-def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
+def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
     """Draw the missing verifiers. If too few are found, schedule another draw, or go on without them after a time."""
-    identity = encode((item.task, item.attempt, len(board.audits)))
+    identity = encode((appointment.task, appointment.attempt, len(board.audits)))
     beacon = system.beacon(ctx.state, board.since, b"verifiers", identity)
     if beacon is None:
-        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
+        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, appointment)
         return
     # The beacon is public before it is final. Whoever knew the order then could make just those verifiers busy that
     # come before an accomplice, or cause a wait to get another draw.
     randomness = beacon + ctx.output
-    verifiers = _find_verifiers(ctx, item.task, task, board)
+    verifiers = _find_verifiers(ctx, appointment.task, task, board)
     drawn_before = [audit.verifier for audit in board.audits]
     replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
     pool = verifiers.pool(randomness, drawn_before, replaced)
-    options = tasks.options_of(ctx.state, item.task)
+    options = tasks.options_of(ctx.state, appointment.task)
     if count_missing(task, board, options):
-        shortage = apply_wait(ctx, item.task, task, pool)
+        shortage = apply_wait(ctx, appointment.task, task, pool)
         if shortage is not None:
-            _wait_for_pool(ctx, item, board, shortage, market)
+            _wait_for_pool(ctx, appointment, board, shortage, market)
             return
-    before = board
-    board = _draw_verifiers(ctx, item.task, task, board, verifiers, randomness)
+    board_before_draw = board
+    board = _draw_verifiers(ctx, appointment.task, task, board, verifiers, randomness)
     # A share that a draw leaves open goes to one of those who were drawn earlier.
     may_be_taken = options.full_audit and len(replaced) < len(drawn_before) and count_missing(task, board, options)
     if len(board.audits) > len(drawn_before) or may_be_taken:
-        note_pool(ctx.state, item.task, before, pool)
+        note_pool(ctx.state, appointment.task, board_before_draw, pool)
     task = refresh_status(ctx, task, board)
 
     missing = count_missing(task, board, options)
     waited = ctx.clock - board.begun
     has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
     if missing and waited < search_blocks(market, task, board) and has_room:
-        _search_again(ctx, item, replace(board, since=tasks.next_draw(ctx, market, waited)))
+        _search_again(ctx, appointment, replace(board, since=tasks.next_draw(ctx, market, waited)))
         return
 
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
-        ctx.deposit(SearchEnded(task=item.task, passed=passed, wanted=task.spec.verifiers))
+        ctx.deposit(SearchEnded(task=appointment.task, passed=passed, wanted=task.spec.verifiers))
     if missing == task.spec.verifiers:  # nobody audits, so whistleblowers get the states of one audit for free
         drawn = draw_segments(randomness, tasks.segment_count(task.spec), task.spec.audits)[1:]
         board = replace(board, required=tuple(sorted({*board.required, *drawn})))
     board = replace(board, phase=AUDITS_RUN)
-    AUDITS.put(ctx.state, item.task, board)
-    advance(ctx, item.task, task, board)
+    AUDITS.put(ctx.state, appointment.task, board)
+    advance(ctx, appointment.task, task, board)
 
 
-def _wait_for_pool(ctx: Context, item: Appointment, board: Board, shortage: Shortage, market: MarketParameters) -> None:
+def _wait_for_pool(
+    ctx: Context, appointment: Appointment, board: Board, shortage: Shortage, market: MarketParameters
+) -> None:
     """Postpone a draw whose pool has too little stake.
 
     The search restarts then, so the wait takes none of its time, and no share is offered (`is_share_offered`).
     """
     waited = max(market.pool_blocks - (shortage.until - ctx.clock), 0) if shortage.is_waiting else 0
     since = max(min(tasks.next_draw(ctx, market, waited), shortage.until), ctx.number)
-    _search_again(ctx, item, replace(board, since=since, begun=since))
+    _search_again(ctx, appointment, replace(board, since=since, begun=since))
 
 
-def _search_again(ctx: Context, item: Appointment, board: Board) -> None:
+def _search_again(ctx: Context, appointment: Appointment, board: Board) -> None:
     """Store a board, and schedule its next draw."""
-    AUDITS.put(ctx.state, item.task, board)
-    SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, board.since), replace(item, place=board.since))
+    AUDITS.put(ctx.state, appointment.task, board)
+    SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, board.since), replace(appointment, place=board.since))
 
 
 def compute_jackpot(state: State, fee: int) -> int:
@@ -250,7 +266,7 @@ def compute_jackpot(state: State, fee: int) -> int:
     return offered_jackpot(fee, spare, workers.parameters(state))
 
 
-def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> tasks.Candidates:
+def _find_verifiers(ctx: Context, task_id: bytes, task: Task, board: Board) -> tasks.Candidates:
     """Return the candidates for an audit: verifiers that have no other role on the task.
 
     After half of the search, or after the wait for a pool, those that cannot lock the full stake qualify too, since any
@@ -258,20 +274,20 @@ def _find_verifiers(ctx: Context, name: bytes, task: Task, board: Board) -> task
     """
     market = workers.parameters(ctx.state)
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2 and not is_wait_over(ctx, name)
+    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2 and not is_wait_over(ctx, task_id)
     barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]
     if is_early or not is_unaudited(board) or not tasks.may_audit_own(ctx.state, task):
         barred.append(task.submitter)
-    least = lock.total if is_early else min(lock.total, market.minimum_bond)
-    return tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, least)
+    minimum_lock = lock.total if is_early else min(lock.total, market.minimum_bond)
+    return tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, minimum_lock)
 
 
 def _draw_verifiers(
-    ctx: Context, name: bytes, task: Task, board: Board, verifiers: tasks.Candidates, randomness: bytes
+    ctx: Context, task_id: bytes, task: Task, board: Board, verifiers: tasks.Candidates, randomness: bytes
 ) -> Board:
     """Draw as many of the missing verifiers as can be found, lock their stakes, and add their audits to the board."""
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    if tasks.options_of(ctx.state, name).full_audit:
+    if tasks.options_of(ctx.state, task_id).full_audit:
         shares = shuffle_shares(list_open_shares(task.spec, board), randomness)
     else:
         shares = [board.required] * count_missing(task, board)
@@ -282,10 +298,10 @@ def _draw_verifiers(
         spare = verifiers.spare(verifier)
         stake = min(lock.stake, spare)
         reserve = min(lock.reserve, spare - stake)
-        workers.lock(ctx, verifier, workers.VERIFIER, name, stake, reserve)
+        workers.lock(ctx, verifier, workers.VERIFIER, task_id, stake, reserve)
         audit = Audit.drawn(verifier, required=required, deadline=deadline)
-        board = put_audit(ctx, name, board, len(board.audits), audit)
+        board = put_audit(ctx, task_id, board, len(board.audits), audit)
         ctx.deposit(
-            VerifierDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)
+            VerifierDrawn(task=task_id, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)
         )
     return board

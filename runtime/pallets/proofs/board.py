@@ -97,9 +97,9 @@ def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
 
 def find_audit(board: Board, account: bytes) -> int | None:
     """Return the index of an account's audit, even a replaced one; None if it was never drawn for this proof."""
-    for place, audit in enumerate(board.audits):
+    for index, audit in enumerate(board.audits):
         if audit.verifier == account:
-            return place
+            return index
     return None
 
 
@@ -113,17 +113,17 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
         board = AUDITS.get(state, args.task)
         if board is None:
             return False
-        place = find_audit(board, origin)
-        return place is not None and is_live(board) and board.audits[place].status == status
+        index = find_audit(board, origin)
+        return index is not None and is_live(board) and board.audits[index].status == status
 
     return is_asked
 
 
-def weigh_share(state: State, name: bytes) -> int:
+def weigh_share(state: State, task_id: bytes) -> int:
     """Return the weight of going through a verifier's segments in a full audit, which can be all of the task's."""
-    if not tasks.options_of(state, name).full_audit:
+    if not tasks.options_of(state, task_id).full_audit:
         return 0
-    task = tasks.TASKS.get(state, name)
+    task = tasks.TASKS.get(state, task_id)
     return 0 if task is None else CALLS["proofs.submit_verdict.segment"] * tasks.segment_count(task.spec)
 
 
@@ -138,13 +138,13 @@ def require_audit(state: State, name: bytes, account: bytes, status: str) -> tup
     Raises `NotTheVerifier`, or `WrongAuditStatus` unless the audit has this ``status``.
     """
     task, proof, board = require_board(state, name)
-    place = find_audit(board, account)
-    if place is None:
+    index = find_audit(board, account)
+    if index is None:
         raise NotTheVerifier("this account was not drawn for the proof")
-    audit = board.audits[place]
+    audit = board.audits[index]
     if audit.status != status:
         raise WrongAuditStatus(f"the audit is {audit.status}; this call requires it to be {status}")
-    return task, proof, board, place, audit
+    return task, proof, board, index, audit
 
 
 def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit) -> Board:
@@ -206,8 +206,8 @@ def replace_verifier(
     # While a demand is open, this verifier may lack a state too, so a missing verdict is not its fault.
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
-    task, taken = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
-    ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=taken))
+    task, fine = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
+    ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=fine))
     if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
         audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
@@ -247,8 +247,8 @@ def search_blocks(market: MarketParameters, task: Task, board: Board) -> int:
     Only a verifier can refute a tolerant proof's training. So the extra time for an unaudited proof goes to its search,
     whereas an exact proof gets it in the challenge window.
     """
-    is_alone = task.spec.mode == tasks.TOLERANT and is_unaudited(board)
-    return market.verifier_search_blocks + (unaudited_blocks(market, task) if is_alone else 0)
+    needs_first_verifier = task.spec.mode == tasks.TOLERANT and is_unaudited(board)
+    return market.verifier_search_blocks + (unaudited_blocks(market, task) if needs_first_verifier else 0)
 
 
 def unaudited_blocks(market: MarketParameters, task: Task) -> int:
@@ -315,10 +315,10 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
 
     Only verifiers with bets on their witnesses must answer in that phase. The others may be offline.
     """
-    passed = [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
-    doubted = {place for place in passed if any(ask(ctx.state, name, board, place) for ask in IS_DOUBTED)}
-    for place in passed:
-        board = with_audit(board, place, replace(board.audits[place], proven=place not in doubted))
+    passed = [index for index, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
+    doubted = {index for index in passed if any(is_doubted(ctx.state, name, board, index) for is_doubted in IS_DOUBTED)}
+    for index in passed:
+        board = with_audit(board, index, replace(board.audits[index], proven=index not in doubted))
     if not doubted:
         settle(ctx, name, task, proof, board)
         return
@@ -362,11 +362,11 @@ def shortest_window(state: State, task: Task, board: Board) -> int:
     return end
 
 
-def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
+def move_window(ctx: Context, task_id: bytes, board: Board, end: int) -> Board:
     """Set the end of the challenge window to clock height ``end``, and schedule it."""
     moved = replace(board, window=end)
-    AUDITS.put(ctx.state, name, moved)
-    APPOINTMENTS.schedule(ctx.state, end, Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW))
+    AUDITS.put(ctx.state, task_id, moved)
+    APPOINTMENTS.schedule(ctx.state, end, Appointment(task=task_id, attempt=board.attempt, place=0, status=WINDOW))
     return moved
 
 
@@ -377,8 +377,8 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
     passed = [audit for audit in board.audits if audit.status == PASSED]
     checked = (checked_segments(task.spec, tasks.options_of(ctx.state, name), audit) for audit in passed)
     witnessed = sum(witnessed_gas(task.spec, task.estimate, segments) for segments in checked)
-    paid = [(audit.verifier, audit.gas) for audit in passed]
-    tasks.settle(ctx, task, paid, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
+    gas_by_verifier = [(audit.verifier, audit.gas) for audit in passed]
+    tasks.settle(ctx, task, gas_by_verifier, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
     close(ctx, name, board, DONE, completed=True)  # after the pay, so that a verifier's tab spares its bond
     note_footing(ctx, name)
 

@@ -131,14 +131,14 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
     task = tasks.require_task(ctx.state, args.task)
     tasks.require_status(task, TRAINING)
     tasks.require_solver(task, origin)
-    wanted = tasks.segment_count(task.spec)
-    if len(args.checkpoints) != wanted:
-        raise WrongCheckpoints(f"{len(args.checkpoints)} roots; this task needs {wanted}, with the initial state")
+    segments = tasks.segment_count(task.spec)
+    if len(args.checkpoints) != segments:
+        raise WrongCheckpoints(f"{len(args.checkpoints)} roots; this task needs {segments}, with the initial state")
     if tasks.first_segment(task.spec) and args.checkpoints[0] != task.spec.start:
         raise WrongStart(f"state {args.checkpoints[0].hex()}; task {task.spec.base.hex()} ended in another one")
-    moved = wanted - 1 if task.spec.mode == tasks.TOLERANT else 0
-    if len(args.magnitudes) != moved:
-        raise WrongMagnitudes(f"{len(args.magnitudes)} magnitudes; a proof of this task has {moved}")
+    magnitudes = segments - 1 if task.spec.mode == tasks.TOLERANT else 0
+    if len(args.magnitudes) != magnitudes:
+        raise WrongMagnitudes(f"{len(args.magnitudes)} magnitudes; a proof of this task has {magnitudes}")
     proof = Proof(
         task=args.task,
         attempt=task.attempt,
@@ -155,7 +155,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
             task=args.task,
             solver=origin,
             attempt=task.attempt,
-            checkpoints=wanted,
+            checkpoints=segments,
             final_root=args.checkpoints[-1],
             manifest=args.manifest,
         )
@@ -180,7 +180,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
 @PALLET.call(weight=CALLS["proofs.accept_audit"], operational=owes(DRAWN))
 def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
     """Accept an audit. The beacon after this block selects the segments, so nobody knows them yet."""
-    _, _, board, place, audit = require_audit(ctx.state, args.task, origin, DRAWN)
+    _, _, board, index, audit = require_audit(ctx.state, args.task, origin, DRAWN)
     accepted = replace(
         audit,
         status=ACCEPTED,
@@ -189,15 +189,15 @@ def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
         accepted=ctx.number,
         deadline=ctx.number,  # not the verifier's: the hook looks for the beacon from then on
     )
-    put_audit(ctx, args.task, board, place, accepted)
+    put_audit(ctx, args.task, board, index, accepted)
     ctx.deposit(AuditAccepted(task=args.task, verifier=origin, commitment=args.commitment))
 
 
 @PALLET.call(weight=CALLS["proofs.decline"], operational=owes(DRAWN))
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     """Decline an audit without a fine: a verifier may be unable to fetch the data. Another one is drawn."""
-    task, _, board, place, _ = require_audit(ctx.state, args.task, origin, DRAWN)
-    task, board = replace_verifier(ctx, args.task, task, board, place, parts=0, reason="declined")
+    task, _, board, index, _ = require_audit(ctx.state, args.task, origin, DRAWN)
+    task, board = replace_verifier(ctx, args.task, task, board, index, parts=0, reason="declined")
     advance(ctx, args.task, task, board)
 
 
@@ -211,7 +211,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
 
     After a pass, the verifier must open a witness. After a fail, it must dispute a failed segment.
     """
-    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, OPENED)
+    task, _, board, index, audit = require_audit(ctx.state, args.task, origin, OPENED)
     if draw_commitment(args.secret, origin, args.task) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
     options = tasks.options_of(ctx.state, args.task)
@@ -254,7 +254,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
         sealed=ctx.number,
         jackpot=jackpot,
     )
-    board = put_audit(ctx, args.task, board, place, audit)
+    board = put_audit(ctx, args.task, board, index, audit)
     ctx.deposit(VerdictGiven(task=args.task, verifier=origin, segments=segments, failed=args.failed, gas=gas))
     advance(ctx, args.task, task, board)
 
@@ -271,7 +271,7 @@ def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int,
 @PALLET.call(weight=CALLS["proofs.open_witness"], operational=owes(CALLED))
 def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
     """Open the witness that the beacon and the forcing secret select, which completes a pass."""
-    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, CALLED)
+    task, _, board, index, audit = require_audit(ctx.state, args.task, origin, CALLED)
     if tasks.options_of(ctx.state, args.task).full_audit:
         raise WrongSeal("a full audit opens its sample: use proofs.open_sample")
     # Either seal is accepted, since the forcing secret is still hidden. A bet makes the verifier reveal it
@@ -279,7 +279,7 @@ def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
     if witness_seal(args.witness, args.salt, origin, args.task) not in audit.seals:
         raise WrongSeal("witness and salt open neither of the seals")
     opened = replace(audit, status=PASSED, witness=args.witness, deadline=0)
-    board = put_audit(ctx, args.task, board, place, opened)
+    board = put_audit(ctx, args.task, board, index, opened)
     ctx.deposit(WitnessOpened(task=args.task, verifier=origin, witness=args.witness))
     advance(ctx, args.task, task, board)
 
@@ -289,39 +289,39 @@ def check(state: State) -> None:
     """Check that boards match tasks and locks match audits, that disputes are counted, and no deadline was missed."""
     now = system.CLOCK.get(state)
     queue = APPOINTMENTS.pending(state)
-    behind = any(block <= now for block, _ in queue)
-    waiting = {(item.task, item.attempt, item.place, item.status) for _, item in (*queue, *SEARCHES.pending(state))}
-    counts: dict[tuple[bytes, int], int] = {}
+    is_behind = any(block <= now for block, _ in queue)
+    scheduled = {(item.task, item.attempt, item.place, item.status) for _, item in (*queue, *SEARCHES.pending(state))}
+    open_disputes: dict[tuple[bytes, int], int] = {}
     for key, attempt in DISPUTES.items(state):
-        counts[(key.task, attempt)] = counts.get((key.task, attempt), 0) + 1
-    for name, board in AUDITS.items(state):
-        task = tasks.require_task(state, name)
+        open_disputes[(key.task, attempt)] = open_disputes.get((key.task, attempt), 0) + 1
+    for task_id, board in AUDITS.items(state):
+        task = tasks.require_task(state, task_id)
         if not is_live(board):
             continue
         if task.status not in LIVE_STATUSES or task.attempt != board.attempt:
-            raise InvariantBroken(f"task {name.hex()} is {task.status}, its audits are {board.phase}")
-        counted = counts.get((name, board.attempt), 0)
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status}, its audits are {board.phase}")
+        counted = open_disputes.get((task_id, board.attempt), 0)
         if (task.status == DISPUTED) != (board.disputes + board.contested > 0) or board.disputes != counted:
-            raise InvariantBroken(f"task {name.hex()} is {task.status} and counts {board.disputes} disputes")
-        for place, audit in enumerate(board.audits):
-            _check_audit(state, name, audit)
-            is_forgotten = audit.deadline and (name, board.attempt, place, audit.status) not in waiting
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status} and counts {board.disputes} disputes")
+        for index, audit in enumerate(board.audits):
+            _check_audit(state, task_id, audit)
+            is_unscheduled = audit.deadline and (task_id, board.attempt, index, audit.status) not in scheduled
             # The beacon that these two wait for may take longer than the deadline at which it is first looked for.
-            is_late = 0 < audit.deadline <= now and not behind and audit.status not in (ACCEPTED, SEALED)
-            if is_forgotten or is_late:
-                raise InvariantBroken(f"audit {place} of task {name.hex()} is {audit.status} past its deadline")
-        if board.phase == SEARCHING and (name, board.attempt, board.since, SEARCHING) not in waiting:
-            raise InvariantBroken(f"nobody looks for the verifiers of task {name.hex()}")
-        is_due = board.phase == HEARING or (is_doomed(state, name, task) and not is_awaited(board))
-        if is_due and is_quiet(board) and (name, board.attempt, 0, QUIET) not in waiting:
-            raise InvariantBroken(f"nobody ends the disputes about task {name.hex()}, which are over")
+            is_late = 0 < audit.deadline <= now and not is_behind and audit.status not in (ACCEPTED, SEALED)
+            if is_unscheduled or is_late:
+                raise InvariantBroken(f"audit {index} of task {task_id.hex()} is {audit.status} past its deadline")
+        if board.phase == SEARCHING and (task_id, board.attempt, board.since, SEARCHING) not in scheduled:
+            raise InvariantBroken(f"nobody looks for the verifiers of task {task_id.hex()}")
+        is_due = board.phase == HEARING or (is_doomed(state, task_id, task) and not is_awaited(board))
+        if is_due and is_quiet(board) and (task_id, board.attempt, 0, QUIET) not in scheduled:
+            raise InvariantBroken(f"nobody ends the disputes about task {task_id.hex()}, which are over")
 
 
-def _check_audit(state: State, name: bytes, audit: Audit) -> None:
+def _check_audit(state: State, task_id: bytes, audit: Audit) -> None:
     at_work = audit.status in (*UNDECIDED, PASSED, CONFIRMED)
-    if (workers.locked(state, audit.verifier, name) > 0) != at_work:
-        raise InvariantBroken(f"{audit} of task {name.hex()} does not match the verifier's lock")
+    if (workers.locked(state, audit.verifier, task_id) > 0) != at_work:
+        raise InvariantBroken(f"{audit} of task {task_id.hex()} does not match the verifier's lock")
     if (audit.status == PASSED) != bool(audit.witness) and audit.status != REPLACED:
-        raise InvariantBroken(f"{audit} of task {name.hex()} passed without a witness")
+        raise InvariantBroken(f"{audit} of task {task_id.hex()} passed without a witness")
     if (audit.status in (DISPUTING, ACCUSING)) != (audit.status in UNDECIDED and audit.deadline == 0):
-        raise InvariantBroken(f"{audit} of task {name.hex()} has no deadline")
+        raise InvariantBroken(f"{audit} of task {task_id.hex()} has no deadline")

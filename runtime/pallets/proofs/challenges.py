@@ -74,17 +74,17 @@ def on_commitment(ctx: Context, name: bytes, challenger: bytes) -> tuple[Task, B
 def require_hearing(ctx: Context, name: bytes) -> None:
     """Raise `NotHeardYet` while somebody could still copy a revealed challenge, even on a fork."""
     _, _, board = require_board(ctx.state, name)
-    if not _is_heard(ctx, board):
+    if not _is_hearing_final(ctx, board):
         raise NotHeardYet(f"the proof is {board.phase} since or until {board.window}, it is {ctx.clock}")
 
 
 def hearing_opens(ctx: Context, name: bytes) -> int:
     """Return the earliest clock height, as known now, at which commitments can be revealed; 0 if they can be now."""
     _, _, board = require_board(ctx.state, name)
-    return 0 if _is_heard(ctx, board) else max(board.window, ctx.clock + 1)
+    return 0 if _is_hearing_final(ctx, board) else max(board.window, ctx.clock + 1)
 
 
-def _is_heard(ctx: Context, board: Board) -> bool:
+def _is_hearing_final(ctx: Context, board: Board) -> bool:
     """Return whether a board is in its hearing, and the clock has reached the block that began it."""
     return board.phase == HEARING and ctx.clock >= board.window
 
@@ -108,46 +108,48 @@ def on_dispute_opened(
 
     Also raises `NoProof`, `UnknownSegment`, `NoExactClaim` or `AlreadyDisputed`.
     """
-    found, proof, board = require_board(ctx.state, task)
-    first = tasks.first_segment(found.spec)
+    task_record, proof, board = require_board(ctx.state, task)
+    first = tasks.first_segment(task_record.spec)
     if not first <= segment < len(proof.checkpoints):
         raise UnknownSegment(f"segment {segment}; the task has those from {first} to {len(proof.checkpoints) - 1}")
-    if segment and found.spec.mode == tasks.TOLERANT and not is_magnitude:
+    if segment and task_record.spec.mode == tasks.TOLERANT and not is_magnitude:
         raise NoExactClaim(f"segment {segment} of a tolerant task; its solver claims the initialisation exactly")
     key = DisputeKey(task=task, segment=segment, challenger=challenger, is_demand=False)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {task.hex()}")
     if not committed:
-        board = _follow_up(ctx, task, board, segment, challenger)
+        board = _mark_disputing(ctx, task, board, segment, challenger)
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
     AUDITS.put(ctx.state, task, board)
     ctx.deposit(ClaimDisputed(task=task, segment=segment, challenger=challenger, disputes=board.disputes))
-    refresh_status(ctx, found, board)
-    return tasks.claim_of(found.spec, proof.checkpoints, segment)
+    refresh_status(ctx, task_record, board)
+    return tasks.claim_of(task_record.spec, proof.checkpoints, segment)
 
 
-def _follow_up(ctx: Context, name: bytes, board: Board, segment: int, verifier: bytes) -> Board:
+def _mark_disputing(ctx: Context, task_id: bytes, board: Board, segment: int, verifier: bytes) -> Board:
     """Mark the audit of a verifier that disputes a segment it failed. The dispute's clocks replace its deadline."""
-    place = find_audit(board, verifier)
-    if place is None:
+    index = find_audit(board, verifier)
+    if index is None:
         raise CommitFirst("commit to the challenge, and reveal it when the window has ended")
-    audit = board.audits[place]
+    audit = board.audits[index]
     if audit.status not in (FAILED, DISPUTING) or segment not in audit.failed:
         raise RoleConflict(f"this verifier's audit is {audit.status} and did not fail segment {segment}")
-    return put_audit(ctx, name, board, place, replace(audit, status=DISPUTING, deadline=0))
+    return put_audit(ctx, task_id, board, index, replace(audit, status=DISPUTING, deadline=0))
 
 
 def on_challenger_won(
     ctx: Context, name: bytes, segment: int, challenger: bytes, by_silence: bool, is_magnitude: bool = False
 ) -> None:
     """Doom the proof of a solver that lost a dispute about a segment. ``by_silence`` means that it timed out."""
-    _win(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False), by_silence, is_magnitude)
+    _close_and_doom(
+        ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False), by_silence, is_magnitude
+    )
 
 
 def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
     """Doom the proof of a solver that did not deliver the demanded start state of a segment."""
-    _win(
+    _close_and_doom(
         ctx,
         DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True),
         by_silence=True,
@@ -168,7 +170,7 @@ def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) ->
     doom(ctx, name, task, board, segment, reader, by_silence=True)
 
 
-def _win(ctx: Context, key: DisputeKey, by_silence: bool, is_magnitude: bool) -> None:
+def _close_and_doom(ctx: Context, key: DisputeKey, by_silence: bool, is_magnitude: bool) -> None:
     """Stop counting a dispute or demand that the solver lost, and doom its proof."""
     DISPUTES.delete(ctx.state, key)
     task, _, board = require_board(ctx.state, key.task)
@@ -200,9 +202,9 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
         LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
     else:
         convict(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
-    place = find_audit(board, challenger)
-    if place is not None and board.audits[place].status in MAY_OBJECT:
-        board = with_audit(board, place, replace(board.audits[place], status=CONFIRMED, deadline=0))
+    index = find_audit(board, challenger)
+    if index is not None and board.audits[index].status in MAY_OBJECT:
+        board = with_audit(board, index, replace(board.audits[index], status=CONFIRMED, deadline=0))
     if board.phase == SEARCHING:
         board = replace(board, phase=AUDITS_RUN)
     AUDITS.put(ctx.state, name, board)
@@ -219,17 +221,17 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
     If the challenger is a verifier that failed the segment, it loses its whole stake at once and is replaced.
     """
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
-    place = find_audit(board, challenger)
-    if place is not None and board.audits[place].status == DISPUTING and segment in board.audits[place].failed:
+    index = find_audit(board, challenger)
+    if index is not None and board.audits[index].status == DISPUTING and segment in board.audits[index].failed:
         task, _ = tasks.end_refuted(ctx, task, challenger, winners=())
-        task, board = replace_verifier(ctx, name, task, board, place, parts=0, reason="failed a segment that stands")
-    _go_on(ctx, name, task, board)
+        task, board = replace_verifier(ctx, name, task, board, index, parts=0, reason="failed a segment that stands")
+    _resume(ctx, name, task, board)
 
 
 def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
     """Close a demand whose state was placed."""
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True))
-    _go_on(ctx, name, task, board)
+    _resume(ctx, name, task, board)
 
 
 def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
@@ -242,11 +244,11 @@ def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
     return task, board
 
 
-def _go_on(ctx: Context, name: bytes, task: Task, board: Board) -> None:
+def _resume(ctx: Context, task_id: bytes, task: Task, board: Board) -> None:
     """Let a proof take the next step that a dispute or demand may have held up."""
     task = refresh_status(ctx, task, board)
-    reconsider(ctx, name, board)
-    advance(ctx, name, task, board)
+    reconsider(ctx, task_id, board)
+    advance(ctx, task_id, task, board)
 
 
 def segment_claim(spec: tasks.TaskSpec, proof: Proof, segment: int) -> Claim:

@@ -100,15 +100,15 @@ def on_state_demanded(
         raise AlreadyDisputed(f"segment {segment} of task {name.hex()}")
     # A submitter can be a verifier too. Without a secret, it demands as the submitter.
     as_submitter = demander == task.submitter and not secret
-    place = None if as_submitter else find_audit(board, demander)
-    if place is not None:
-        board = _extend_audit(ctx, name, task, board, place, _Wait(segment=segment, secret=secret, until=until))
+    index = None if as_submitter else find_audit(board, demander)
+    if index is not None:
+        board = _extend_audit(ctx, name, task, board, index, _Wait(segment=segment, secret=secret, until=until))
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
     AUDITS.put(ctx.state, name, board)
     ctx.deposit(ClaimDisputed(task=name, segment=segment, challenger=demander, disputes=board.disputes))
     refresh_status(ctx, task, board)
-    return task, proof, place is not None
+    return task, proof, index is not None
 
 
 def on_state_awaited(ctx: Context, name: Hash, segment: int, verifier: Hash, secret: bytes, until: int) -> bool:
@@ -118,10 +118,10 @@ def on_state_awaited(ctx: Context, name: Hash, segment: int, verifier: Hash, sec
     later block. Raises `WrongSecret` or `RoleConflict`.
     """
     task, _, board = require_board(ctx.state, name)
-    place = find_audit(board, verifier)
-    if place is None or board.audits[place].deadline >= until + task.estimate.verdict_blocks:
+    index = find_audit(board, verifier)
+    if index is None or board.audits[index].deadline >= until + task.estimate.verdict_blocks:
         return False
-    _extend_audit(ctx, name, task, board, place, _Wait(segment=segment, secret=secret, until=until))
+    _extend_audit(ctx, name, task, board, index, _Wait(segment=segment, secret=secret, until=until))
     return True
 
 
@@ -136,29 +136,29 @@ class _Wait(NamedTuple):
     """The clock height by which the state is due."""
 
 
-def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: int, wait: _Wait) -> Board:
+def _extend_audit(ctx: Context, task_id: bytes, task: Task, board: Board, index: int, wait: _Wait) -> Board:
     """Give a verifier the whole time for its verdict from the end of a wait on, if its audit needs that state."""
-    audit = board.audits[place]
+    audit = board.audits[index]
     segment = wait.segment
     if audit.status != OPENED:
         raise RoleConflict(f"this verifier's audit is {audit.status}, so it needs no state")
-    if draw_commitment(wait.secret, audit.verifier, name) != audit.commitment:
+    if draw_commitment(wait.secret, audit.verifier, task_id) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
-    drawn = audit_segments(task.spec, audit, wait.secret, tasks.options_of(ctx.state, name))
-    is_end = task.spec.mode == tasks.TOLERANT and segment > 1 and segment - 1 in drawn
-    if segment not in drawn and not is_end:
+    drawn = audit_segments(task.spec, audit, wait.secret, tasks.options_of(ctx.state, task_id))
+    ends_drawn_segment = task.spec.mode == tasks.TOLERANT and segment > 1 and segment - 1 in drawn
+    if segment not in drawn and not ends_drawn_segment:
         raise RoleConflict(f"this verifier did not draw segment {segment}")
     deadline = max(audit.deadline, wait.until + task.estimate.verdict_blocks)
-    return put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
+    return put_audit(ctx, task_id, board, index, replace(audit, deadline=deadline))
 
 
-def compute_queue_wait(ctx: Context, name: bytes, solver: bytes, transfer: int) -> int:
+def compute_queue_wait(ctx: Context, task_id: bytes, solver: bytes, transfer: int) -> int:
     """Return the blocks until a solver must begin to deliver a newly demanded state, which takes ``transfer`` blocks.
 
     The solver can choose its other tasks, so their deliveries count only as far as one that is under way can take.
     Beyond that, it shares its bandwidth equally among its jobs.
     """
-    awaited = AWAITED.get(ctx.state, name) or Awaited(segments=(), blocks=0, allowance=0, since=0, window=0)
+    awaited = AWAITED.get(ctx.state, task_id) or Awaited(segments=(), blocks=0, allowance=0, since=0, window=0)
     ahead = len(awaited.segments)
     network = blobs.parameters(ctx.state)
     longest_transfer = network.maximum_bytes // network.bytes_per_block
@@ -188,40 +188,40 @@ def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, all
 @PALLET.on_upgrade(6)
 def add_queue_waits(state: State) -> None:
     """Add the solver's queue to the allowance of open demands. Version 5 added it when it opened the window."""
-    for name, awaited in list(AWAITED.items(state)):
-        solver = tasks.require_task(state, name).solver
+    for task_id, awaited in list(AWAITED.items(state)):
+        solver = tasks.require_task(state, task_id).solver
         wait = max((DELIVERIES.get(state, solver) or 0) - system.CLOCK.get(state), 0)
-        AWAITED.put(state, name, replace(awaited, allowance=awaited.allowance + wait))
+        AWAITED.put(state, task_id, replace(awaited, allowance=awaited.allowance + wait))
 
 
-def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
+def prolong_wait(ctx: Context, task_id: bytes, until: int) -> None:
     """Give opened audits and the challenge window their whole time from clock height ``until``, when a state is due."""
-    task, _, board = require_board(ctx.state, name)
+    task, _, board = require_board(ctx.state, task_id)
     deadline = until + task.estimate.verdict_blocks
     end = until + task.estimate.challenge_blocks
-    for place, audit in enumerate(board.audits):
+    for index, audit in enumerate(board.audits):
         if audit.status == OPENED and audit.deadline < deadline:
-            board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
-    keep_window_open(ctx, name, end)
+            board = put_audit(ctx, task_id, board, index, replace(audit, deadline=deadline))
+    keep_window_open(ctx, task_id, end)
 
 
-def keep_window_open(ctx: Context, name: bytes, end: int) -> None:
+def keep_window_open(ctx: Context, task_id: bytes, end: int) -> None:
     """Let an open challenge window last at least until clock height ``end``."""
-    _, _, board = require_board(ctx.state, name)
+    _, _, board = require_board(ctx.state, task_id)
     if board.phase == WINDOW and board.window < end:
-        move_window(ctx, name, board, end)
+        move_window(ctx, task_id, board, end)
 
 
-def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> None:
+def end_delivery(ctx: Context, task_id: bytes, segment: int, fetching: int = 0) -> None:
     """Take a demand that has ended off its solver's queue.
 
     After the last one on a proof, the challenge window keeps only the extra time that was really spent waiting. It is
     not shortened to less than ``fetching`` blocks from now.
     """
-    awaited = AWAITED.get(ctx.state, name)
+    awaited = AWAITED.get(ctx.state, task_id)
     if awaited is None or segment not in awaited.segments:  # it was made under an earlier runtime
         return
-    task, _, board = require_board(ctx.state, name)
+    task, _, board = require_board(ctx.state, task_id)
     backlog = (BACKLOG.get(ctx.state, task.solver) or 0) - awaited.blocks
     if backlog:
         BACKLOG.put(ctx.state, task.solver, backlog)
@@ -231,26 +231,26 @@ def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> 
     waited = ctx.clock - max(awaited.since, board.begun)
     if fetching and board.phase == WINDOW:
         awaited = replace(awaited, window=max(awaited.window, ctx.clock + fetching - waited))
-    others = tuple(one for one in awaited.segments if one != segment)
+    others = tuple(other for other in awaited.segments if other != segment)
     if others:
-        AWAITED.put(ctx.state, name, replace(awaited, segments=others))
+        AWAITED.put(ctx.state, task_id, replace(awaited, segments=others))
         return
-    AWAITED.delete(ctx.state, name)
+    AWAITED.delete(ctx.state, task_id)
     if board.phase == WINDOW:
         end = max(awaited.window, shortest_window(ctx.state, task, board)) + waited
         if end < board.window:
-            move_window(ctx, name, board, end)
+            move_window(ctx, task_id, board, end)
 
 
-def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
+def on_demand_failed(ctx: Context, task_id: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
     """Doom a proof for a failed demand that earns its demander no reward.
 
     This costs the solver its stake only if the failure is its own fault (``is_fault``).
     """
-    task = tasks.require_task(ctx.state, name)
-    key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
+    task = tasks.require_task(ctx.state, task_id)
+    key = LossKey(task=task_id, attempt=task.attempt, loser=task.solver)
     before = LOSSES.get(ctx.state, key) or NOTHING
-    on_state_withheld(ctx, name, segment, demander)
+    on_state_withheld(ctx, task_id, segment, demander)
     after = LOSSES.get(ctx.state, key) or NOTHING
     # That has recorded a winner and a conceded segment. Take back the winner, or both: an empty loss voids the proof
     # and slashes nobody.

@@ -36,13 +36,13 @@ def draw_randomness(beacon: bytes, secret: bytes, verifier: bytes, task: bytes) 
 
 def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]:
     """Return segment 0 and ``audits`` distinct ones of 1 .. count - 1, ascending; all of them if there are fewer."""
-    left = list(range(1, count))
+    remaining = list(range(1, count))
     drawn: list[int] = []
-    while left and len(drawn) < audits:
-        index = derive_number(randomness, b"segment" + len(drawn).to_bytes(4, "big"), len(left))
-        drawn.append(left[index])
-        left[index] = left[-1]
-        left.pop()
+    while remaining and len(drawn) < audits:
+        index = derive_number(randomness, b"segment" + len(drawn).to_bytes(4, "big"), len(remaining))
+        drawn.append(remaining[index])
+        remaining[index] = remaining[-1]
+        remaining.pop()
     return (0, *sorted(drawn))
 
 
@@ -68,8 +68,8 @@ def required_segments(proof: Proof, largest: int, refuted: int = 0) -> tuple[int
 def find_largest(magnitudes: Sequence[int], count: int) -> list[int]:
     """Return the ``count`` segments that moved the state farthest, the earlier one in a tie."""
     # The bits of f32 values from +0 up sort as the values do. Infinity, NaN and negative values sort above them.
-    places = sorted(range(len(magnitudes)), key=lambda place: (-magnitudes[place], place))
-    return [place + 1 for place in places[:count]]
+    indices = sorted(range(len(magnitudes)), key=lambda index: (-magnitudes[index], index))
+    return [index + 1 for index in indices[:count]]
 
 
 def find_standstill(checkpoints: Sequence[bytes]) -> int:

@@ -153,11 +153,11 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
 
 def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) -> None:
     """Raise `WrongOrigin` unless a tensor's paths lead to both state roots."""
-    here = state_leaf(args.prefix + tensor.name, tensor.dtype, tensor.shape, tensor.root)
-    there = state_leaf(tensor.name, tensor.dtype, tensor.shape, tensor.root)
-    if not verify_path(start, args.width, tensor.place, here, tensor.path):
+    start_leaf = state_leaf(args.prefix + tensor.name, tensor.dtype, tensor.shape, tensor.root)
+    base_leaf = state_leaf(tensor.name, tensor.dtype, tensor.shape, tensor.root)
+    if not verify_path(start, args.width, tensor.place, start_leaf, tensor.path):
         raise WrongOrigin(f"{args.prefix + tensor.name!r} is not tensor {tensor.place} of the start {start.hex()}")
-    if not verify_path(end, args.base_width, tensor.base_place, there, tensor.base_path):
+    if not verify_path(end, args.base_width, tensor.base_place, base_leaf, tensor.base_path):
         raise WrongOrigin(f"{tensor.name!r} is not tensor {tensor.base_place} of {end.hex()}, where the base ended")
 
 
@@ -177,69 +177,69 @@ def find_footing(state: State, name: bytes) -> Footing:
     return find_footings(state, (name,))[name]
 
 
-def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
+def find_footings(state: State, task_ids: Sequence[bytes]) -> dict[bytes, Footing]:
     """Return the footings of these tasks, reading each ancestor once. For readers of the chain: it has no weight."""
     judged: dict[tuple[bytes, bytes], tuple[Footing, bool]] = {}
-    heirs: dict[bytes, list[bytes]] = {}
+    children: dict[bytes, list[bytes]] = {}
     footings: dict[bytes, Footing] = {}
     # Walk up to the ancestors, and judge each task by its direct bases.
-    waiting = list(names)
+    waiting = list(task_ids)
     while waiting:
-        name = waiting.pop()
-        if name in footings:
+        task_id = waiting.pop()
+        if task_id in footings:
             continue
-        footings[name] = "proven"
-        for base in _list_bases(state, name):
+        footings[task_id] = "proven"
+        for base in _list_bases(state, task_id):
             base_id, end = base
             if base not in judged:
                 judged[base] = _judge_base(state, base_id, end)
             footing, is_final = judged[base]
-            footings[name] = max(footings[name], footing, key=WORST_LAST.index)
+            footings[task_id] = max(footings[task_id], footing, key=WORST_LAST.index)
             if not is_final:
-                heirs.setdefault(base_id, []).append(name)
+                children.setdefault(base_id, []).append(task_id)
                 waiting.append(base_id)
     # Walk back down, and pass each worse footing on.
     waiting = list(footings)
     while waiting:
-        name = waiting.pop()
-        for heir in heirs.get(name, ()):
-            if WORST_LAST.index(footings[name]) > WORST_LAST.index(footings[heir]):
-                footings[heir] = footings[name]
-                waiting.append(heir)
+        task_id = waiting.pop()
+        for child in children.get(task_id, ()):
+            if WORST_LAST.index(footings[task_id]) > WORST_LAST.index(footings[child]):
+                footings[child] = footings[task_id]
+                waiting.append(child)
     return footings
 
 
-def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
+def _list_bases(state: State, task_id: bytes) -> list[tuple[bytes, bytes]]:
     """Return the tasks that a task starts from, each with the state that was taken."""
-    task = TASKS.get(state, name)
+    task = TASKS.get(state, task_id)
     continued = [(task.spec.base, task.spec.start)] if task is not None and task.spec.base else []
-    return continued + [(origin.base, origin.end) for origin in ORIGINS.get(state, name) or ()]
+    return continued + [(origin.base, origin.end) for origin in ORIGINS.get(state, task_id) or ()]
 
 
-def _judge_base(state: State, name: bytes, end: bytes) -> tuple[Footing, bool]:
+def _judge_base(state: State, base_id: bytes, end: bytes) -> tuple[Footing, bool]:
     """Return the footing that a base's state ``end`` gives, and whether the base's own ancestors can be ignored."""
-    base = TASKS.get(state, name)
-    is_proven = FOOTINGS.get(state, name)
+    base = TASKS.get(state, base_id)
+    is_proven = FOOTINGS.get(state, base_id)
     if base is None or is_proven is False or (base.status in OVER and base.final_root != end):
         return "fallen", True
-    is_final = bool(is_proven) or not (base.spec.base or ORIGINS.contains(state, name))
+    is_final = bool(is_proven) or not (base.spec.base or ORIGINS.contains(state, base_id))
     return "proven" if base.status == SETTLED else "open", is_final
 
 
-def note_footing(ctx: Context, name: bytes) -> None:
+def note_footing(ctx: Context, task_id: bytes) -> None:
     """Store the footing of a task that settles, if it has bases and they decide it."""
-    judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, name)]
+    judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, task_id)]
     ctx.consume(CALLS["proofs.lineage"] * len(judged))
     if ("fallen", True) in judged:
-        FOOTINGS.put(ctx.state, name, False)
-    elif judged and all(one == ("proven", True) for one in judged):
-        FOOTINGS.put(ctx.state, name, True)
+        FOOTINGS.put(ctx.state, task_id, False)
+    elif judged and all(judgement == ("proven", True) for judgement in judged):
+        FOOTINGS.put(ctx.state, task_id, True)
 
 
-def _forget(state: State, name: bytes, task: tasks.Task) -> None:
+def _prune(state: State, task_id: bytes, task: tasks.Task) -> None:
     """Prune the lineage of a task, unless it has settled."""
     if task.status != SETTLED:
-        ORIGINS.delete(state, name)
+        ORIGINS.delete(state, task_id)
 
 
-tasks.FORGETTERS.append(_forget)
+tasks.FORGETTERS.append(_prune)

@@ -63,23 +63,23 @@ SHORTAGES: Map[bytes, Shortage] = PALLET.map("shortages", Hash, Shortage)
 """Task -> the wait of its latest proof, if that has had to wait."""
 
 
-def is_wait_over(ctx: Context, name: bytes) -> bool:
+def is_wait_over(ctx: Context, task_id: bytes) -> bool:
     """Return whether a proof has waited for its pool as long as it may."""
-    shortage = SHORTAGES.get(ctx.state, name)
+    shortage = SHORTAGES.get(ctx.state, task_id)
     return shortage is not None and ctx.clock >= shortage.until
 
 
-def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | None:
+def apply_wait(ctx: Context, task_id: bytes, task: Task, pool: Pool) -> Shortage | None:
     """Begin, continue or end a proof's wait. Return None if it may draw from this pool now.
 
     A wait ends at one and a half times the required stake, and only the next beacon draws. Otherwise a small stake
     could step out of a pool that barely suffices, whenever it dislikes a beacon.
     """
-    if is_wait_over(ctx, name):
+    if is_wait_over(ctx, task_id):
         return None
-    earlier = SHORTAGES.get(ctx.state, name)
+    earlier = SHORTAGES.get(ctx.state, task_id)
     was_waiting = earlier is not None and earlier.is_waiting
-    required = tasks.requirements_of(ctx.state, name).pool_stake
+    required = tasks.requirements_of(ctx.state, task_id).pool_stake
     stake = count_towards_floor(pool)
     needed = _resuming_stake(required) if was_waiting else required
     is_waiting = stake < needed
@@ -89,7 +89,7 @@ def apply_wait(ctx: Context, name: bytes, task: Task, pool: Pool) -> Shortage | 
     shortage = Shortage(
         attempt=task.attempt, until=until, stake=stake, wanted=_resuming_stake(required), is_waiting=is_waiting
     )
-    SHORTAGES.put(ctx.state, name, shortage)
+    SHORTAGES.put(ctx.state, task_id, shortage)
     return shortage
 
 
@@ -97,16 +97,16 @@ def _resuming_stake(required: int) -> int:
     return min(required + required // 2, 2**63 - 1)
 
 
-def note_pool(state: State, name: bytes, board: Board, pool: Pool) -> None:
+def note_pool(state: State, task_id: bytes, board: Board, pool: Pool) -> None:
     """Record the pool of a draw, unless an earlier one was worse. ``board`` is as it was before this draw."""
-    earlier = POOLS.get(state, name)
+    earlier = POOLS.get(state, task_id)
     if earlier is None and board.audits:
         return  # an earlier runtime drew these, so the worst pool is unknown
-    required = tasks.requirements_of(state, name).pool_stake
+    required = tasks.requirements_of(state, task_id).pool_stake
     record = earlier or DrawnPool(attempt=board.attempt, pool=pool, required=required, waited_out=False)
     worst = pool if pool.share < record.pool.share else record.pool
     waited_out = record.waited_out or count_towards_floor(pool) < required
-    POOLS.put(state, name, replace(record, pool=worst, waited_out=waited_out))
+    POOLS.put(state, task_id, replace(record, pool=worst, waited_out=waited_out))
 
 
 def count_replaced(board: Board) -> int:
@@ -114,35 +114,39 @@ def count_replaced(board: Board) -> int:
     return sum(audit.status == REPLACED for audit in board.audits)
 
 
-def note_replaced(state: State, name: bytes, board: Board) -> None:
+def note_replaced(state: State, task_id: bytes, board: Board) -> None:
     """Add the number of replaced verifiers to the pool's record, when the task settles."""
-    record = POOLS.get(state, name)
+    record = POOLS.get(state, task_id)
     if record is not None and count_replaced(board):
-        POOLS.put(state, name, replace(record, replaced=count_replaced(board)))
+        POOLS.put(state, task_id, replace(record, replaced=count_replaced(board)))
 
 
-def forget_draws(state: State, name: bytes) -> None:
+def forget_draws(state: State, task_id: bytes) -> None:
     """Delete the pool and the shortage of a task's proof."""
-    POOLS.delete(state, name)
-    SHORTAGES.delete(state, name)
+    POOLS.delete(state, task_id)
+    SHORTAGES.delete(state, task_id)
 
 
-def find_milestone(state: State, name: bytes) -> bytes | None:
+def find_milestone(state: State, task_id: bytes) -> bytes | None:
     """Return the hash of the first milestone since a task settled, whose state has its pool; None if there is none."""
-    permanent = SETTLEMENT_HASHES.get(state, name)
-    if permanent is None:
+    settlement = SETTLEMENT_HASHES.get(state, task_id)
+    if settlement is None:
         return None
-    return next((block for number, block in MILESTONES.get(state) if number >= permanent.block), None)
+    return next((block_hash for number, block_hash in MILESTONES.get(state) if number >= settlement.block), None)
 
 
-def _forget(state: State, name: bytes, task: Task) -> None:
+def _prune(state: State, task_id: bytes, task: Task) -> None:
     """Prune a task's pool. If no milestone has a settled task's pool yet, make the parent block one."""
-    if task.status == tasks.TaskStatus.SETTLED and POOLS.contains(state, name) and not find_milestone(state, name):
+    if (
+        task.status == tasks.TaskStatus.SETTLED
+        and POOLS.contains(state, task_id)
+        and not find_milestone(state, task_id)
+    ):
         parent = system.NUMBER.get(state) - 1
         parent_hash = system.block_hash(state, parent)
         assert parent_hash is not None
         MILESTONES.put(state, (*MILESTONES.get(state), (parent, parent_hash)))
-    forget_draws(state, name)
+    forget_draws(state, task_id)
 
 
-tasks.FORGETTERS.append(_forget)
+tasks.FORGETTERS.append(_prune)

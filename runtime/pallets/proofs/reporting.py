@@ -57,18 +57,18 @@ def require_reporter(
 def note_report(ctx: Context, name: bytes, verifier: bytes, secret: bytes, segment: int, passed: bool) -> None:
     """Record a report in its verifier's audit. A failing one is an accusation, and takes the place of the verdict."""
     task, _, board = require_board(ctx.state, name)
-    place = find_audit(board, verifier)
-    assert place is not None
-    audit = board.audits[place]
+    index = find_audit(board, verifier)
+    assert index is not None
+    audit = board.audits[index]
     if passed:
         noted = replace(audit, reported=(*audit.reported, segment))
-        AUDITS.put(ctx.state, name, with_audit(board, place, noted))
+        AUDITS.put(ctx.state, name, with_audit(board, index, noted))
         return
     initialisation = range(tasks.first_segment(task.spec), 1)
-    done = tuple(sorted((*initialisation, *audit.reported, segment)))
-    gas = tasks.replayed_gas(task.spec, task.estimate, done)
-    accusing = replace(audit, status=ACCUSING, secret=secret, segments=done, failed=(segment,), gas=gas, deadline=0)
-    put_audit(ctx, name, board, place, accusing)
+    replayed = tuple(sorted((*initialisation, *audit.reported, segment)))
+    gas = tasks.replayed_gas(task.spec, task.estimate, replayed)
+    accusing = replace(audit, status=ACCUSING, secret=secret, segments=replayed, failed=(segment,), gas=gas, deadline=0)
+    put_audit(ctx, name, board, index, accusing)
 
 
 def on_report_contested(ctx: Context, name: bytes) -> None:

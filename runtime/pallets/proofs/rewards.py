@@ -67,8 +67,8 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
         return MAXIMUM_AMOUNT
     market = terms_of(state, task_id(task.spec))
     verifiers = task.spec.verifiers
-    claims = verifiers * task.estimate.verifier_fee + options_of(state, task_id(task.spec)).value
-    funds = min(pot_budget(task), task.estimate.solver_lock // 2 - claims)
+    prior_claims = verifiers * task.estimate.verifier_fee + options_of(state, task_id(task.spec)).value
+    funds = min(pot_budget(task), task.estimate.solver_lock // 2 - prior_claims)
     share = min(funds // verifiers, funds - pot_due(state, task, audits))
     return share * market.jackpot // market.jackpot_share if share > 0 else 0
 

@@ -75,7 +75,7 @@ def _weigh_opening(args: OpenSample) -> int:
 @PALLET.call(weight=_weigh_opening, operational=owes(CALLED))
 def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
     """Open the witnesses of a full audit's sample. Together they are the witness that whistleblowers can bet on."""
-    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, CALLED)
+    task, _, board, index, audit = require_audit(ctx.state, args.task, origin, CALLED)
     options = tasks.options_of(ctx.state, args.task)
     if not options.full_audit:
         raise WrongSeal("this audit has no sample: use proofs.open_witness")
@@ -84,27 +84,27 @@ def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
     sample = checked_segments(task.spec, options, audit)
     if len(args.witnesses) != len(sample):
         raise WrongSeal(f"{len(args.witnesses)} witnesses for the segments {sample}")
-    for segment, one in zip(sample, args.witnesses, strict=True):
+    for segment, opened in zip(sample, args.witnesses, strict=True):
         width = len(audit.segments)
         position = audit.segments.index(segment)
-        is_complete = len(one.leaves) == len(witnessed_steps(task.spec, (segment,)))
-        if not is_complete or not verify_path(args.root, width, position, Tree(one.leaves).root, one.path):
+        is_complete = len(opened.leaves) == len(witnessed_steps(task.spec, (segment,)))
+        if not is_complete or not verify_path(args.root, width, position, Tree(opened.leaves).root, opened.path):
             raise WrongSeal(f"the witness of segment {segment} is not the one that was sealed")
-    witness = Tree([leaf for one in args.witnesses for leaf in one.leaves]).root
-    board = put_audit(ctx, args.task, board, place, replace(audit, status=PASSED, witness=witness, deadline=0))
+    witness = Tree([leaf for opened in args.witnesses for leaf in opened.leaves]).root
+    board = put_audit(ctx, args.task, board, index, replace(audit, status=PASSED, witness=witness, deadline=0))
     ctx.deposit(WitnessOpened(task=args.task, verifier=origin, witness=witness))
     if list_open_shares(task.spec, board) and not is_doomed(ctx.state, args.task, task):
         board = _prolong_search(ctx, args.task, board)
     advance(ctx, args.task, task, board)
 
 
-def _prolong_search(ctx: Context, name: bytes, board: Board) -> Board:
+def _prolong_search(ctx: Context, task_id: bytes, board: Board) -> Board:
     """Give a verifier that has just passed the time of a whole search to take an open share."""
     if board.phase != SEARCHING:
-        return start_search(ctx, name, board)
+        return start_search(ctx, task_id, board)
     # A pending draw keeps its beacon, or the verifier could choose another one by timing its call.
     prolonged = replace(board, begun=max(board.begun, ctx.number))
-    AUDITS.put(ctx.state, name, prolonged)
+    AUDITS.put(ctx.state, task_id, prolonged)
     return prolonged
 
 
@@ -120,11 +120,11 @@ def _weigh_shares(state: State, args: TakeShare) -> int:
 @PALLET.call(weight=CALLS["proofs.take_share"], load=_weigh_shares)
 def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     """Add the first open share to a passed audit. This locks another stake, and needs a new verdict on all segments."""
-    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, PASSED)
+    task, _, board, index, audit = require_audit(ctx.state, args.task, origin, PASSED)
     shares = list_open_shares(task.spec, board) if tasks.options_of(ctx.state, args.task).full_audit else []
     if not shares or not is_share_offered(board):
         raise NoOpenShare("the proof has no share for which a draw has failed, or it is being disputed")
-    if any(ask(ctx.state, args.task, board, place) for ask in IS_DOUBTED):
+    if any(is_doubted(ctx.state, args.task, board, index) for is_doubted in IS_DOUBTED):
         raise NoOpenShare("the bets on this verifier's witness are not decided yet")
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     stake = workers.locked(ctx.state, origin, args.task) + lock.stake
@@ -136,5 +136,5 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     deadline = ctx.clock + task.estimate.verdict_blocks
     required = tuple(sorted((*audit.required, *shares[0])))
     unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)
-    put_audit(ctx, args.task, board, place, replace(unsealed, status=OPENED, required=required, deadline=deadline))
+    put_audit(ctx, args.task, board, index, replace(unsealed, status=OPENED, required=required, deadline=deadline))
     ctx.deposit(AuditOpened(task=args.task, verifier=origin, beacon=audit.beacon, deadline=deadline))

@@ -61,20 +61,20 @@ def hash_record(record: Proof | Settlement) -> bytes:
 def note_settlement(ctx: Context, proof: Proof, board: Board) -> None:
     """Store the record of a task that settles, and its hash. Call it before the stakes are unlocked."""
     state = ctx.state
-    name = proof.task
+    task_id = proof.task
     replays = []
     for audit in board.audits:
         if audit.status == PASSED:
-            stake = workers.locked(state, audit.verifier, name)
+            stake = workers.locked(state, audit.verifier, task_id)
             replays.append(Replay(verifier=audit.verifier, segments=audit.segments, stake=stake))
-    solver_stake = workers.locked(state, proof.solver, name)
-    record = Settlement(task=name, proof=hash_record(proof), stake=solver_stake, replays=tuple(replays))
-    SETTLEMENTS.put(state, name, record)
-    SETTLEMENT_HASHES.put(state, name, SettlementHash(record=hash_record(record), block=ctx.number))
+    solver_stake = workers.locked(state, proof.solver, task_id)
+    record = Settlement(task=task_id, proof=hash_record(proof), stake=solver_stake, replays=tuple(replays))
+    SETTLEMENTS.put(state, task_id, record)
+    SETTLEMENT_HASHES.put(state, task_id, SettlementHash(record=hash_record(record), block=ctx.number))
 
 
-def _forget(state: State, name: bytes, task: tasks.Task) -> None:
-    SETTLEMENTS.delete(state, name)
+def _prune(state: State, task_id: bytes, task: tasks.Task) -> None:
+    SETTLEMENTS.delete(state, task_id)
 
 
-tasks.FORGETTERS.append(_forget)
+tasks.FORGETTERS.append(_prune)

@@ -22,7 +22,7 @@ def list_shares(spec: TaskSpec) -> list[tuple[int, ...]]:
     """Divide the training segments among the verifiers, as evenly as possible."""
     segments = segment_count(spec) - 1
     count = spec.verifiers
-    return [tuple(range(1 + segments * place // count, 1 + segments * (place + 1) // count)) for place in range(count)]
+    return [tuple(range(1 + segments * index // count, 1 + segments * (index + 1) // count)) for index in range(count)]
 
 
 def list_open_shares(spec: TaskSpec, board: Board) -> list[tuple[int, ...]]:

@@ -69,11 +69,11 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
         return
     ctx.consume(CALLS["proofs.ending"])
     task, proof, board = require_board(ctx.state, name)
-    for place, audit in enumerate(board.audits):
+    for index, audit in enumerate(board.audits):
         key = LossKey(task=name, attempt=board.attempt, loser=audit.verifier)
         loss = LOSSES.get(ctx.state, key)
         if loss is not None and audit.status != REPLACED:
-            board = _refute_verifier(ctx, key, loss, task, board, place)
+            board = _refute_verifier(ctx, key, loss, task, board, index)
             reconsider(ctx, name, board)
             return
     key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
@@ -84,13 +84,13 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
         _void_proof(ctx, key, loss, task, board)
 
 
-def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
+def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, index: int) -> Board:
     """Slash and replace a verifier whose report or pass was refuted."""
     # Those who bet on its witness win too. Otherwise its accomplice could take their reward by a sham dispute.
-    bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, place))
+    bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, index))
     winners = tuple(dict.fromkeys((*loss.winners, *bettors)))
     loss = replace(loss, winners=winners[:MAXIMUM_WINNERS])
-    task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
+    task, board, spoils = slash_verifier(ctx, task, board, index, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(
         VerifierRefuted(
@@ -102,34 +102,34 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     refuted = (*loss.refuted, *loss.conceded)[0]
     board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
     reason = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
-    _, board = replace_verifier(ctx, key.task, task, board, place, parts=0, reason=reason)
+    _, board = replace_verifier(ctx, key.task, task, board, index, parts=0, reason=reason)
     return board
 
 
 def slash_verifier(
-    ctx: Context, task: Task, board: Board, place: int, winners: Sequence[bytes]
+    ctx: Context, task: Task, board: Board, index: int, winners: Sequence[bytes]
 ) -> tuple[Task, Board, Spoils]:
     """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
-    audit = board.audits[place]
+    audit = board.audits[index]
     due = pot_due(ctx.state, task, (audit,))
     task, spoils = tasks.end_refuted(ctx, task, audit.verifier, winners, pot=due)
     left_after_winners = spoils.taken - spoils.share * len(winners)
     if 0 < due <= left_after_winners:
-        board = with_audit(board, place, replace(audit, jackpot=0))
+        board = with_audit(board, index, replace(audit, jackpot=0))
     return task, board, spoils
 
 
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
     """Void a doomed proof. If the solver is at fault, slash it, and pay winners, audits and the pot from its stake."""
-    due = pot_due(ctx.state, task, board.audits)
+    due_to_pot = pot_due(ctx.state, task, board.audits)
     if loss.winners or loss.conceded:
-        done = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
-        owed = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in done]
-        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due)
+        with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
+        audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
+        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
         LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     else:
         # Without a slash, the escrow pays the pot.
-        task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
+        task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due_to_pot)
         spoils = Spoils(taken=0, share=0, repaid=0, to_treasury=0)
     ctx.deposit(
         ProofVoided(
@@ -142,8 +142,8 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
             to_treasury=spoils.to_treasury,
         )
     )
-    lost = (*loss.refuted, *loss.conceded)
-    audits = (replace(audit, status=VOIDED) if contradicts(audit, lost) else audit for audit in board.audits)
+    lost_segments = (*loss.refuted, *loss.conceded)
+    audits = (replace(audit, status=VOIDED) if contradicts(audit, lost_segments) else audit for audit in board.audits)
     _end_attempt(ctx, key.task, task, replace(board, audits=tuple(audits)), loss.winners)
 
 
@@ -156,12 +156,12 @@ def contradicts(audit: Audit, segments: Collection[int]) -> bool:
     return is_pass and any(segment in segments for segment in audit.segments)
 
 
-def _end_attempt(ctx: Context, name: bytes, task: Task, board: Board, challengers: Sequence[bytes]) -> None:
+def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challengers: Sequence[bytes]) -> None:
     """Close a void board and drop its solver. Its verifiers and winning challengers may not solve the task either."""
-    close(ctx, name, board, VOID)
-    roles = [*(audit.verifier for audit in board.audits), *challengers]
-    fresh = [account for account in dict.fromkeys(roles) if account not in task.reviewers]
-    tasks.drop_solver(ctx, replace(task, reviewers=(*task.reviewers, *fresh)), "proof refuted")
+    close(ctx, task_id, board, VOID)
+    reviewers = [*(audit.verifier for audit in board.audits), *challengers]
+    new_reviewers = [account for account in dict.fromkeys(reviewers) if account not in task.reviewers]
+    tasks.drop_solver(ctx, replace(task, reviewers=(*task.reviewers, *new_reviewers)), "proof refuted")
 
 
 def forget_proof(state: State, name: bytes, task: Task) -> None:
@@ -172,13 +172,13 @@ def forget_proof(state: State, name: bytes, task: Task) -> None:
     if proof is not None and board is not None and task.status == tasks.TaskStatus.SETTLED:
         RESULTS.put(state, name, Result(manifest=proof.manifest, audited=not is_unaudited(board)))
     accounts = (task.solver, *task.excluded, *task.reviewers, *(audit.verifier for audit in audits))
-    for who in dict.fromkeys(accounts):
-        if not who:  # the task has no solver
+    for account in dict.fromkeys(accounts):
+        if not account:  # the task has no solver
             continue
-        if (DELIVERIES.get(state, who) or 0) <= system.CLOCK.get(state):
-            DELIVERIES.delete(state, who)
+        if (DELIVERIES.get(state, account) or 0) <= system.CLOCK.get(state):
+            DELIVERIES.delete(state, account)
         for attempt in range(workers.parameters(state).maximum_attempts + 1):
-            LOSSES.delete(state, LossKey(task=name, attempt=attempt, loser=who))
+            LOSSES.delete(state, LossKey(task=name, attempt=attempt, loser=account))
     PROOFS.delete(state, name)
     AUDITS.delete(state, name)
 
@@ -191,8 +191,8 @@ def check_losses(state: State) -> None:
     """Check that nobody was paid for a loss whose loser still has its lock."""
     for key, loss in LOSSES.items(state):
         board = AUDITS.get(state, key.task)
-        place = None if board is None else find_audit(board, key.loser)
-        is_over = board is None or (place is not None and board.audits[place].status == REPLACED)
+        index = None if board is None else find_audit(board, key.loser)
+        is_over = board is None or (index is not None and board.audits[index].status == REPLACED)
         # Before there is a proof, verifiers lose disputes about the task's profile.
         is_open = board is not None and board.attempt == key.attempt and is_live(board) and not is_over
         if len(loss.winners) > MAXIMUM_WINNERS or (is_open and loss.share):
