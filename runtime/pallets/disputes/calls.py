@@ -96,8 +96,32 @@ def party_of(dispute: Dispute, who: bytes) -> Party:
 
 def _note(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game | None, where: Cursor) -> None:
     """Log a move and emit its event. ``after`` is the continuing game, if there is one."""
-    kind, size = type(args.move).__name__, len(encode(args.move))
-    place = (where.level, where.width, where.height, where.index)
-    MOVES.put(ctx.state, (args.dispute, args.number), LoggedMove(mover, kind, size, *place, ctx.number))
-    phase, next_turn, deadline = ("decided", "", 0) if after is None else (after.phase, turn(after), dispute.deadline)
-    ctx.deposit(MovePlayed(args.dispute, args.number, mover, kind, size, phase, next_turn, *place, deadline))
+    kind = type(args.move).__name__
+    size = len(encode(args.move))
+    logged = LoggedMove(
+        mover=mover,
+        kind=kind,
+        bytes=size,
+        level=where.level,
+        width=where.width,
+        height=where.height,
+        index=where.index,
+        block=ctx.number,
+    )
+    MOVES.put(ctx.state, (args.dispute, args.number), logged)
+    ctx.deposit(
+        MovePlayed(
+            dispute=args.dispute,
+            number=args.number,
+            mover=mover,
+            kind=kind,
+            bytes=size,
+            phase="decided" if after is None else after.phase,
+            turn="" if after is None else turn(after),
+            level=where.level,
+            width=where.width,
+            height=where.height,
+            index=where.index,
+            deadline=0 if after is None else dispute.deadline,
+        )
+    )

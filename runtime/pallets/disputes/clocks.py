@@ -93,9 +93,13 @@ def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None 
         owe_replay(ctx, dispute.task, dispute.challenger, before)
         if is_first_reveal(before):
             owe_replay(ctx, dispute.task, dispute.challenger, replace(before, phase=ROOT_PHASES[before.cursor.level]))
-    who, left = dispute.challenger, dispute.challenger_blocks
-    if (mover := turn(game)) is Party.DEFENDER:
-        who, left = dispute.defender, dispute.defender_blocks
+    mover = turn(game)
+    if mover is Party.DEFENDER:
+        who = dispute.defender
+        left = dispute.defender_blocks
+    else:
+        who = dispute.challenger
+        left = dispute.challenger_blocks
     since = replays_done(ctx, dispute.task, who)
     return replace(dispute, waits_for=mover, since=since, deadline=since + left)
 

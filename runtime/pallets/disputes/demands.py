@@ -130,7 +130,7 @@ def may_demand(state: State, origin: bytes, args: DemandState) -> bool:
 
 def weigh_state(state: State, args: DemandState | PlaceState) -> int:
     """Return the weight of checking the program that defines a state's tensors, and of seating every validator."""
-    return weigh_segment(state, args.task, 1) + blobs.weigh_validators(state)
+    return weigh_segment(state, args.task, segment=1) + blobs.weigh_validators(state)
 
 
 def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> bool:
@@ -195,6 +195,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     sizes = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
     blobs.require_size(ctx.state, sizes)
     committees = _committee_blocks(ctx.state, sizes)
+
+    # Within an attempt, a state is demanded again only as an appeal, or if its placement was lost.
     is_appeal = earlier is not None and _can_appeal(ctx.state, earlier)
     if earlier is not None and not is_appeal and (earlier.open or not _is_lost(ctx.state, earlier)):
         can_wait = earlier.open and origin != earlier.demander
@@ -202,6 +204,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         if can_wait and proofs.on_state_awaited(ctx, args.task, args.segment, origin, args.secret, until):
             return
         raise AlreadyDemanded(f"segment {args.segment} was demanded, by {earlier.demander.hex()}")
+
+    # Set the solver's deadline, and count the demand on the board.
     answering = PLACE_STATE.blocks(system.parameters(ctx.state))
     transfer = blobs.transfer_time(ctx.state, sizes)
     wait = compute_queue_wait(ctx, args.task, task.solver, transfer)
@@ -212,6 +216,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     if before is not None:
         SEALED.delete(ctx.state, before.placement)
     name = placement_name(key, task.attempt, number)
+
+    # Charge the demander.
     _, _, board = proofs.require_board(ctx.state, args.task)
     is_free = not is_audit and args.segment in proofs.list_audited_states(task.spec, board)
     asks_validators = is_free or is_appeal or not blobs.is_on(ctx.state)
@@ -220,6 +226,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         _hold_costs(ctx, task, args.segment, origin, name, blobs.compute_pot(ctx.state, sizes))
     if is_appeal:
         APPEALS.put(ctx.state, name, True)
+
+    # Keep the challenge window open while the demander waits.
     blocks = BEACON_BLOCKS + transfer
     allowance = wait + blocks + (answering + committees) * (1 if earlier is None else 2)
     proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
@@ -227,20 +235,18 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         proofs.keep_window_open(ctx, args.task, until + task.estimate.challenge_blocks)
     if _is_final(task, args.segment):
         proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))
-    DEMANDS.put(
-        ctx.state,
-        key,
-        Demand(
-            attempt=task.attempt,
-            number=number,
-            demander=origin,
-            by_verifier=is_audit,
-            placement=name,
-            deadline=deadline,
-            answered=False,
-            open=True,
-        ),
+
+    demand = Demand(
+        attempt=task.attempt,
+        number=number,
+        demander=origin,
+        by_verifier=is_audit,
+        placement=name,
+        deadline=deadline,
+        answered=False,
+        open=True,
     )
+    DEMANDS.put(ctx.state, key, demand)
     DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key=key, placement=name))
     ctx.deposit(
         StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=is_audit, deadline=deadline)
@@ -302,10 +308,8 @@ def _weigh_place(args: PlaceState) -> int:
 
 def may_place(state: State, origin: bytes, args: Any) -> bool:
     """Return whether an answer is the solver's, to an open demand. It is then free and operational."""
-    task, demand = (
-        tasks.TASKS.get(state, args.task),
-        DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment)),
-    )
+    task = tasks.TASKS.get(state, args.task)
+    demand = DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment))
     return task is not None and origin == task.solver and demand is not None and demand.open and not demand.answered
 
 
@@ -409,9 +413,12 @@ def process_demands(ctx: Context) -> None:
 
 def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """End a demand whose state was placed. A final state can be fetched and checked before the window ends."""
-    task, items = tasks.require_task(ctx.state, key.task), blobs.ITEMS.get(ctx.state, demand.placement) or ()
+    task = tasks.require_task(ctx.state, key.task)
+    items = blobs.ITEMS.get(ctx.state, demand.placement) or ()
     fetching = blobs.compute_time(ctx.state, items) if _is_final(task, key.segment) else 0
-    _end(ctx, key, demand, PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE, fetching)
+    # What a submitter has put up for its model is a price, not a bond, so all of it is taken.
+    charge_parts = PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE
+    _end(ctx, key, demand, charge_parts, fetching)
     proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
     proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
     ctx.deposit(StateDelivered(task=key.task, segment=key.segment, placement=demand.placement))
@@ -421,7 +428,8 @@ def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
     """Check a placement again later. If it has outlasted its committees' time, as when validators are asked again,
     extend the deadlines of all who need the state, unless the proof is doomed."""
     items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
-    if items is not None and ctx.clock >= demand.deadline + (committees := _committee_blocks(ctx.state, items)):
+    committees = 0 if items is None else _committee_blocks(ctx.state, items)
+    if items is not None and ctx.clock >= demand.deadline + committees:
         ctx.consume(CALLS["disputes.timeout"])
         if is_doomed(ctx.state, due.key.task, tasks.require_task(ctx.state, due.key.task)):
             _fail(ctx, due.key, demand)
@@ -435,7 +443,8 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
     it had agreed to that risk: because every release knows that duty, or by declaring a version that has it.
     """
-    state, task = ctx.state, tasks.require_task(ctx.state, key.task)
+    state = ctx.state
+    task = tasks.require_task(ctx.state, key.task)
     is_known = _is_old_duty(blobs.parameters(state).receipts, task, key.segment)
     has_agreed = is_known or has_declared(state, task.solver, workers.SOLVER, task.since)
     is_failed = blobs.status(state, demand.placement) == blobs.FAILED
@@ -463,7 +472,8 @@ def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: i
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
     proofs.end_delivery(ctx, key.task, key.segment, fetching)
-    who, reason = demand.demander, demand_reason(demand.placement)
+    who = demand.demander
+    reason = demand_reason(demand.placement)
     bond = balances.held(ctx.state, who, reason)
     taken = parts_of(bond, trouble)
     repaid = min(taken // 2, _pay_for_upload(ctx.state, demand)) if taken else 0

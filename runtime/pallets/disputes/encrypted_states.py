@@ -78,10 +78,8 @@ def place_sealed(ctx: Context, origin: AccountId, args: PlaceSealed) -> None:
 
 def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
     """Return whether a rejection may use a block's reserved share: it must be a reader's, of a placed state."""
-    demand, readers = (
-        DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment)),
-        groups.READERS.get(state, args.task),
-    )
+    demand = DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment))
+    readers = groups.READERS.get(state, args.task)
     is_reader = readers is not None and any(one.account == origin for one in readers.keys)
     return is_reader and demand is not None and demand.answered and is_at_stake(state, args.task, origin)
 

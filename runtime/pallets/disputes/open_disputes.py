@@ -30,7 +30,8 @@ def join(state: State, task: bytes, number: int) -> None:
 
 def leave(state: State, task: bytes, number: int) -> None:
     """Remove a dispute from its list of open disputes, and delete the list if it is then empty."""
-    line, link = LINES.get(state, task), _link(state, number)
+    line = LINES.get(state, task)
+    link = _link(state, number)
     assert line is not None
     LINKS.delete(state, number)
     if link.before == link.after == END:

@@ -111,7 +111,9 @@ def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
 def weigh_segment(state: State, name: bytes, segment: int) -> int:
     """Return the weight of checking the program that a segment runs, in nanoseconds."""
     task = tasks.TASKS.get(state, name)
-    program = b"" if task is None else task.spec.program if segment else task.spec.init_program
+    if task is None:
+        return 0
+    program = task.spec.program if segment else task.spec.init_program
     return tasks.weigh_program(state, program) if program else 0
 
 
@@ -147,7 +149,8 @@ def hold_commitment(
     ``replaying`` is the cost of the longest replay that its dispute may need.
     """
     groups.require_reader(ctx, name, who)
-    number, bond = NEXT_COMMITMENT.get(ctx.state), compute_bond(ctx.state, replaying)
+    number = NEXT_COMMITMENT.get(ctx.state)
+    bond = compute_bond(ctx.state, replaying)
     balances.hold(ctx, who, commitment_reason(number), bond)
     COMMITMENTS.put(
         ctx.state, number, Commitment(task=name, attempt=attempt, challenger=who, commitment=commitment, bond=bond)
@@ -199,7 +202,8 @@ def begin(ctx: Context, name: bytes, segment: int, challenger: bytes, committed:
     """Start a dispute of a claim of the task's solver."""
     is_duty = not committed and owes(FAILED)(ctx.state, challenger, Open(task=name, segment=segment))
     claim = proofs.on_dispute_opened(ctx, name, segment, challenger, committed)
-    start(ctx, name, PROOF, segment, claim, challenger, tasks.require_task(ctx.state, name).solver, is_duty=is_duty)
+    solver = tasks.require_task(ctx.state, name).solver
+    start(ctx, name, PROOF, segment, claim, challenger, defender=solver, is_duty=is_duty)
 
 
 def start(  # noqa: PLR0913 - what users call keeps its arguments
@@ -220,7 +224,9 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
     allow, even if that is nothing. Otherwise a false claim would stand against a worker whose whole balance is bonded.
     Nobody has two such duties against one opponent at a time, so bonds still limit the number of disputes.
     """
-    task, limits, game = tasks.require_task(ctx.state, name), parameters(ctx.state), open_game(claim)
+    task = tasks.require_task(ctx.state, name)
+    limits = parameters(ctx.state)
+    game = open_game(claim)
     number = NEXT.get(ctx.state)
     bond = compute_bond(ctx.state, task.price * due_gas(ctx, game))
     if is_duty and is_short(ctx.state, challenger, bond):

@@ -95,10 +95,16 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     leave(ctx.state, dispute.task, number)
     forget_replays(ctx, dispute)
     VERDICTS.put(ctx.state, number, verdict)
-    won, reason = verdict.winner is Party.CHALLENGER, bond_reason(number)
+    won = verdict.winner is Party.CHALLENGER
+    reason = bond_reason(number)
     bond = balances.held(ctx.state, dispute.challenger, reason)
     # What the bond lacks, or has paid in fees, the treasury goes without before the defender does.
-    to_treasury = 0 if won else max(min(parameters(ctx.state).bond // 2, dispute.bond) - (dispute.bond - bond), 0)
+    shortfall = dispute.bond - bond
+    # Without the treasury's part, a cheat could gain time by disputing itself for free.
+    to_treasury = 0
+    if not won:
+        treasury_part = min(parameters(ctx.state).bond // 2, dispute.bond)
+        to_treasury = max(treasury_part - shortfall, 0)
     if won and FROM_RESERVE.contains(ctx.state, number):
         return_to_reserve(ctx, dispute.challenger, dispute.task, reason)
     elif won:
@@ -145,12 +151,17 @@ def has_outlived_proof(state: State, dispute: Dispute) -> bool:
 
 def on_proof_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     """Handle the end of a dispute about a claim of the solver."""
-    where = (dispute.task, dispute.segment, dispute.challenger)
     if verdict.winner is Party.CHALLENGER:
-        by_silence, is_magnitude = verdict.reason is Reason.SILENCE, dispute.kind == MAGNITUDE
-        proofs.on_challenger_won(ctx, *where, by_silence=by_silence, is_magnitude=is_magnitude)
+        proofs.on_challenger_won(
+            ctx,
+            dispute.task,
+            dispute.segment,
+            dispute.challenger,
+            by_silence=verdict.reason is Reason.SILENCE,
+            is_magnitude=dispute.kind == MAGNITUDE,
+        )
     else:
-        proofs.on_challenger_lost(ctx, *where)
+        proofs.on_challenger_lost(ctx, dispute.task, dispute.segment, dispute.challenger)
 
 
 OWNERS[PROOF] = OWNERS[MAGNITUDE] = on_proof_decided
@@ -158,7 +169,8 @@ OWNERS[PROOF] = OWNERS[MAGNITUDE] = on_proof_decided
 
 def require_open(state: State, number: int) -> tuple[Dispute, Game]:
     """Return an open dispute and its game. Raises `UnknownDispute` or `DisputeEnded`."""
-    dispute, game = DISPUTES.get(state, number), GAMES.get(state, number)
+    dispute = DISPUTES.get(state, number)
+    game = GAMES.get(state, number)
     if dispute is None:
         raise UnknownDispute(f"dispute {number}")
     if game is None:

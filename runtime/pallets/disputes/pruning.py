@@ -35,7 +35,8 @@ OLD: Sweep[DemandKey, Demand] = Sweep(PALLET, DEMANDS)
 def forget_disputes(ctx: Context) -> None:
     """Prune the oldest expired disputes. An open one holds up the later ones, at most until its clocks run out."""
     state = ctx.state
-    oldest = number = OLDEST.get(state)
+    oldest = OLDEST.get(state)
+    number = oldest
     following = min(NEXT.get(state), oldest + tasks.SWEPT)
     while number < following:
         found = DISPUTES.get(state, number)
@@ -83,11 +84,13 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
 def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
     """Prune the replay queues of a task's solvers. If the task can be submitted again, mark its demands as of no
     attempt, or they would count as answered then. They stay, so that their placements' names are not used again."""
-    for solver in filter(None, (task.solver, *task.excluded)):
-        TASK_REPLAYS.delete(state, (name, solver))
+    for solver in (task.solver, *task.excluded):
+        if solver:  # empty if the task has none
+            TASK_REPLAYS.delete(state, (name, solver))
     for segment in range(1, count_demands_to_check(task) + 1):
         key = DemandKey(task=name, segment=segment)
-        if (demand := DEMANDS.get(state, key)) is not None:
+        demand = DEMANDS.get(state, key)
+        if demand is not None:
             DEMANDS.put(state, key, replace(demand, attempt=BEFORE_ANY))
 
 

@@ -35,9 +35,18 @@ class DisputeStatus(StrEnum):
     DEFENDER_WON = "defender_won"
 
 
-PROOF, WITNESS, REPORT, MAGNITUDE, PROFILE = map(str, ClaimKind)
-OPEN, CHALLENGER_WON, DEFENDER_WON = map(str, DisputeStatus)
-"""The statuses as plain strings, which is what records hold."""
+# `ClaimKind` as plain strings, which is what records hold.
+PROOF = str(ClaimKind.PROOF)
+WITNESS = str(ClaimKind.WITNESS)
+REPORT = str(ClaimKind.REPORT)
+MAGNITUDE = str(ClaimKind.MAGNITUDE)
+PROFILE = str(ClaimKind.PROFILE)
+
+# `DisputeStatus` as plain strings, which is what records hold.
+OPEN = str(DisputeStatus.OPEN)
+CHALLENGER_WON = str(DisputeStatus.CHALLENGER_WON)
+DEFENDER_WON = str(DisputeStatus.DEFENDER_WON)
+
 
 BEFORE_ANY = 0
 """The attempt of what is said about a task that no solver has been given yet: about its profile."""
