@@ -12,90 +12,95 @@ block is final. A *beacon* is randomness that nobody could know at a given block
 
 Storage
 -------
-
-| item                                          | holds                                                        |
-| --------------------------------------------- | ------------------------------------------------------------ |
-| `PROOFS`, `AUDITS`                            | each task's latest proof, and its board                      |
-| `DISPUTES`, `CONTESTED`                       | open disputes with the solver, and about verifiers' passes   |
-| `LOSSES`                                      | who has lost disputes, and to whom                           |
-| `AWAITED`, `DELIVERIES`, `BACKLOG`            | demanded states that solvers have yet to deliver             |
-| `PLACED_STATES`                               | the states with which they have answered                     |
-| `POOLS`, `SHORTAGES`, `MILESTONES`            | the stake that verifiers were drawn from, and waits for more |
-| `SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS` | the records of settled tasks                                 |
-| `ORIGINS`, `FOOTINGS`                         | which tasks a task starts from, and whether they settled     |
-| `APPOINTMENTS`, `SEARCHES`, `REVELATIONS`     | deadline queues                                              |
+=============================================  ============================================================
+item                                           holds
+=============================================  ============================================================
+`PROOFS`, `AUDITS`                             each task's latest proof, and its board
+`DISPUTES`, `CONTESTED`                        open disputes with the solver, and about verifiers' passes
+`LOSSES`                                       who has lost disputes, and to whom
+`AWAITED`, `DELIVERIES`, `BACKLOG`             demanded states that solvers have yet to deliver
+`PLACED_STATES`                                the states with which they have answered
+`POOLS`, `SHORTAGES`, `MILESTONES`             the stake that verifiers were drawn from, and waits for more
+`SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS`  the records of settled tasks
+`ORIGINS`, `FOOTINGS`                          which tasks a task starts from, and whether they settled
+`APPOINTMENTS`, `SEARCHES`, `REVELATIONS`      deadline queues
+=============================================  ============================================================
 
 Calls
 -----
-
-| call                          | sender    | purpose                                                       |
-| ----------------------------- | --------- | ------------------------------------------------------------- |
-| `register`                    | solver    | post the proof                                                |
-| `accept_audit`, `decline`     | verifier  | take or refuse the audit that it was drawn for                |
-| `submit_verdict`              | verifier  | pass or fail its segments                                     |
-| `open_witness`, `open_sample` | verifier  | back a pass with a *witness*, which takes a replay to compute |
-| `take_share`                  | verifier  | take over segments of a full audit that have no verifier      |
-| `trace_start`                 | submitter | prove that start tensors come from another task               |
+=============================  =========  =============================================================
+call                           sender     purpose
+=============================  =========  =============================================================
+`register`                     solver     post the proof
+`accept_audit`, `decline`      verifier   take or refuse the audit that it was drawn for
+`submit_verdict`               verifier   pass or fail its segments
+`open_witness`, `open_sample`  verifier   back a pass with a *witness*, which takes a replay to compute
+`take_share`                   verifier   take over segments of a full audit that have no verifier
+`trace_start`                  submitter  prove that start tensors come from another task
+=============================  =========  =============================================================
 
 States of an audit (`AuditStatus`)
 ----------------------------------
-
-| from                                | to        | when                                                |
-| ----------------------------------- | --------- | --------------------------------------------------- |
-|                                     | drawn     | the verifier is drawn, and its stake is locked      |
-| drawn                               | accepted  | `accept_audit`                                      |
-| accepted                            | opened    | the beacon that selects its segments is final       |
-| opened                              | sealed    | `submit_verdict` fails no segment                   |
-| sealed                              | called    | the beacon that selects its witness is final        |
-| called                              | passed    | `open_witness` or `open_sample`                     |
-| passed                              | opened    | `take_share`                                        |
-| opened                              | failed    | `submit_verdict` fails a segment                    |
-| failed                              | disputing | `disputes.open`                                     |
-| opened                              | accusing  | `reports.submit` fails a segment of a tolerant task |
-| opened, failed, disputing, accusing | confirmed | the solver loses to this verifier                   |
-| drawn                               | replaced  | `decline`; no fine                                  |
-| drawn, opened, called, failed       | replaced  | the verifier misses its deadline; see below         |
-| disputing                           | replaced  | it loses its dispute, and is slashed                |
-| any with a report, witness or pass  | replaced  | that is refuted or not defended, and it is slashed  |
-| any with a passing verdict          | voided    | the proof is voided over a segment that it passed   |
+===================================  =========  ===================================================
+from                                 to         when
+===================================  =========  ===================================================
+(new)                                drawn      the verifier is drawn, and its stake is locked
+drawn                                accepted   `accept_audit`
+accepted                             opened     the beacon that selects its segments is final
+opened                               sealed     `submit_verdict` fails no segment
+sealed                               called     the beacon that selects its witness is final
+called                               passed     `open_witness` or `open_sample`
+passed                               opened     `take_share`
+opened                               failed     `submit_verdict` fails a segment
+failed                               disputing  `disputes.open`
+opened                               accusing   `reports.submit` fails a segment of a tolerant task
+opened, failed, disputing, accusing  confirmed  the solver loses to this verifier
+drawn                                replaced   `decline`; no fine
+drawn, opened, called, failed        replaced   the verifier misses its deadline; see below
+disputing                            replaced   it loses its dispute, and is slashed
+any with a report, witness or pass   replaced   that is refuted or not defended, and it is slashed
+any with a passing verdict           voided     the proof is voided over a segment that it passed
+===================================  =========  ===================================================
 
 Phases of a board (`BoardPhase`)
 --------------------------------
-
-| from                  | to        | when                                                                    |
-| --------------------- | --------- | ----------------------------------------------------------------------- |
-|                       | searching | `register`                                                              |
-| searching             | auditing  | all verifiers are drawn, the search gives up, or the solver loses       |
-| any but void and done | searching | a verifier is replaced, unless the solver has lost                      |
-| auditing              | searching | a verifier of a full audit passes while a share is open                 |
-| auditing              | window    | every audit is decided (`board.advance`)                                |
-| window                | hearing   | the window ends with open commitments or disputes, or the solver loses  |
-| window, hearing       | done      | it ends with nothing refuted, and no bet on a witness; the task settles |
-| window, hearing       | revealing | it ends with nothing refuted, but a bet on a witness (jackpot pallet)   |
-| revealing             | window    | a witness was a forced error, so the true one gets a window             |
-| revealing             | done      | all witnesses stood; the task settles                                   |
-| auditing, hearing     | void      | the solver has lost, and all disputes and replays have ended            |
+=====================  =========  =======================================================================
+from                   to         when
+=====================  =========  =======================================================================
+(new)                  searching  `register`
+searching              auditing   all verifiers are drawn, the search gives up, or the solver loses
+any but void and done  searching  a verifier is replaced, unless the solver has lost
+auditing               searching  a verifier of a full audit passes while a share is open
+auditing               window     every audit is decided (`board.advance`)
+window                 hearing    the window ends with open commitments or disputes, or the solver loses
+window, hearing        done       it ends with nothing refuted, and no bet on a witness; the task settles
+window, hearing        revealing  it ends with nothing refuted, but a bet on a witness (jackpot pallet)
+revealing              window     a witness was a forced error, so the true one gets a window
+revealing              done       all witnesses stood; the task settles
+auditing, hearing      void       the solver has lost, and all disputes and replays have ended
+=====================  =========  =======================================================================
 
 When a verifier misses a deadline
 ---------------------------------
-
 `appointments.process_appointments` finds the deadline, and calls `board.replace_verifier`:
 
 1. The verifier is not paid. It is fined a part of its *fee*, which goes to the treasury, and the rest of its stake is
-   unlocked. If it never accepted, its ask is also paused (`tasks.end_silent`).
+   unlocked. One that never accepted may also be paused, so that it is not drawn again (`tasks.end_silent`).
 2. Another verifier is drawn, unless the solver has already lost. The solver loses only time.
 3. If the search finds nobody, the proof goes on with the audits that it has. With none, it stays open for longer, and
-   then settles as unaudited (`board.is_unaudited`).
+   then settles as unaudited unless it is refuted (`board.is_unaudited`).
 
-| status | missed call                 | fine (`MarketParameters`) | on the presets |
-| ------ | --------------------------- | ------------------------- | -------------- |
-| drawn  | `accept_audit` or `decline` | ``silence_penalty``       | 5 % of the fee |
-| opened | `submit_verdict`            | ``silence_penalty``       | 5 %            |
-| called | `open_witness`              | ``false_verdict_penalty`` | 50 %           |
-| called | `open_sample`               | the whole fee             | 100 %          |
-| failed | `disputes.open`             | ``false_verdict_penalty`` | 50 %           |
+======  ===========================  =========================  ==============
+status  missed call                  fine (`MarketParameters`)  on the presets
+======  ===========================  =========================  ==============
+drawn   `accept_audit` or `decline`  ``silence_penalty``        5 % of the fee
+opened  `submit_verdict`             ``silence_penalty``        5 %
+called  `open_witness`               ``false_verdict_penalty``  50 %
+called  `open_sample`                the whole fee              100 %
+failed  `disputes.open`              ``false_verdict_penalty``  50 %
+======  ===========================  =========================  ==============
 
-There is no fine:
+A verifier that was drawn with less than the full stake, and never accepted, is fined in proportion. There is no fine:
 
 - once the solver has lost, except in the status ``failed``;
 - for a missing verdict while a demand for a state is open;
@@ -106,7 +111,6 @@ failed, or if it does not answer a bet on its witness (`jackpot.expose`).
 
 When a solver loses a dispute
 -----------------------------
-
 1. The disputes pallet returns the challenger's bond, less fees, and `challenges.doom` records the loss. A timeout
    counts as a loss. The proof is now *doomed*: it cannot settle, and takes no new verifiers, commitments or demands.
    Nobody is slashed yet.
@@ -122,16 +126,17 @@ When a solver loses a dispute
 
 The other modules
 -----------------
-
-| module                               | subject                                                       |
-| ------------------------------------ | ------------------------------------------------------------- |
-| `board`, `events`                    | the transitions above, and their events                       |
-| `draw`                               | which segments a verifier replays                             |
-| `witness`, `rewards`                 | witnesses, forced errors, and the size of jackpots            |
-| `challenges`, `demands`, `reporting` | how disputes, demands and reports change a board              |
-| `lost_disputes`, `verdicts`          | recording lost disputes, and slashing for them                |
-| `shares`, `sampling`                 | full audits                                                   |
-| `pools`, `settlements`, `lineage`    | the records of draws, of settled tasks, and of their ancestry |
+====================================  =============================================================
+module                                subject
+====================================  =============================================================
+`board`, `events`                     the transitions above, and their events
+`draw`                                which segments a verifier replays
+`witness`, `rewards`                  witnesses, forced errors, and the size of jackpots
+`challenges`, `demands`, `reporting`  how disputes, demands and reports change a board
+`lost_disputes`, `verdicts`           recording lost disputes, and slashing for them
+`shares`, `sampling`                  full audits
+`pools`, `settlements`, `lineage`     the records of draws, of settled tasks, and of their ancestry
+====================================  =============================================================
 """
 
 # Every import is a re-export.

@@ -144,8 +144,7 @@ def _on_window_deadline(ctx: Context, task_id: bytes, task: Task, board: Board) 
 def _on_audit_deadline(
     ctx: Context, appointment: Appointment, task: Task, board: Board, market: MarketParameters
 ) -> None:
-    """Give an audit the beacon that it waits for, or else fine and replace its verifier, which has missed a
-    deadline."""
+    """Give an audit the beacon that it waits for, or else fine and replace its verifier for a missed deadline."""
     audit = board.audits[appointment.place]
     if audit.status == ACCEPTED:
         _open_audit(ctx, appointment, task, board, audit)

@@ -183,8 +183,7 @@ def count_missing(task: Task, board: Board, options: tasks.Options = tasks.NO_OP
 
 
 def start_search(ctx: Context, name: bytes, board: Board) -> Board:
-    """Start a search for verifiers, with the beacon after this block. Its time runs once the clock reaches this
-    block."""
+    """Start a search for verifiers, with the beacon after this block. Its time runs from when the clock gets here."""
     searching = replace(board, phase=SEARCHING, since=ctx.number, begun=ctx.number)
     AUDITS.put(ctx.state, name, searching)
     APPOINTMENTS.schedule(
