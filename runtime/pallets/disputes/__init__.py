@@ -1,16 +1,97 @@
-"""Disputes pallet: runs the interactive fraud proof (`solvent.runtime.dispute`), with its clocks and penalties.
+"""Disputes pallet: runs the interactive fraud proof (`solvent.runtime.dispute`), with its bonds and clocks.
 
-A *challenger* opens a dispute about one segment of a proof and posts a *bond*; the solver is the *defender*. They move
-in turn. Each has a *clock*: a budget of blocks, which is paused until the party has had time for its replays. A party
-whose clock runs out loses. If a challenger wins, the proof is doomed, and once all its disputes have ended, the winners
-share what the defender loses. A losing challenger pays its bond, mostly to the defender, and others can still dispute
-the segment.
+A *challenger* posts a *bond* and disputes a claim. The claim's author, a solver or a verifier, is the *defender*. They
+move in turn, until the chain can compute who is wrong. Each has a *clock*: a budget of blocks for all its moves, which
+is paused until it has had time for its replays. A party whose clock runs out loses, *by silence*.
 
-A *demand* makes a solver place a withheld state with holders, or go unpaid.
+This pallet also handles *demands*, which make a solver publish a state that it withholds, or go unpaid.
 
-`storage` has the records, and `open_disputes` lists the open disputes. `opening` starts a dispute, `calls` plays it,
-`clocks` keeps time, and `outcome` ends it. `demands` handles withheld states, `encrypted_states` those of private
-tasks, `pruning` prunes, and `migration` takes over the disputes of runtime version 5.
+**Start with** `opening`, then `calls` and `outcome`: they start, play and end a dispute. `storage` has the records. A
+parameter ``name`` is a task's id.
+
+Storage
+-------
+========================================  ============================================================
+item                                      holds
+========================================  ============================================================
+`DISPUTES`, `MOVES`                       each dispute, by its number, and a log of its moves
+`GAMES`, `VERDICTS`                       the game of an open dispute, and the verdict of an ended one
+`NEXT`, `OLDEST`                          the range of the disputes that are stored
+`LINES`, `LINKS`                          each task's open disputes, as a linked list
+`FROM_RESERVE`                            which dispute bonds came out of a worker's bond
+`TASK_REPLAYS`                            when each party can have finished its replays
+`COMMITMENTS`, `NEXT_COMMITMENT`          challenges that are not yet revealed
+`DEMANDS`, `APPEALS`, `DEMANDS_SINCE`     demands for states
+`SEALED`                                  what a demanded state of a private task must decrypt to
+`TIMEOUTS`, `REVELATIONS`, `DEMAND_DUES`  the deadlines of moves, commitments and demands
+`REPLAYS`, `OLD`                          data that migrations take over
+========================================  ============================================================
+
+Calls
+-----
+=============================  ========================  ==================================================
+call                           sender                    purpose
+=============================  ========================  ==================================================
+`open`                         verifier                  dispute a segment that its own verdict failed
+`commit`                       challenger                commit to a challenge, in the challenge window
+`reveal`                       challenger                open that dispute, in the hearing after the window
+`play`                         either party              make a move
+`demand_state`                 anybody but the solvers   demand the state that a segment starts from
+`place_state`, `place_sealed`  solver                    answer a demand, in a public or a private task
+`reject_state`                 reader of a private task  prove that an encrypted state is wrong
+=============================  ========================  ==================================================
+
+States of a dispute (`DisputeStatus`)
+-------------------------------------
+====  ==============  ============================================================================
+from  to              when
+====  ==============  ============================================================================
+(new)  open            `open`, `reveal`, or a call of another pallet (`opening.start`)
+open  open            `play`, if the game goes on
+open  challenger_won  a move refutes the claim, or the defender's clock runs out
+open  defender_won    a move ends the game without refuting it, or the challenger's clock runs out
+====  ==============  ============================================================================
+
+The challenger pays the fees of both sides' moves, normally from its bond. If it wins, it gets the rest back. If it
+loses, the rest goes to the defender and the treasury, and others can still dispute the claim. A verifier that loses
+over a segment that it failed also loses its stake.
+
+This pallet slashes no stake itself. `outcome.resolve` hands the verdict to the pallet that owns the claim. That slashes
+a losing defender once the other disputes have ended, so that all winners share. The docstring of the proofs pallet has
+the steps, under "When a solver loses a dispute".
+
+================  ========  ========  =========================================
+`ClaimKind`       defender  owner     if the defender loses, it is slashed, and
+================  ========  ========  =========================================
+proof, magnitude  solver    proofs    its proof is voided
+witness           verifier  jackpot   it is replaced
+report            verifier  reports   it is replaced
+profile           verifier  profiles  another verifier profiles the task
+================  ========  ========  =========================================
+
+States of a demand (`Demand.open`, `Demand.answered`)
+-----------------------------------------------------
+=========  =========  ==================================================================================
+from       to         when
+=========  =========  ==================================================================================
+(new)      open       `demand_state`
+open       answered   `place_state` or `place_sealed`
+answered   delivered  a committee has signed for the state
+delivered  open       `demand_state` again: to appeal to the validators, or if the placement was lost
+open       failed     the solver misses its deadline; the proof is doomed
+answered   failed     the placement fails, which dooms the proof; or it is late, and the proof is doomed
+=========  =========  ==================================================================================
+
+The other modules
+-----------------
+=============================  =======================================================================
+module                         subject
+=============================  =======================================================================
+`clocks`, `fees`               each party's time, and who pays for moves and answers
+`demands`, `encrypted_states`  withheld states, and those of private tasks
+`open_disputes`                the linked list of a task's open disputes
+`pruning`, `migration`         removing old records, and taking over the disputes of runtime version 5
+=============================  =======================================================================
 """
 
 # Every import is a re-export.

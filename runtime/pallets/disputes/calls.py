@@ -28,11 +28,14 @@ from solvent.runtime.weights import CALLS
 
 
 class Play(Record):
-    """One move in a dispute. ``number`` counts the moves before it, so that no move is ever taken for a later one."""
+    """Play one move in a dispute."""
 
     dispute: U63
+    """The dispute's number."""
     number: U32
+    """The number of moves before this one, so that a repeated or delayed move is never taken for a later one."""
     move: Move
+    """The move (`solvent.runtime.dispute.moves`)."""
 
 
 def may_play(state: State, origin: bytes, args: Play) -> bool:
@@ -55,8 +58,10 @@ def weigh_game(state: State, args: Play) -> int:
 
 @PALLET.call(weight=weigh_play, operational=may_play, load=weigh_game, free=may_play)
 def play(ctx: Context, origin: AccountId, args: Play) -> None:
-    """Play a move. An illegal one fails and changes nothing; a legal one moves the game on or ends it. The dispute's
-    challenger pays the fee of a legal one."""
+    """Play a move, which continues the game or ends it.
+
+    The dispute's challenger pays the fee of a legal move. An illegal one fails, and its sender's clock keeps running.
+    """
     dispute, game = require_open(ctx.state, args.dispute)
     mover = party_of(dispute, origin)
     if args.number != dispute.moves:

@@ -50,12 +50,16 @@ def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
     task_speed = max(network_speed, speed)
     time = gas_units(replay_time(checked, game, recomputation))
     overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(checked, game, recomputation))
+    # time / task_speed + overhead / network_speed, rounded up.
     return -(-(time * network_speed + overhead * task_speed) // (task_speed * network_speed))
 
 
 def _preparation_blocks(state: State, task_id: bytes, game: Game) -> int:
-    """Return the blocks for computing a claim's start state. Only a tolerant task's comparison needs any: it reads the
-    ends of all replays of a segment. It gets the time for replays that the challenger of a profile has."""
+    """Return the blocks for computing a claim's start state.
+
+    Only a tolerant task's comparison needs any, since it reads the ends of all replays of a segment. It gets the time
+    for replays that the challenger of a profile has.
+    """
     programs = tasks.AUDIT_PROGRAMS.get(state, task_id)
     if game.phase is not Phase.SEGMENT_ROOT or programs is None or game.claim.job.program != programs.distance:
         return 0
@@ -68,7 +72,7 @@ def due_gas(ctx: Context, game: Game) -> int:
 
 
 def put_waiting(state: State, number: int, dispute: Dispute, game: Game) -> None:
-    """Store a dispute whose mover's clock has begun to run."""
+    """Store an open dispute and its game, and schedule the timeout of its current turn."""
     DISPUTES.put(state, number, dispute)
     GAMES.put(state, number, game)
     TIMEOUTS.schedule(state, dispute.deadline, Timeout(dispute=number, moves=dispute.moves))

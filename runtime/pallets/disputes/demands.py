@@ -84,8 +84,11 @@ from solvent.runtime.weights import CALLS
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
-"""Parts of its bond that a demander pays for an unaudited state. The solver gets its costs, up to half, and the
-treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
+"""The parts per billion of its bond that a demander pays for an unaudited state.
+
+The solver gets its costs, up to half, and the treasury the rest. So its accomplices pay too, and it gains nothing by
+making others demand.
+"""
 DEMANDING_RULES = 4
 """The runtime version from which states can be demanded on networks without holders."""
 DEMANDS_CREDIT = PARTS // 2
@@ -93,28 +96,33 @@ DEMANDS_CREDIT = PARTS // 2
 SECRET_BYTES = 32
 """A demand with a longer secret is padded, and is an ordinary call."""
 LOOK_BLOCKS = 4
-"""Between two looks at a placement that is under way."""
+"""The blocks between two checks of a placement that is under way."""
 
 
 class DemandState(Record):
-    """Demand the state that ``segment`` starts from; one past the last segment is the final state. A verifier that drew
-    the segment reveals its ``secret``; anybody else leaves it empty."""
+    """Demand a state of a task's solver."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state; one past the last for the final state."""
     secret: bytes
+    """A verifier's secret, which shows that it drew the segment. Anybody else leaves it empty."""
 
 
 class PlaceState(Record):
-    """The solver's answer: the tensor roots of the state, sorted by the tensors' names."""
+    """Answer a demand for a state of a public task."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     tensors: tuple[Hash, ...]
+    """The roots of the state's tensors, sorted by name."""
 
 
 def placement_name(key: DemandKey, attempt: int, number: int) -> bytes:
-    """Return the name of a state's placement, which differs each time that the state is demanded."""
+    """Return the id of a state's placement, which differs each time that the state is demanded."""
     return hash_tagged(b"solvent:demanded", encode((key.task, key.segment, attempt, number)))
 
 
@@ -134,10 +142,10 @@ def weigh_state(state: State, args: DemandState | PlaceState) -> int:
 
 
 def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> bool:
-    """Return whether a task's states can be demanded, or the one before ``segment``.
+    """Return whether a task's states can be demanded or, given a ``segment``, the one that it starts from.
 
-    The network needs ``receipts`` receipts of holders, and its `DEMANDS_SINCE` is ``since``. An attempt that began
-    without that duty ends without it.
+    :param receipts: The number of holders' receipts that the network requires; 0 if it has no holders.
+    :param since: The network's `DEMANDS_SINCE`. An attempt that began without the duty to answer ends without it.
     """
     return _is_old_duty(receipts, task, segment) or 0 < since <= task.pooled
 
@@ -183,8 +191,11 @@ def slow_placements(state: State) -> None:
 
 @PALLET.call(weight=CALLS["disputes.demand_state"], operational=may_demand, load=weigh_state)
 def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
-    """Demand a state of its solver. Unless an audit needs that state, a bond and the holders' pay are held. A verifier
-    that drew a state which somebody else has demanded only gets the time to wait for it."""
+    """Demand a state of its solver.
+
+    Unless an audit needs that state, a bond and the holders' pay are held. A verifier that drew a state which somebody
+    else has demanded only gets the time to wait for it.
+    """
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(task=args.task, segment=args.segment)
     task = tasks.require_task(ctx.state, args.task)
@@ -328,7 +339,10 @@ def answer(
     sealed: Sequence[bytes] = (),
     public: bytes = b"",
 ) -> None:
-    """Place these tensors with a committee, or else their encrypted blobs, ``sealed`` with the secret of ``public``."""
+    """Check that a solver's ``tensors`` hash to the demanded checkpoint, and ask a committee to store them.
+
+    In a private task, it stores the blobs ``sealed`` instead, which are encrypted with the secret of key ``public``.
+    """
     task, proof, _ = proofs.require_board(ctx.state, key.task)
     tasks.require_solver(task, origin)
     demand = DEMANDS.get(ctx.state, key)
@@ -350,8 +364,11 @@ def answer(
 
 
 def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
-    """Hold the committee's pay, and return its payer; None where validators hold the state unpaid. The solver pays only
-    what its price covers: once for each state, and for no more states than the requested verifiers draw."""
+    """Hold the committee's pay, and return its payer; None if validators hold the state unpaid.
+
+    The solver pays only what its price covers: once for each state, and for no more states than the requested verifiers
+    draw.
+    """
     if not demand.by_verifier:  # nobody earns from a free demand
         return demand.demander if _is_bonded(ctx.state, demand) else None
     earlier = placement_name(key, demand.attempt, demand.number - 1) if demand.number else None
@@ -391,7 +408,7 @@ def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
 
 @PALLET.on_initialize
 def process_demands(ctx: Context) -> None:
-    """Process the demands that are due: check the placement of answered ones, and fail the unanswered."""
+    """Process the demands that are due: fail unanswered ones, check the placements of answered ones, prune old ones."""
     figures = blobs.parameters(ctx.state)
     for due in DEMAND_DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -425,8 +442,11 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
 
 
 def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
-    """Check a placement again later. If it has outlasted its committees' time, as when validators are asked again,
-    extend the deadlines of all who need the state, unless the proof is doomed."""
+    """Check a placement again later.
+
+    If it has outlasted its committees' time, as when validators are asked again, extend the deadlines of all who need
+    the state. If the proof is doomed by then, fail the demand instead.
+    """
     items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
     committees = 0 if items is None else _committee_blocks(ctx.state, items)
     if items is not None and ctx.clock >= demand.deadline + committees:
@@ -440,8 +460,10 @@ def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
 
 
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
-    """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
-    it had agreed to that risk: because every release knows that duty, or by declaring a version that has it.
+    """Doom the proof of a solver that failed a demand.
+
+    It loses its stake only if the fault is shown to be its own, and it had agreed to that risk: because every release
+    knows that duty, or by declaring a runtime version that has it.
     """
     state = ctx.state
     task = tasks.require_task(ctx.state, key.task)
@@ -450,6 +472,7 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     is_failed = blobs.status(state, demand.placement) == blobs.FAILED
     is_reported = is_failed and bool(blobs.asked_validators(state, demand.placement))
     is_fault = has_agreed and (is_reported or not demand.answered)
+    # Only a verifier, or a demander that risked a bond, is rewarded. So nobody profits from free demands.
     has_bond = _is_bonded(state, demand) and not _is_for_model(task, key.segment, demand.demander)
     is_rewarded = is_fault and (demand.by_verifier or has_bond)
     _end(ctx, key, demand, trouble=0)
@@ -467,8 +490,10 @@ def _pay_for_upload(state: State, demand: Demand) -> int:
 
 
 def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
-    """Close a demand, and take ``trouble`` parts of its bond. Refund the rest, and a pot that no placement took.
-    ``fetching`` is as in `proofs.end_delivery`."""
+    """Close a demand, and take ``trouble`` parts per billion of its bond.
+
+    The rest is refunded, and so is the holders' pay if there was no answer. ``fetching`` is for `proofs.end_delivery`.
+    """
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
     proofs.end_delivery(ctx, key.task, key.segment, fetching)

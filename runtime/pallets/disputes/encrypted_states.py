@@ -31,37 +31,44 @@ from solvent.runtime.weights import CALLS
 
 
 class PlaceSealed(Record):
-    """The solver's answer to a demand in a private task.
-
-    It has the roots of the state's ``tensors``, sorted by name, and of the blobs in which they are encrypted
-    (``sealed``) with the secret of the ``public`` key. That is the solver's latest key, so removed readers cannot
-    decrypt them.
-    """
+    """Answer a demand for a state of a private task."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     tensors: tuple[Hash, ...]
+    """The roots of the state's plaintext tensors, sorted by name."""
     sealed: tuple[Hash, ...]
+    """The roots of the blobs in which they are encrypted, in the same order."""
     public: Hash
+    """The public key of the secret that encrypts them: the solver's latest, so that removed readers cannot decrypt."""
 
 
 class Part(Record):
-    """A part of an encrypted tensor as holders store it, its path to the blob's root, and the proof of its key."""
+    """One part of an encrypted tensor, with what the chain needs to decrypt it."""
 
     data: bytes
+    """The ciphertext, as holders store it."""
     path: tuple[Hash, ...]
+    """Its Merkle path to the blob's root."""
     proof: bytes
+    """The proof of this part's key (`open_part`)."""
 
 
 class RejectState(Record):
-    """Show that ``part`` of the ``item``-th tensor is not what the one above it names: both of them, or the last part
-    alone, which the tensor's root names."""
+    """Prove that a part of an encrypted state does not decrypt to what its parent's hash commits to."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     item: U32
+    """The index of the tensor, among those sorted by name."""
     part: U63
+    """The index of the wrong part."""
     parts: tuple[Part, ...]
+    """That part and its parent. The last part comes alone, since the tensor's root commits to it."""
 
 
 def _weigh_place(args: PlaceSealed) -> int:

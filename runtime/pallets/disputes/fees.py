@@ -30,8 +30,11 @@ def compute_receipt_fees(state: State) -> int:
 
 
 def bill_challenger(ctx: Context, number: int, dispute: Dispute) -> None:
-    """Take the fee that the running call was spared from the bond of dispute ``number``, and the rest on the tab of the
-    challenger's job. A bond from the job's reserve pays nothing, so that a winner has the reserve for its next duty."""
+    """Charge the challenger of dispute ``number`` the fee that the running call was spared.
+
+    It comes from the bond, and the rest goes on the tab of the challenger's job. A bond from the job's reserve pays
+    nothing, so that a winner has the reserve for its next duty.
+    """
     reason = bond_reason(number)
     held = balances.held(ctx.state, dispute.challenger, reason)
     # One unit stays, since an empty hold means that no bond was posted.

@@ -1,4 +1,4 @@
-"""The open disputes about a proof, as a linked list.
+"""The open disputes of each task, as a linked list.
 
 Joining and leaving take constant time. Only the bonds limit its length: with a fixed limit, a solver could fill it with
 sham challengers and keep honest ones out.
@@ -13,11 +13,11 @@ from solvent.runtime.pallets.disputes.storage import LINES, LINKS, Line, Link
 from solvent.runtime.state import State
 
 END = 2**63 - 1
-"""Stands for no dispute."""
+"""The number that stands for no dispute, at either end of a list."""
 
 
 def join(state: State, task: bytes, number: int) -> None:
-    """Append a dispute to its proof's list of open disputes."""
+    """Append a dispute to its task's list of open disputes."""
     line = LINES.get(state, task)
     if line is None:
         LINES.put(state, task, Line(first=number, last=number))

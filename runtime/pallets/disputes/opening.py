@@ -51,30 +51,37 @@ from solvent.runtime.weights import CALLS
 
 
 class Commit(Record):
-    """Commit to a challenge of the proof of ``task``, with `commitment_of` the segment, a salt and this account."""
+    """Commit to a challenge of a task's proof, or of a report on it."""
 
     task: Hash
+    """The task's id."""
     commitment: Hash
+    """`commitment_of` the segment, a salt and this account; for a report, `reports.challenge_of`."""
 
 
 class Reveal(Record):
-    """Open the dispute that commitment ``number`` of this account hides."""
+    """Open the dispute that a commitment of this account hides."""
 
     number: U63
+    """The commitment's number."""
     segment: U32
+    """The segment to dispute."""
     salt: Hash
+    """The random value that hid the commitment's contents."""
 
 
 class Open(Record):
     """Dispute a segment that this account's own verdict failed."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment to dispute."""
 
 
 HEARINGS: dict[int, Callable[[Context, bytes], int]] = {}
-"""Attempt of commitments that are not about a proof -> the clock height from which on they can be opened, 0 for
-now. Pallets after this one enter themselves."""
+"""`Commitment.attempt` -> the function that replaces `proofs.hearing_opens` for such commitments. The profiles pallet
+registers one for `BEFORE_ANY`."""
 
 
 def commitment_of(task: bytes, segment: int, salt: bytes, challenger: bytes) -> bytes:
@@ -83,8 +90,10 @@ def commitment_of(task: bytes, segment: int, salt: bytes, challenger: bytes) -> 
 
 
 def is_at_stake(state: State, task: bytes, who: bytes) -> bool:
-    """Return whether a call may use a block's reserved share: the proof must be at stake, and the sender must be the
-    task's submitter, work on it, or be able to afford a bond."""
+    """Return whether an account's call about a proof may use a block's reserved share.
+
+    The proof must be live. The account must be the task's submitter, work on it, or be able to afford a bond.
+    """
     board = proofs.AUDITS.get(state, task)
     if board is None or not proofs.is_live(board):
         return False
@@ -185,7 +194,7 @@ def require_commitment(ctx: Context, number: int, who: bytes, is_about_profile: 
 
 
 def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes) -> None:
-    """Refund a commitment's bond, given the hash of the revealed values. Raises `WrongRevelation`."""
+    """End commitment ``found`` and refund its bond. Raises `WrongRevelation` unless ``revealed`` is its hash."""
     if revealed != found.commitment:
         raise WrongRevelation("with that salt, this is not what was committed to")
     balances.release(ctx, found.challenger, commitment_reason(number), found.bond)
@@ -296,8 +305,10 @@ def process_commitments(ctx: Context) -> None:
 
 
 def _next_look(ctx: Context, opens: int) -> int:
-    """Return when to look at a commitment whose hearing ``opens`` then, or is open (0). A window that demands have
-    lengthened may end sooner, so no look is further away than the time to reveal."""
+    """Return the clock height at which to check a commitment whose hearing ``opens`` at that height, or is open (0).
+
+    A window that demands have lengthened may end sooner, so no check is further away than the time to reveal.
+    """
     latest = ctx.clock + parameters(ctx.state).reveal_blocks
     return min(opens or latest, latest)
 

@@ -40,11 +40,11 @@ from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 STALE_AT_ONCE = 32
-"""Deadlines that a block passes over for each one that it may act on."""
+"""How many stale deadlines a block may skip for each one that it may act on."""
 
 Owner = Callable[[Context, Dispute, Verdict], None]
 OWNERS: dict[str, Owner] = {}
-"""Kind of claim -> what its pallet does when a dispute about it has ended. Pallets after this one enter themselves."""
+"""`ClaimKind` -> the function that acts on the verdict of such a dispute. Later pallets register theirs."""
 
 
 @PALLET.on_initialize
@@ -88,7 +88,7 @@ def silence(game: Game, silent: Party) -> Verdict:
 def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> None:
     """End a dispute: move the bond, and notify the pallet that owns the claim.
 
-    That pallet slashes and rewards once all disputes about the same proof have ended. Nothing here may fail, whatever
+    That pallet slashes a losing defender once the other disputes have ended. Nothing here may fail, whatever
     the parties have done since the dispute opened, so a loser pays only what is held.
     """
     GAMES.delete(ctx.state, number)
@@ -98,7 +98,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     won = verdict.winner is Party.CHALLENGER
     reason = bond_reason(number)
     bond = balances.held(ctx.state, dispute.challenger, reason)
-    # What the bond lacks, or has paid in fees, the treasury goes without before the defender does.
+    # What the bond lacks, or has paid in fees, comes out of the treasury's part before the defender's.
     shortfall = dispute.bond - bond
     # Without the treasury's part, a cheat could gain time by disputing itself for free.
     to_treasury = 0
@@ -150,7 +150,7 @@ def has_outlived_proof(state: State, dispute: Dispute) -> bool:
 
 
 def on_proof_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
-    """Handle the end of a dispute about a claim of the solver."""
+    """Hand the verdict about a solver's checkpoint or magnitude to the proofs pallet."""
     if verdict.winner is Party.CHALLENGER:
         proofs.on_challenger_won(
             ctx,

@@ -82,8 +82,11 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
 
 
 def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
-    """Prune the replay queues of a task's solvers. If the task can be submitted again, mark its demands as of no
-    attempt, or they would count as answered then. They stay, so that their placements' names are not used again."""
+    """Prune the replay queues of a task's solvers, and detach its demands from their attempts.
+
+    If the task were submitted again, its demands would otherwise count as answered. They stay, so that the ids of their
+    placements are not used again.
+    """
     for solver in (task.solver, *task.excluded):
         if solver:  # empty if the task has none
             TASK_REPLAYS.delete(state, (name, solver))

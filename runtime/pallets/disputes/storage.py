@@ -18,21 +18,29 @@ PALLET = Pallet("disputes")
 
 
 class ClaimKind(StrEnum):
-    """The kind of claim that a dispute is about. `Dispute` explains each value."""
+    """The kind of claim that a dispute is about."""
 
     PROOF = "proof"
+    """A solver's checkpoint."""
     WITNESS = "witness"
+    """A verifier's claim of a state inside a segment, or its pass of the segment's end."""
     REPORT = "report"
+    """One claim of a verifier's report on a tolerant task."""
     MAGNITUDE = "magnitude"
+    """A solver's claim of how far a segment moved the state."""
     PROFILE = "profile"
+    """One claim of a verifier's noise profile."""
 
 
 class DisputeStatus(StrEnum):
     """The status of a dispute."""
 
     OPEN = "open"
+    """The game is being played."""
     CHALLENGER_WON = "challenger_won"
+    """The claim was refuted, or its defender timed out."""
     DEFENDER_WON = "defender_won"
+    """The claim was not refuted, or its challenger timed out."""
 
 
 # `ClaimKind` as plain strings, which is what records hold.
@@ -49,130 +57,169 @@ DEFENDER_WON = str(DisputeStatus.DEFENDER_WON)
 
 
 BEFORE_ANY = 0
-"""The attempt of what is said about a task that no solver has been given yet: about its profile."""
+"""An attempt that no proof has. It marks commitments and losses about a profile, and the demands of a pruned task."""
 
 
 class Dispute(Record):
-    """One dispute about the proof of an ``attempt``.
+    """One dispute: its claim, its parties and their clocks.
 
-    Its kind is the disputed claim. ``proof``: the solver's checkpoint. ``witness``: a verifier's claim about a state
-    inside the segment. ``report``: claim ``part`` of a verifier's report. ``magnitude``: the solver's claim of how far
-    the segment moved the state. ``profile``: claim ``part`` of a verifier's noise profile. ``moves`` were played, and
-    ``defender_blocks`` and ``challenger_blocks`` are left on the clocks.
-
-    ``waits_for`` is ``defender`` or ``challenger``, or empty at the end. That party's clock has run since clock height
-    ``since``, and runs out at ``deadline``. ``ended`` is the block in which it ended, or 0. A winning challenger's
-    reward is known once all disputes about the proof have ended (`proofs.LOSSES`).
+    A winning challenger's reward is in `proofs.LOSSES`, once the defender has been slashed.
     """
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     kind: str
+    """A `ClaimKind`."""
     segment: U32
+    """The segment that the claim is about."""
     part: U32
+    """The index of the claim in a report or profile; 1 for a verifier's pass; otherwise 0."""
     challenger: AccountId
+    """The challenger's account."""
     defender: AccountId
+    """The account whose claim is disputed."""
     bond: U63
+    """The bond that was due at the opening, in units. What is held can differ (`fees`, `opening.start`)."""
     status: str
+    """A `DisputeStatus`."""
     opened: U63
+    """The block in which it opened."""
     moves: U32
+    """The number of moves played."""
     waits_for: str
+    """The party whose turn it is, ``defender`` or ``challenger``; empty once it has ended."""
     defender_blocks: U63
+    """The blocks left on the defender's clock, before the current turn."""
     challenger_blocks: U63
+    """The blocks left on the challenger's clock, before the current turn."""
     since: U63
+    """The clock height from which the current turn counts. It is in the future while that party owes replays."""
     deadline: U63
+    """The clock height at which that party's clock runs out."""
     ended: U63
+    """The block in which it ended; 0 while it is open."""
 
 
 class Commitment(Record):
-    """A hidden challenge of the proof of an ``attempt`` (`BEFORE_ANY`: of the task's profile). ``bond`` is held until
-    it is revealed."""
+    """A challenge that is not yet revealed."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The attempt whose proof is challenged, or `BEFORE_ANY` for the task's profile."""
     challenger: AccountId
+    """The challenger's account."""
     commitment: Hash
+    """The hash that hides what is challenged."""
     bond: U63
+    """The units that are held until it is revealed."""
 
 
 class NotRevealed(Record):
-    """A commitment's deadline. It is forfeited if it ``could_be`` revealed; otherwise that is checked again."""
+    """A scheduled check of whether a commitment has expired."""
 
     number: U63
+    """The commitment's number."""
     could_be: bool
+    """Whether it could already be revealed at the last check. If so, it is now forfeited."""
 
 
 class LoggedMove(Record):
-    """One move of a finished or running dispute: who played what, how long it was, and where the game stood then."""
+    """One move of a dispute, and where the game stood after it; for the last move, before it."""
 
     mover: str
+    """``defender`` or ``challenger``."""
     kind: str
+    """The class name of the move."""
     bytes: U32
+    """The move's encoded size."""
     level: str
+    """The kind of tree that the game descends (`Level`)."""
     width: U63
+    """The number of leaves of that tree."""
     height: U63
+    """The height of the disputed node."""
     index: U63
+    """The index of that node, among those of its height."""
     block: U63
+    """The block of the move."""
 
 
 class Timeout(Record):
-    """A dispute's deadline: the mover loses if the number of moves is still the same."""
+    """The deadline of one turn of a dispute."""
 
     dispute: U63
+    """The dispute's number."""
     moves: U32
+    """The number of moves before that turn. If there are still no more, the party whose turn it is loses."""
 
 
 class Line(Record):
-    """The open disputes about a proof: the ``first`` and the ``last`` one's number."""
+    """The ends of the linked list of a task's open disputes."""
 
     first: U63
+    """The number of the oldest one."""
     last: U63
+    """The number of the newest one."""
 
 
 class Link(Record):
-    """A dispute's neighbours in the list of open disputes. `open_disputes.END` stands for none."""
+    """A dispute's neighbours in the list of its task's open disputes."""
 
     before: U63
+    """The number of the previous one, or `open_disputes.END`."""
     after: U63
+    """The number of the next one, or `open_disputes.END`."""
 
 
 class DemandKey(Record):
-    """The state that a segment of a task starts from."""
+    """The key of a state that can be demanded."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state; one past the last for the final state."""
 
 
 class Demand(Record):
-    """The ``number``-th demand for a state from the solver of an attempt.
-
-    ``by_verifier``: the demander drew the segment. ``answered``: the solver has placed the state under the name
-    ``placement``, which it must do before clock height ``deadline``; that is extended whenever the placement outlasts
-    its time. It is ``open`` until the state is available or the demand has failed.
-    """
+    """A demand that a solver publish one of its states."""
 
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     number: U32
+    """The number of earlier demands for this segment, which makes ``placement`` unique."""
     demander: AccountId
+    """The account that demanded the state."""
     by_verifier: bool
+    """Whether the demander is a verifier whose audit needs the state."""
     placement: Hash
+    """The id of the state's placement in the blobs pallet."""
     deadline: U63
+    """The clock height before which the solver must answer. It moves on whenever the placement outlasts its time."""
     answered: bool
+    """Whether the solver has posted the state's tensor roots."""
     open: bool
+    """True until the state is delivered, or the demand has failed."""
 
 
 class Sealed(Record):
-    """The roots of the ``tensors`` that holders store encrypted, and the ``public`` key of their secret."""
+    """What a demanded state of a private task must decrypt to."""
 
     tensors: tuple[Hash, ...]
+    """The roots of the plaintext tensors, sorted by name."""
     public: Hash
+    """The public key of the secret with which they are encrypted."""
 
 
 class DemandDue(Record):
-    """A demand's deadline, which applies only if it is still about that placement."""
+    """A scheduled check of a demand: of its answer, of its placement, or of whether it can be pruned."""
 
     key: DemandKey
+    """The demanded state."""
     placement: Hash
+    """The demand's placement id. If that has changed, the item is about an earlier demand, and is skipped."""
 
 
 # --- storage
@@ -180,22 +227,27 @@ class DemandDue(Record):
 NEXT = PALLET.value("next", U63, 0)
 """The number of the next dispute."""
 OLDEST = PALLET.value("oldest", U63, 0)
-"""The number of the first one that is not forgotten."""
+"""The number of the oldest dispute that is not pruned."""
 DISPUTES: Map[int, Dispute] = PALLET.map("disputes", U63, Dispute)
+"""Number -> the dispute, open or ended."""
 GAMES: Map[int, Game] = PALLET.map("games", U63, Game)
-"""Only of open disputes."""
+"""Open dispute -> the state of its game."""
 VERDICTS: Map[int, Verdict] = PALLET.map("verdicts", U63, Verdict)
+"""Ended dispute -> its verdict."""
 MOVES: Map[tuple[int, int], LoggedMove] = PALLET.map("moves", tuple[U63, U32], LoggedMove)
 """(dispute, number from 0) -> the move, for clients that draw the descent."""
 NEXT_COMMITMENT = PALLET.value("next_commitment", U63, 0)
 """The number of the next commitment."""
 COMMITMENTS: Map[int, Commitment] = PALLET.map("commitments", U63, Commitment)
+"""Number -> the commitment, until it is revealed or forfeited."""
 REVELATIONS: DeadlineQueue[NotRevealed] = DeadlineQueue(PALLET, "revelations", NotRevealed)
+"""The deadlines of commitments, which `process_commitments` handles."""
 LINES: Map[bytes, Line] = PALLET.map("lines", Hash, Line)
-"""Task -> the line of open disputes about the proof that stands, in the order of their opening (`open_disputes`)."""
+"""Task -> the ends of its list of open disputes, if it has any (`open_disputes`)."""
 LINKS: Map[int, Link] = PALLET.map("links", U63, Link)
 """Dispute -> its neighbours, while it is open."""
 TIMEOUTS: DeadlineQueue[Timeout] = DeadlineQueue(PALLET, "timeouts", Timeout)
+"""The deadlines of moves, which `process_timeouts` handles."""
 FROM_RESERVE: Map[int, bool] = PALLET.map("from_reserve", U63, bool)
 """The open disputes whose bond was taken from the challenger's worker bond, and returns there if it wins."""
 TASK_REPLAYS: Map[tuple[bytes, bytes], int] = PALLET.map("task_replays", tuple[Hash, AccountId], U63)
@@ -203,67 +255,89 @@ TASK_REPLAYS: Map[tuple[bytes, bytes], int] = PALLET.map("task_replays", tuple[H
 REPLAYS: Map[bytes, int] = PALLET.map("replays", AccountId, U63)
 """Party -> that clock height for all tasks together, up to runtime version 5. Empty in later versions."""
 DEMANDS: Map[DemandKey, Demand] = PALLET.map("demands", DemandKey, Demand)
-"""The last demand of each segment."""
+"""State -> the latest demand for it."""
 SEALED: Map[bytes, Sealed] = PALLET.map("sealed", Hash, Sealed)
-"""Placement -> what its holders have sealed, as long as the demand for it is known."""
+"""Placement of an encrypted state -> what it must decrypt to, as long as its demand is stored."""
 APPEALS: Map[bytes, bool] = PALLET.map("appeals", Hash, bool)
 """Placements of unanswered demands for a state that holders have already signed for: validators will hold these."""
 DEMANDS_SINCE = PALLET.value("demands_since", U63, 0)
 """The first block in which states could be demanded without holders; 0 under runtimes that do not allow it."""
 DEMAND_DUES: DeadlineQueue[DemandDue] = DeadlineQueue(PALLET, "demand_dues", DemandDue)
+"""The deadlines of demands, which `process_demands` handles."""
 
 # --- events
 
 
 @PALLET.event
 class CommitmentMade(Record):
-    """Somebody committed to a challenge with ``bond``, and must reveal it in the hearing."""
+    """An account committed to a challenge, and must reveal it in the hearing."""
 
     number: U63
+    """The commitment's number."""
     task: Hash
+    """The task's id."""
     challenger: AccountId
+    """The challenger's account."""
     bond: U63
+    """The units that are held until then."""
 
 
 @PALLET.event
 class CommitmentEnded(Record):
-    """A commitment was ``revealed`` (the dispute holds a bond of its own), or ``forfeited`` to the treasury."""
+    """A commitment was revealed, or has expired."""
 
     number: U63
+    """The commitment's number."""
     task: Hash
+    """The task's id."""
     challenger: AccountId
+    """The challenger's account."""
     how: str
+    """``revealed``: the bond is released, and the dispute holds its own. ``forfeited``: it goes to the treasury."""
     bond: U63
+    """The commitment's bond, in units."""
 
 
 @PALLET.event
 class StateDemanded(Record):
-    """The solver must place the state that a segment starts from by ``deadline``."""
+    """A state was demanded of a solver."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state; one past the last for the final state."""
     demander: AccountId
+    """The account that demanded the state."""
     by_verifier: bool
+    """Whether the demander is a verifier whose audit needs the state."""
     deadline: U63
+    """The clock height before which the solver must answer."""
 
 
 @PALLET.event
 class StateDelivered(Record):
-    """The state is available under the name ``placement``: everybody can replay the segment."""
+    """A committee has signed for a demanded state."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     placement: Hash
+    """The id of the state's placement in the blobs pallet."""
 
 
 @PALLET.event
 class StateRejected(Record):
-    """A ``reader`` proved that holders were given the wrong start state of a segment. The solver has lost to it."""
+    """A reader of a private task proved that the solver placed a wrong encrypted state. The solver has lost to it."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     solver: AccountId
+    """The solver's account."""
     reader: AccountId
+    """The reader's account."""
 
 
 @PALLET.event
@@ -271,60 +345,91 @@ class StateWithheld(Record):
     """The solver did not answer a demand, or did not serve the state: the proof will be void."""
 
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that starts from the state."""
     solver: AccountId
+    """The solver's account."""
     demander: AccountId
+    """The account that demanded the state."""
 
 
 @PALLET.event
 class DisputeOpened(Record):
-    """A challenger disputes a segment; the defender must move before clock height ``deadline``."""
+    """A dispute began. The defender moves first."""
 
     dispute: U63
+    """The dispute's number."""
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that the claim is about."""
     challenger: AccountId
+    """The challenger's account."""
     defender: AccountId
+    """The account whose claim is disputed."""
     bond: U63
+    """The bond that is due from the challenger, in units."""
     deadline: U63
+    """The clock height before which the defender must move."""
 
 
 @PALLET.event
 class MovePlayed(Record):
-    """Move ``number`` was legal. ``phase`` is what the game waits for now, ``turn`` from whom, until ``deadline``.
-
-    The move that ends a game has phase ``decided``, and the event of the decision follows.
-    """
+    """A legal move was played. If it ended the game, `DisputeDecided` follows."""
 
     dispute: U63
+    """The dispute's number."""
     number: U32
+    """The number of moves before this one."""
     mover: str
+    """``defender`` or ``challenger``."""
     kind: str
+    """The class name of the move."""
     bytes: U32
+    """The move's encoded size."""
     phase: str
+    """What the game waits for now (`Phase`), or ``decided``."""
     turn: str
+    """The party that moves next; empty once decided."""
     level: str
+    """The kind of tree that the game descends (`Level`)."""
     width: U63
+    """The number of leaves of that tree."""
     height: U63
+    """The height of the disputed node."""
     index: U63
+    """The index of that node, among those of its height."""
     deadline: U63
+    """The clock height before which the next move is due; 0 once decided."""
 
 
 @PALLET.event
 class DisputeDecided(Record):
-    """A dispute ended. A losing challenger paid its ``bond``: ``to_treasury`` units, and the rest to the defender."""
+    """A dispute ended, by a move or by a timeout."""
 
     dispute: U63
+    """The dispute's number."""
     task: Hash
+    """The task's id."""
     segment: U32
+    """The segment that the claim is about."""
     challenger: AccountId
+    """The challenger's account."""
     defender: AccountId
+    """The account whose claim is disputed."""
     winner: str
+    """``defender`` or ``challenger``."""
     reason: str
+    """Why the game ended (`Reason`); ``silence`` for a timeout."""
     evidence: Evidence
+    """The operation at which it ended, as far as that is known."""
     trail: tuple[Descent, ...]
+    """The trees that it descended."""
     bond: U63
+    """The units that a losing challenger forfeited; 0 if it won."""
     to_treasury: U63
+    """The treasury's part of those. The defender received the rest."""
 
 
 # --- errors
