@@ -68,19 +68,19 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
         raise StaleMove(f"move {args.number} of dispute {args.dispute}, which has {dispute.moves}")
     if mover is turn(game) and ctx.clock >= dispute.deadline:
         raise ClockEmpty(f"the {mover}'s clock was empty at clock height {dispute.deadline}")
-    checked = tasks.checked_program(ctx, game.claim.job.program)
-    after = apply_move(game, checked, args.move, mover)
+    program = tasks.checked_program(ctx, game.claim.job.program)
+    after = apply_move(game, program, args.move, mover)
     if mover is Party.CHALLENGER:
         replenish_bond(ctx, args.dispute, dispute, weigh_game(ctx.state, args))
     bill_challenger(ctx, args.dispute, dispute)
     dispute = replace(stop_clock(ctx, dispute, mover), moves=dispute.moves + 1)
     if isinstance(after, Verdict):
-        _note(ctx, args, dispute, mover, None, game.cursor)
+        _log_move(ctx, args, dispute, mover, None, game.cursor)
         resolve(ctx, args.dispute, dispute, after)
         return
     dispute = start_clock(ctx, dispute, after, game)
     put_waiting(ctx.state, args.dispute, dispute, after)
-    _note(ctx, args, dispute, mover, after, after.cursor)
+    _log_move(ctx, args, dispute, mover, after, after.cursor)
 
 
 def is_turn_of(dispute: Dispute, who: bytes) -> bool:
@@ -99,7 +99,7 @@ def party_of(dispute: Dispute, who: bytes) -> Party:
     raise NotAParty(f"{who.hex()} is neither challenger nor defender")
 
 
-def _note(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game | None, where: Cursor) -> None:
+def _log_move(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game | None, cursor: Cursor) -> None:
     """Log a move and emit its event. ``after`` is the continuing game, if there is one."""
     kind = type(args.move).__name__
     size = len(encode(args.move))
@@ -107,10 +107,10 @@ def _note(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game 
         mover=mover,
         kind=kind,
         bytes=size,
-        level=where.level,
-        width=where.width,
-        height=where.height,
-        index=where.index,
+        level=cursor.level,
+        width=cursor.width,
+        height=cursor.height,
+        index=cursor.index,
         block=ctx.number,
     )
     MOVES.put(ctx.state, (args.dispute, args.number), logged)
@@ -123,10 +123,10 @@ def _note(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game 
             bytes=size,
             phase="decided" if after is None else after.phase,
             turn="" if after is None else turn(after),
-            level=where.level,
-            width=where.width,
-            height=where.height,
-            index=where.index,
+            level=cursor.level,
+            width=cursor.width,
+            height=cursor.height,
+            index=cursor.index,
             deadline=0 if after is None else dispute.deadline,
         )
     )

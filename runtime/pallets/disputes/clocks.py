@@ -44,12 +44,12 @@ def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
     and dispute long sums, which every worker interprets slowly.
     """
     root = game.claim.job.program
-    checked = tasks.checked_program(ctx, root)
+    program = tasks.checked_program(ctx, root)
     recomputation = RECOMPUTATION.get(ctx.state, root)
     network_speed = parameters(ctx.state).gas_per_block
     task_speed = max(network_speed, speed)
-    time = gas_units(replay_time(checked, game, recomputation))
-    overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(checked, game, recomputation))
+    time = gas_units(replay_time(program, game, recomputation))
+    overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(program, game, recomputation))
     # time / task_speed + overhead / network_speed, rounded up.
     return -(-(time * network_speed + overhead * task_speed) // (task_speed * network_speed))
 
@@ -100,12 +100,12 @@ def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None 
     mover = turn(game)
     if mover is Party.DEFENDER:
         who = dispute.defender
-        left = dispute.defender_blocks
+        blocks_left = dispute.defender_blocks
     else:
         who = dispute.challenger
-        left = dispute.challenger_blocks
+        blocks_left = dispute.challenger_blocks
     since = replays_done(ctx, dispute.task, who)
-    return replace(dispute, waits_for=mover, since=since, deadline=since + left)
+    return replace(dispute, waits_for=mover, since=since, deadline=since + blocks_left)
 
 
 def replays_done(ctx: Context, task_id: bytes, who: bytes) -> int:

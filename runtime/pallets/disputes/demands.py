@@ -152,16 +152,16 @@ def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> b
 
 def _is_old_duty(receipts: int, task: Task, segment: int) -> bool:
     """Return whether a state could be demanded before `DEMANDING_RULES`, so that every release knows that duty."""
-    return receipts > 0 and (task.spec.mode == tasks.TOLERANT or not _is_final(task, segment))
+    return receipts > 0 and (task.spec.mode == tasks.TOLERANT or not _is_final_state(task, segment))
 
 
-def _is_final(task: Task, segment: int) -> bool:
+def _is_final_state(task: Task, segment: int) -> bool:
     return segment == tasks.segment_count(task.spec)
 
 
 def _is_for_model(task: Task, segment: int, demander: bytes) -> bool:
     """Return whether a demand is the submitter's, for the final state."""
-    return demander == task.submitter and _is_final(task, segment)
+    return demander == task.submitter and _is_final_state(task, segment)
 
 
 def compute_delivery_price(network: Parameters, task: Task, pot: int) -> int:
@@ -201,71 +201,71 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     task = tasks.require_task(ctx.state, args.task)
     if not allows_demands(blobs.parameters(ctx.state).receipts, DEMANDS_SINCE.get(ctx.state), task, args.segment):
         raise blobs.AvailabilityOff("this attempt began before such a state could be demanded on this network")
-    before = DEMANDS.get(ctx.state, key)
-    earlier = before if before is not None and before.attempt == task.attempt else None
-    sizes = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
-    blobs.require_size(ctx.state, sizes)
-    committees = _committee_blocks(ctx.state, sizes)
+    stored = DEMANDS.get(ctx.state, key)
+    earlier = stored if stored is not None and stored.attempt == task.attempt else None
+    items = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
+    blobs.require_size(ctx.state, items)
+    committee_blocks = _committee_blocks(ctx.state, items)
 
     # Within an attempt, a state is demanded again only as an appeal, or if its placement was lost.
     is_appeal = earlier is not None and _can_appeal(ctx.state, earlier)
     if earlier is not None and not is_appeal and (earlier.open or not _is_lost(ctx.state, earlier)):
         can_wait = earlier.open and origin != earlier.demander
-        until = earlier.deadline + committees
+        until = earlier.deadline + committee_blocks
         if can_wait and proofs.on_state_awaited(ctx, args.task, args.segment, origin, args.secret, until):
             return
         raise AlreadyDemanded(f"segment {args.segment} was demanded, by {earlier.demander.hex()}")
 
     # Set the solver's deadline, and count the demand on the board.
-    answering = PLACE_STATE.blocks(system.parameters(ctx.state))
-    transfer = blobs.transfer_time(ctx.state, sizes)
-    wait = compute_queue_wait(ctx, args.task, task.solver, transfer)
-    deadline = ctx.clock + wait + answering
-    until = deadline + committees
-    _, _, is_audit = proofs.on_state_demanded(ctx, args.task, args.segment, origin, args.secret, until)
-    number = before.number + 1 if before is not None else 0
-    if before is not None:
-        SEALED.delete(ctx.state, before.placement)
-    name = placement_name(key, task.attempt, number)
+    answer_blocks = PLACE_STATE.blocks(system.parameters(ctx.state))
+    transfer_blocks = blobs.transfer_time(ctx.state, items)
+    queue_blocks = compute_queue_wait(ctx, args.task, task.solver, transfer_blocks)
+    deadline = ctx.clock + queue_blocks + answer_blocks
+    until = deadline + committee_blocks
+    _, _, by_verifier = proofs.on_state_demanded(ctx, args.task, args.segment, origin, args.secret, until)
+    number = stored.number + 1 if stored is not None else 0
+    if stored is not None:
+        SEALED.delete(ctx.state, stored.placement)
+    placement = placement_name(key, task.attempt, number)
 
     # Charge the demander.
     _, _, board = proofs.require_board(ctx.state, args.task)
-    is_free = not is_audit and args.segment in proofs.list_audited_states(task.spec, board)
+    is_free = not by_verifier and args.segment in proofs.list_audited_states(task.spec, board)
     asks_validators = is_free or is_appeal or not blobs.is_on(ctx.state)
-    _pay_for_answer(ctx, origin, args, sizes, asks_validators)
-    if not is_audit and not is_free:
-        _hold_costs(ctx, task, args.segment, origin, name, blobs.compute_pot(ctx.state, sizes))
+    _pay_for_answer(ctx, origin, args, items, asks_validators)
+    if not by_verifier and not is_free:
+        _hold_costs(ctx, task, args.segment, origin, placement, blobs.compute_pot(ctx.state, items))
     if is_appeal:
-        APPEALS.put(ctx.state, name, True)
+        APPEALS.put(ctx.state, placement, True)
 
     # Keep the challenge window open while the demander waits.
-    blocks = BEACON_BLOCKS + transfer
-    allowance = wait + blocks + (answering + committees) * (1 if earlier is None else 2)
-    proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
+    delivery_blocks = BEACON_BLOCKS + transfer_blocks
+    allowance = queue_blocks + delivery_blocks + (answer_blocks + committee_blocks) * (1 if earlier is None else 2)
+    proofs.queue_delivery(ctx, args.task, delivery_blocks, args.segment, allowance)
     if is_appeal:  # the first delivery may have used up the pause that the allowance grants
         proofs.keep_window_open(ctx, args.task, until + task.estimate.challenge_blocks)
-    if _is_final(task, args.segment):
-        proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))
+    if _is_final_state(task, args.segment):
+        proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, items))
 
     demand = Demand(
         attempt=task.attempt,
         number=number,
         demander=origin,
-        by_verifier=is_audit,
-        placement=name,
+        by_verifier=by_verifier,
+        placement=placement,
         deadline=deadline,
         answered=False,
         open=True,
     )
     DEMANDS.put(ctx.state, key, demand)
-    DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key=key, placement=name))
+    DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key=key, placement=placement))
     ctx.deposit(
-        StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=is_audit, deadline=deadline)
+        StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=by_verifier, deadline=deadline)
     )
 
 
 def _pay_for_answer(
-    ctx: Context, who: bytes, args: DemandState, items: Sequence[blobs.Item], asks_validators: bool
+    ctx: Context, demander: bytes, args: DemandState, items: Sequence[blobs.Item], asks_validators: bool
 ) -> None:
     """Make a demander pay for the solver's answer and the validators' receipts. A verifier can put that on its tab."""
     roots = len(items) * (2 if groups.is_closed(ctx.state, args.task) else 1)
@@ -273,18 +273,18 @@ def _pay_for_answer(
     fee = transaction_payment.compute_duty_fee(ctx.state, ROOT_BYTES * roots, weight)
     if asks_validators:
         fee += compute_receipt_fees(ctx.state)
-    if spendable_at_work(ctx.state, who) < fee and can_owe(ctx.state, who, args.task, fee, DEMANDS_CREDIT):
-        owe(ctx.state, who, args.task, fee)
+    if spendable_at_work(ctx.state, demander) < fee and can_owe(ctx.state, demander, args.task, fee, DEMANDS_CREDIT):
+        owe(ctx.state, demander, args.task, fee)
     else:
-        transaction_payment.prepay(ctx, who, args.task, fee)
+        transaction_payment.prepay(ctx, demander, args.task, fee)
 
 
-def _hold_costs(ctx: Context, task: Task, segment: int, who: bytes, name: bytes, pot: int) -> None:
+def _hold_costs(ctx: Context, task: Task, segment: int, demander: bytes, placement: bytes, holders_pay: int) -> None:
     """Hold the holders' pay for a demand, and its bond or, from a submitter that demands its model, its price."""
-    price = compute_delivery_price(system.parameters(ctx.state), task, pot)
-    bond = price if _is_for_model(task, segment, who) else compute_bond(ctx.state, 0)
-    balances.hold(ctx, who, blobs.pot_reason(name), pot)
-    balances.hold(ctx, who, demand_reason(name), bond)
+    price = compute_delivery_price(system.parameters(ctx.state), task, holders_pay)
+    bond = price if _is_for_model(task, segment, demander) else compute_bond(ctx.state, 0)
+    balances.hold(ctx, demander, blobs.pot_reason(placement), holders_pay)
+    balances.hold(ctx, demander, demand_reason(placement), bond)
 
 
 def _committee_blocks(state: State, items: Sequence[blobs.Item]) -> int:
@@ -354,7 +354,7 @@ def answer(
     if public:
         items = state_items(ctx, task.spec, sealed, is_sealed=True)
         SEALED.put(ctx.state, demand.placement, Sealed(tensors=tuple(tensors), public=public))
-    payer = _fund(ctx, task, key, demand, blobs.compute_pot(ctx.state, items))
+    payer = _hold_committee_pay(ctx, task, key, demand, blobs.compute_pot(ctx.state, items))
     to_holders = payer is not None and blobs.is_on(ctx.state) and not APPEALS.contains(ctx.state, demand.placement)
     APPEALS.delete(ctx.state, demand.placement)
     blobs.open_state(ctx, demand.placement, payer or origin, items, to_holders)
@@ -363,7 +363,7 @@ def answer(
     DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, DemandDue(key=key, placement=demand.placement))
 
 
-def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
+def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand, pay: int) -> bytes | None:
     """Hold the committee's pay, and return its payer; None if validators hold the state unpaid.
 
     The solver pays only what its price covers: once for each state, and for no more states than the requested verifiers
@@ -375,12 +375,12 @@ def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) ->
     if earlier is not None and blobs.status(ctx.state, earlier):
         return blobs.charge_defaulter(ctx, earlier, demand.placement)
     placed = len(PLACED_STATES.get(ctx.state, key.task) or ())
-    if not blobs.is_on(ctx.state) or (placed + 1) * pot > reserves_of(ctx.state, task).demands:
+    if not blobs.is_on(ctx.state) or (placed + 1) * pay > reserves_of(ctx.state, task).demands:
         return None
-    if is_short(ctx.state, task.solver, pot):
-        hold_of_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pot)
+    if is_short(ctx.state, task.solver, pay):
+        hold_of_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pay)
     else:
-        balances.hold(ctx, task.solver, blobs.pot_reason(demand.placement), pot)
+        balances.hold(ctx, task.solver, blobs.pot_reason(demand.placement), pay)
     return task.solver
 
 
@@ -395,34 +395,37 @@ def state_items(
     if roots is not None and len(roots) != len(entries):
         raise WrongState(f"{len(roots)} tensors; the state has {len(entries)}")
     given = roots if roots is not None else (bytes(32),) * len(entries)
-    plain = (tensor_bytes(kind.dtype, kind.shape) for _, _, kind in entries)
-    sizes = map(sealed_tensor_bytes, plain) if is_sealed else plain
+    plain_sizes = (tensor_bytes(tensor_type.dtype, tensor_type.shape) for _, _, tensor_type in entries)
+    sizes = map(sealed_tensor_bytes, plain_sizes) if is_sealed else plain_sizes
     return tuple(blobs.Item(root=root, size=size) for root, size in zip(given, sizes, strict=True))
 
 
 def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
     entries = sorted(tasks.checked_program(ctx, spec.program).state)
-    named = ((name, kind.dtype, kind.shape, root) for (name, _, kind), root in zip(entries, roots, strict=True))
+    named = (
+        (name, tensor_type.dtype, tensor_type.shape, root)
+        for (name, _, tensor_type), root in zip(entries, roots, strict=True)
+    )
     return state_tree(named).root
 
 
 @PALLET.on_initialize
 def process_demands(ctx: Context) -> None:
     """Process the demands that are due: fail unanswered ones, check the placements of answered ones, prune old ones."""
-    figures = blobs.parameters(ctx.state)
-    for due in DEMAND_DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
+    limits = blobs.parameters(ctx.state)
+    for due in DEMAND_DUES.drain(ctx, limits.deadlines_per_block, limits.deadline_weight):
         ctx.consume(CALLS["system.stale"])
         demand = DEMANDS.get(ctx.state, due.key)
         if demand is None or demand.placement != due.placement:
             continue
-        found = blobs.status(ctx.state, demand.placement)
-        if demand.open and demand.answered and found not in (blobs.FAILED, blobs.PLACED, blobs.LOST):
-            _wait(ctx, due, demand)
+        status = blobs.status(ctx.state, demand.placement)
+        if demand.open and demand.answered and status not in (blobs.FAILED, blobs.PLACED, blobs.LOST):
+            _await_placement(ctx, due, demand)
             continue
         ctx.consume(CALLS["disputes.timeout"])
         if not demand.open:
             forget_demand(ctx, due.key, demand)
-        elif not demand.answered or found == blobs.FAILED:
+        elif not demand.answered or status == blobs.FAILED:
             _fail(ctx, due.key, demand)
         else:
             _deliver(ctx, due.key, demand)
@@ -432,30 +435,30 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """End a demand whose state was placed. A final state can be fetched and checked before the window ends."""
     task = tasks.require_task(ctx.state, key.task)
     items = blobs.ITEMS.get(ctx.state, demand.placement) or ()
-    fetching = blobs.compute_time(ctx.state, items) if _is_final(task, key.segment) else 0
+    fetching = blobs.compute_time(ctx.state, items) if _is_final_state(task, key.segment) else 0
     # What a submitter has put up for its model is a price, not a bond, so all of it is taken.
     charge_parts = PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE
-    _end(ctx, key, demand, charge_parts, fetching)
+    _close_demand(ctx, key, demand, charge_parts, fetching)
     proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
     proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
     ctx.deposit(StateDelivered(task=key.task, segment=key.segment, placement=demand.placement))
 
 
-def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
+def _await_placement(ctx: Context, due: DemandDue, demand: Demand) -> None:
     """Check a placement again later.
 
     If it has outlasted its committees' time, as when validators are asked again, extend the deadlines of all who need
     the state. If the proof is doomed by then, fail the demand instead.
     """
     items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
-    committees = 0 if items is None else _committee_blocks(ctx.state, items)
-    if items is not None and ctx.clock >= demand.deadline + committees:
+    committee_blocks = 0 if items is None else _committee_blocks(ctx.state, items)
+    if items is not None and ctx.clock >= demand.deadline + committee_blocks:
         ctx.consume(CALLS["disputes.timeout"])
         if is_doomed(ctx.state, due.key.task, tasks.require_task(ctx.state, due.key.task)):
             _fail(ctx, due.key, demand)
             return
         DEMANDS.put(ctx.state, due.key, replace(demand, deadline=ctx.clock))
-        proofs.prolong_wait(ctx, due.key.task, ctx.clock + committees)
+        proofs.prolong_wait(ctx, due.key.task, ctx.clock + committee_blocks)
     DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
 
 
@@ -475,7 +478,7 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     # Only a verifier, or a demander that risked a bond, is rewarded. So nobody profits from free demands.
     has_bond = _is_bonded(state, demand) and not _is_for_model(task, key.segment, demand.demander)
     is_rewarded = is_fault and (demand.by_verifier or has_bond)
-    _end(ctx, key, demand, trouble=0)
+    _close_demand(ctx, key, demand, trouble=0)
     ctx.deposit(StateWithheld(task=key.task, segment=key.segment, solver=task.solver, demander=demand.demander))
     if is_rewarded:
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
@@ -483,13 +486,13 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
         proofs.on_demand_failed(ctx, key.task, key.segment, demand.demander, is_fault)
 
 
-def _pay_for_upload(state: State, demand: Demand) -> int:
+def _upload_cost(state: State, demand: Demand) -> int:
     """Return a delivery's cost to its solver: one seat's pay, for the upload."""
     placement = blobs.PLACEMENTS.get(state, demand.placement)
     return placement.pay if placement else 0
 
 
-def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
+def _close_demand(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
     """Close a demand, and take ``trouble`` parts per billion of its bond.
 
     The rest is refunded, and so is the holders' pay if there was no answer. ``fetching`` is for `proofs.end_delivery`.
@@ -497,29 +500,29 @@ def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: i
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
     proofs.end_delivery(ctx, key.task, key.segment, fetching)
-    who = demand.demander
+    demander = demand.demander
     reason = demand_reason(demand.placement)
-    bond = balances.held(ctx.state, who, reason)
+    bond = balances.held(ctx.state, demander, reason)
     taken = parts_of(bond, trouble)
-    repaid = min(taken // 2, _pay_for_upload(ctx.state, demand)) if taken else 0
-    balances.move_held(ctx, who, reason, tasks.require_task(ctx.state, key.task).solver, repaid)
-    balances.move_held(ctx, who, reason, treasury.ACCOUNT, taken - repaid)
-    balances.release(ctx, who, reason, bond - taken)
+    repaid = min(taken // 2, _upload_cost(ctx.state, demand)) if taken else 0
+    balances.move_held(ctx, demander, reason, tasks.require_task(ctx.state, key.task).solver, repaid)
+    balances.move_held(ctx, demander, reason, treasury.ACCOUNT, taken - repaid)
+    balances.release(ctx, demander, reason, bond - taken)
     if not demand.answered:
         APPEALS.delete(ctx.state, demand.placement)
         reason = blobs.pot_reason(demand.placement)
-        balances.release(ctx, who, reason, balances.held(ctx.state, who, reason))
+        balances.release(ctx, demander, reason, balances.held(ctx.state, demander, reason))
 
 
 @PALLET.check
 def check_demands(state: State) -> None:
     """Check that every open demand is waited for, and that no encrypted state is stored without a demand."""
-    waiting = {(due.key, due.placement) for _, due in DEMAND_DUES.pending(state)}
+    scheduled = {(due.key, due.placement) for _, due in DEMAND_DUES.pending(state)}
     for key, demand in DEMANDS.items(state):
         if not demand.open and balances.held(state, demand.demander, demand_reason(demand.placement)):
             raise InvariantBroken(f"{demand} is over and holds a bond")
-        if demand.open and (key, demand.placement) not in waiting:
+        if demand.open and (key, demand.placement) not in scheduled:
             raise InvariantBroken(f"nobody waits for {demand}")
     demanded = {demand.placement for _, demand in DEMANDS.items(state)}
-    if any(name not in demanded for name in SEALED.keys(state)):
+    if any(placement not in demanded for placement in SEALED.keys(state)):
         raise InvariantBroken("a sealed state is kept that nobody has demanded")

@@ -87,7 +87,7 @@ def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
     """Return whether a rejection may use a block's reserved share: it must be a reader's, of a placed state."""
     demand = DEMANDS.get(state, DemandKey(task=args.task, segment=args.segment))
     readers = groups.READERS.get(state, args.task)
-    is_reader = readers is not None and any(one.account == origin for one in readers.keys)
+    is_reader = readers is not None and any(reader.account == origin for reader in readers.keys)
     return is_reader and demand is not None and demand.answered and is_at_stake(state, args.task, origin)
 
 
@@ -107,16 +107,16 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     size = _tensor_size(ctx, task.spec, args.item)
     if args.part >= sum(part_counts(size)):
         raise WrongPart(f"part {args.part}; the sealed tensor has {sum(part_counts(size))}")
-    above = find_above(size, args.part)
-    places = (args.part,) if above is None else (args.part, above)
-    if len(args.parts) != len(places):
-        raise WrongPart(f"{len(args.parts)} parts; {len(places)} show whether part {args.part} is right")
-    plain = [
-        _open(sealed.public, part_input(demand.placement, args.item, place), items[args.item], place, part)
-        for place, part in zip(places, args.parts, strict=True)
+    parent = find_above(size, args.part)
+    indices = (args.part,) if parent is None else (args.part, parent)
+    if len(args.parts) != len(indices):
+        raise WrongPart(f"{len(args.parts)} parts; {len(indices)} show whether part {args.part} is right")
+    plaintexts = [
+        _decrypt_part(sealed.public, part_input(demand.placement, args.item, index), items[args.item], index, part)
+        for index, part in zip(indices, args.parts, strict=True)
     ]
-    named = name_of(size, args.part, plain[1]) if above is not None else sealed.tensors[args.item]
-    if hash_part(size, args.part, plain[0]) == named:
+    expected_hash = name_of(size, args.part, plaintexts[1]) if parent is not None else sealed.tensors[args.item]
+    if hash_part(size, args.part, plaintexts[0]) == expected_hash:
         raise NothingWrong(f"part {args.part} of tensor {args.item} is what it has to be")
     proofs.on_state_rejected(ctx, args.task, args.segment, origin)
     ctx.deposit(StateRejected(task=args.task, segment=args.segment, solver=task.solver, reader=origin))
@@ -124,15 +124,15 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
 
 def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:
     entries = sorted(tasks.checked_program(ctx, spec.program).state)
-    _, _, kind = entries[item]
-    return tensor_bytes(kind.dtype, kind.shape)
+    _, _, tensor_type = entries[item]
+    return tensor_bytes(tensor_type.dtype, tensor_type.shape)
 
 
-def _open(public: bytes, given: bytes, item: blobs.Item, place: int, part: Part) -> bytes:
+def _decrypt_part(public: bytes, key_input: bytes, item: blobs.Item, index: int, part: Part) -> bytes:
     """Decrypt a part. Raises `WrongPart`."""
-    if not verify_path(item.root, chunk_count(item.size), place, chunk_leaf(part.data), part.path):
-        raise WrongPart(f"these bytes are not part {place} of blob {item.root.hex()}")
-    plain = open_part(public, given, part.proof, part.data)
-    if plain is None:
-        raise WrongPart(f"this proves no key of part {place}")
-    return plain
+    if not verify_path(item.root, chunk_count(item.size), index, chunk_leaf(part.data), part.path):
+        raise WrongPart(f"these bytes are not part {index} of blob {item.root.hex()}")
+    plaintext = open_part(public, key_input, part.proof, part.data)
+    if plaintext is None:
+        raise WrongPart(f"this proves no key of part {index}")
+    return plaintext

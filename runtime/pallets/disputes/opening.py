@@ -113,8 +113,8 @@ def may_open(state: State, origin: bytes, args: Open) -> bool:
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
     """Return whether a reveal is due: its bond is held. It is then operational, and that bond pays its fee."""
-    found = COMMITMENTS.get(state, args.number)
-    return found is not None and found.challenger == origin
+    commitment = COMMITMENTS.get(state, args.number)
+    return commitment is not None and commitment.challenger == origin
 
 
 def weigh_segment(state: State, name: bytes, segment: int) -> int:
@@ -133,8 +133,8 @@ def weigh_open(state: State, args: Open) -> int:
 
 def weigh_reveal(state: State, args: Reveal) -> int:
     """Return the weight of checking the revealed segment's program, in nanoseconds; 0 for an unknown commitment."""
-    found = COMMITMENTS.get(state, args.number)
-    return 0 if found is None else weigh_segment(state, found.task, args.segment)
+    commitment = COMMITMENTS.get(state, args.number)
+    return 0 if commitment is None else weigh_segment(state, commitment.task, args.segment)
 
 
 @PALLET.call(weight=CALLS["disputes.commit"], operational=may_commit)
@@ -165,16 +165,16 @@ def hold_commitment(
         ctx.state, number, Commitment(task=name, attempt=attempt, challenger=who, commitment=commitment, bond=bond)
     )
     NEXT_COMMITMENT.put(ctx.state, number + 1)
-    REVELATIONS.schedule(ctx.state, _next_look(ctx, window), NotRevealed(number=number, could_be=False))
+    REVELATIONS.schedule(ctx.state, _next_check(ctx, window), NotRevealed(number=number, could_be=False))
     ctx.deposit(CommitmentMade(number=number, task=name, challenger=who, bond=bond))
 
 
 @PALLET.call(weight=CALLS["disputes.reveal"], operational=may_reveal, load=weigh_reveal, free=may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Open the dispute that was committed to, in the hearing."""
-    found = require_commitment(ctx, args.number, origin)
-    end_commitment(ctx, args.number, found, commitment_of(found.task, args.segment, args.salt, origin))
-    begin(ctx, found.task, args.segment, origin, committed=True)
+    commitment = require_commitment(ctx, args.number, origin)
+    end_commitment(ctx, args.number, commitment, commitment_of(commitment.task, args.segment, args.salt, origin))
+    begin(ctx, commitment.task, args.segment, origin, committed=True)
 
 
 def require_commitment(ctx: Context, number: int, who: bytes, is_about_profile: bool = False) -> Commitment:
@@ -183,14 +183,14 @@ def require_commitment(ctx: Context, number: int, who: bytes, is_about_profile: 
     For a challenge of a profile, the profiles pallet checks the time. Such a commitment can outlast its profile, and
     must not open a dispute about the proof then: that would be outside any hearing.
     """
-    found = COMMITMENTS.get(ctx.state, number)
-    if found is None or found.challenger != who:
+    commitment = COMMITMENTS.get(ctx.state, number)
+    if commitment is None or commitment.challenger != who:
         raise UnknownCommitment(f"commitment {number} is not one of {who.hex()}")
-    if is_about_profile != (found.attempt == BEFORE_ANY):
+    if is_about_profile != (commitment.attempt == BEFORE_ANY):
         raise UnknownCommitment(f"commitment {number} is not about a {'profile' if is_about_profile else 'proof'}")
     if not is_about_profile:
-        proofs.require_hearing(ctx, found.task)
-    return found
+        proofs.require_hearing(ctx, commitment.task)
+    return commitment
 
 
 def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes) -> None:
@@ -198,7 +198,7 @@ def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes
     if revealed != found.commitment:
         raise WrongRevelation("with that salt, this is not what was committed to")
     balances.release(ctx, found.challenger, commitment_reason(number), found.bond)
-    _forget(ctx, number, found, "revealed")
+    _remove_commitment(ctx, number, found, "revealed")
 
 
 @PALLET.call(weight=CALLS["disputes.open"], operational=may_open, name="open", load=weigh_open)
@@ -289,22 +289,24 @@ def process_commitments(ctx: Context) -> None:
     The time starts in the first block that knows the hearing to be final. Counted from the hearing itself, it could
     expire before anybody may reveal, because stalled finality catches up in one jump.
     """
-    most = parameters(ctx.state).timeouts_per_block
-    for item in REVELATIONS.drain(ctx, STALE_AT_ONCE * most, most * CALLS["disputes.timeout"]):
+    limit = parameters(ctx.state).timeouts_per_block
+    for item in REVELATIONS.drain(ctx, STALE_AT_ONCE * limit, limit * CALLS["disputes.timeout"]):
         ctx.consume(CALLS["disputes.stale"])
-        found = COMMITMENTS.get(ctx.state, item.number)
-        if found is None:
+        commitment = COMMITMENTS.get(ctx.state, item.number)
+        if commitment is None:
             continue
         ctx.consume(CALLS["disputes.commit"])
-        opens = HEARINGS.get(found.attempt, proofs.hearing_opens)(ctx, found.task)
+        opens = HEARINGS.get(commitment.attempt, proofs.hearing_opens)(ctx, commitment.task)
         if opens or not item.could_be:
-            REVELATIONS.schedule(ctx.state, _next_look(ctx, opens), replace(item, could_be=not opens))
+            REVELATIONS.schedule(ctx.state, _next_check(ctx, opens), replace(item, could_be=not opens))
             continue
-        balances.move_held(ctx, found.challenger, commitment_reason(item.number), treasury.ACCOUNT, found.bond)
-        _forget(ctx, item.number, found, "forfeited")
+        balances.move_held(
+            ctx, commitment.challenger, commitment_reason(item.number), treasury.ACCOUNT, commitment.bond
+        )
+        _remove_commitment(ctx, item.number, commitment, "forfeited")
 
 
-def _next_look(ctx: Context, opens: int) -> int:
+def _next_check(ctx: Context, opens: int) -> int:
     """Return the clock height at which to check a commitment whose hearing ``opens`` at that height, or is open (0).
 
     A window that demands have lengthened may end sooner, so no check is further away than the time to reveal.
@@ -313,22 +315,29 @@ def _next_look(ctx: Context, opens: int) -> int:
     return min(opens or latest, latest)
 
 
-def _forget(ctx: Context, number: int, found: Commitment, how: str) -> None:
+def _remove_commitment(ctx: Context, number: int, commitment: Commitment, how: str) -> None:
     COMMITMENTS.delete(ctx.state, number)
-    ctx.deposit(CommitmentEnded(number=number, task=found.task, challenger=found.challenger, how=how, bond=found.bond))
-    if found.attempt != BEFORE_ANY:
-        proofs.on_commitment_ended(ctx, found.task)
+    ctx.deposit(
+        CommitmentEnded(
+            number=number, task=commitment.task, challenger=commitment.challenger, how=how, bond=commitment.bond
+        )
+    )
+    if commitment.attempt != BEFORE_ANY:
+        proofs.on_commitment_ended(ctx, commitment.task)
 
 
 @PALLET.check
 def check_commitments(state: State) -> None:
     """Check that every commitment holds its bond, has a deadline, and is counted by its board."""
-    waiting = {item.number for _, item in REVELATIONS.pending(state)}
+    scheduled = {item.number for _, item in REVELATIONS.pending(state)}
     counts: dict[tuple[bytes, int], int] = {}
-    for number, found in COMMITMENTS.items(state):
-        if balances.held(state, found.challenger, commitment_reason(number)) != found.bond or number not in waiting:
+    for number, commitment in COMMITMENTS.items(state):
+        if (
+            balances.held(state, commitment.challenger, commitment_reason(number)) != commitment.bond
+            or number not in scheduled
+        ):
             raise InvariantBroken(f"commitment {number} has no bond or no deadline")
-        counts[(found.task, found.attempt)] = counts.get((found.task, found.attempt), 0) + 1
-    for name, board in proofs.AUDITS.items(state):
-        if proofs.is_live(board) and board.commitments != counts.get((name, board.attempt), 0):
-            raise InvariantBroken(f"task {name.hex()} counts {board.commitments} commitments")
+        counts[(commitment.task, commitment.attempt)] = counts.get((commitment.task, commitment.attempt), 0) + 1
+    for task_id, board in proofs.AUDITS.items(state):
+        if proofs.is_live(board) and board.commitments != counts.get((task_id, board.attempt), 0):
+            raise InvariantBroken(f"task {task_id.hex()} counts {board.commitments} commitments")

@@ -53,8 +53,8 @@ def process_timeouts(ctx: Context) -> None:
 
     Every move leaves a stale deadline. Many of those are skipped in a block, so that busy games do not delay others.
     """
-    most = parameters(ctx.state).timeouts_per_block
-    for timeout in TIMEOUTS.drain(ctx, STALE_AT_ONCE * most, most * CALLS["disputes.timeout"]):
+    limit = parameters(ctx.state).timeouts_per_block
+    for timeout in TIMEOUTS.drain(ctx, STALE_AT_ONCE * limit, limit * CALLS["disputes.timeout"]):
         ctx.consume(CALLS["disputes.stale"])
         dispute = DISPUTES.get(ctx.state, timeout.dispute)
         if dispute is None or dispute.moves != timeout.moves:
@@ -63,8 +63,8 @@ def process_timeouts(ctx: Context) -> None:
         if game is None:
             continue
         ctx.consume(CALLS["disputes.timeout"])
-        silent = turn(game)
-        resolve(ctx, timeout.dispute, stop_clock(ctx, dispute, silent), silence(game, silent))
+        timed_out = turn(game)
+        resolve(ctx, timeout.dispute, stop_clock(ctx, dispute, timed_out), silence(game, timed_out))
 
 
 def silence(game: Game, silent: Party) -> Verdict:
@@ -95,26 +95,26 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     leave(ctx.state, dispute.task, number)
     forget_replays(ctx, dispute)
     VERDICTS.put(ctx.state, number, verdict)
-    won = verdict.winner is Party.CHALLENGER
+    challenger_won = verdict.winner is Party.CHALLENGER
     reason = bond_reason(number)
     bond = balances.held(ctx.state, dispute.challenger, reason)
     # What the bond lacks, or has paid in fees, comes out of the treasury's part before the defender's.
     shortfall = dispute.bond - bond
     # Without the treasury's part, a cheat could gain time by disputing itself for free.
     to_treasury = 0
-    if not won:
+    if not challenger_won:
         treasury_part = min(parameters(ctx.state).bond // 2, dispute.bond)
         to_treasury = max(treasury_part - shortfall, 0)
-    if won and FROM_RESERVE.contains(ctx.state, number):
+    if challenger_won and FROM_RESERVE.contains(ctx.state, number):
         return_to_reserve(ctx, dispute.challenger, dispute.task, reason)
-    elif won:
+    elif challenger_won:
         balances.release(ctx, dispute.challenger, reason, bond)
     else:
         balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, to_treasury)
         balances.move_held(ctx, dispute.challenger, reason, dispute.defender, bond - to_treasury)
         caps.on_earned(ctx.state, dispute.defender, bond - to_treasury)
     FROM_RESERVE.delete(ctx.state, number)
-    status = CHALLENGER_WON if won else DEFENDER_WON
+    status = CHALLENGER_WON if challenger_won else DEFENDER_WON
     DISPUTES.put(ctx.state, number, replace(dispute, status=status, waits_for="", ended=ctx.number))
     ctx.deposit(
         DisputeDecided(
@@ -127,7 +127,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
             reason=verdict.reason,
             evidence=verdict.evidence,
             trail=verdict.trail,
-            bond=0 if won else bond,
+            bond=0 if challenger_won else bond,
             to_treasury=to_treasury,
         )
     )

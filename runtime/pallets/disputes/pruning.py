@@ -37,15 +37,15 @@ def forget_disputes(ctx: Context) -> None:
     state = ctx.state
     oldest = OLDEST.get(state)
     number = oldest
-    following = min(NEXT.get(state), oldest + tasks.SWEPT)
-    while number < following:
-        found = DISPUTES.get(state, number)
-        if found is not None and (not found.ended or tasks.kept_until(found.ended) > ctx.number):
+    stop = min(NEXT.get(state), oldest + tasks.SWEPT)
+    while number < stop:
+        dispute = DISPUTES.get(state, number)
+        if dispute is not None and (not dispute.ended or tasks.kept_until(dispute.ended) > ctx.number):
             break
-        if found is not None:
-            forget_replays(ctx, found)
-            for place in range(found.moves):
-                MOVES.delete(state, (number, place))
+        if dispute is not None:
+            forget_replays(ctx, dispute)
+            for index in range(dispute.moves):
+                MOVES.delete(state, (number, index))
         DISPUTES.delete(state, number)
         VERDICTS.delete(state, number)
         ctx.consume(CALLS["disputes.timeout"])
@@ -81,7 +81,7 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
         forget_later(ctx, key, demand)
 
 
-def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
+def _prune_task(state: State, task_id: bytes, task: tasks.Task) -> None:
     """Prune the replay queues of a task's solvers, and detach its demands from their attempts.
 
     If the task were submitted again, its demands would otherwise count as answered. They stay, so that the ids of their
@@ -89,15 +89,15 @@ def _forget_task(state: State, name: bytes, task: tasks.Task) -> None:
     """
     for solver in (task.solver, *task.excluded):
         if solver:  # empty if the task has none
-            TASK_REPLAYS.delete(state, (name, solver))
+            TASK_REPLAYS.delete(state, (task_id, solver))
     for segment in range(1, count_demands_to_check(task) + 1):
-        key = DemandKey(task=name, segment=segment)
+        key = DemandKey(task=task_id, segment=segment)
         demand = DEMANDS.get(state, key)
         if demand is not None:
             DEMANDS.put(state, key, replace(demand, attempt=BEFORE_ANY))
 
 
-tasks.FORGETTERS.append(_forget_task)
+tasks.FORGETTERS.append(_prune_task)
 
 
 @PALLET.on_upgrade(2)
