@@ -93,7 +93,10 @@ def compute_fee(least: int, stake: int, taken: int) -> int:
     It at least doubles with each, and the last slot costs the verifier's ``stake``. So its accomplices cannot keep
     others out for less than it saves by not replaying.
     """
-    return max(least << taken, stake >> 2 * max(MAXIMUM_COMMITMENTS - 1 - taken, 0))
+    slots_left = max(MAXIMUM_COMMITMENTS - 1 - taken, 0)
+    doubled_fee = least << taken
+    part_of_stake = stake >> (2 * slots_left)
+    return max(doubled_fee, part_of_stake)
 
 
 @PALLET.call(weight=CALLS["jackpot.commit"])
@@ -202,10 +205,8 @@ def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
 
 def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
     """Return the accounts with a sealed bet against the witness of an audit."""
-    return [
-        one.account
-        for one in (ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY).sealed
-    ]
+    betting = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
+    return [bet.account for bet in betting.sealed]
 
 
 IS_DOUBTED.append(is_doubted)
@@ -239,19 +240,21 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
         raise NotRevealing(f"the board is {board.phase} until {board.window}")
     if not found.exposed:
         raise NotExposedYet("if the verifier lets its time pass, the commitment wins without being opened")
-    mine = [one for one in found.sealed if one.account == origin]
-    if not mine or commitment_of(args.task, args.verifier, args.witness, args.salt, origin) != mine[0].commitment:
+    bet = next((one for one in found.sealed if one.account == origin), None)
+    if bet is None or commitment_of(args.task, args.verifier, args.witness, args.salt, origin) != bet.commitment:
         raise WrongOpening("witness and salt are not what this account committed to")
+
     agrees = args.witness == found.claim
-    wins = agrees and found.forced and mine[0].block < found.exposed
-    fee = min(ctx.waived, mine[0].bond) if agrees else 0  # otherwise the bond of its dispute pays
+    # After the exposure, anybody could copy the true witness.
+    wins = agrees and found.forced and bet.block < found.exposed
+    fee = min(ctx.waived, bet.bond) if agrees else 0  # otherwise the bond of its dispute pays
     balances.move_held(ctx, origin, bond_reason(key), treasury.ACCOUNT, fee)
-    bet = replace(mine[0], bond=mine[0].bond - fee)
+    after_fee = replace(bet, bond=bet.bond - fee)
     if agrees and not wins:
-        forfeit_bet(ctx, key, bet, audit, task.spec.price_limit)
+        forfeit_bet(ctx, key, after_fee, audit, task.spec.price_limit)
     else:
-        balances.release(ctx, origin, bond_reason(key), bet.bond)
-    found = replace(found, sealed=tuple(one for one in found.sealed if one != mine[0]))
+        balances.release(ctx, origin, bond_reason(key), after_fee.bond)
+    found = replace(found, sealed=tuple(one for one in found.sealed if one != bet))
     ctx.deposit(WitnessRevealed(task=args.task, verifier=args.verifier, account=origin, agrees=agrees))
     if not agrees:
         _accuse(ctx, origin, args, task, proof, audit, found)

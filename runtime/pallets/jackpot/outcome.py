@@ -37,7 +37,7 @@ def process_rounds(ctx: Context) -> None:
         ctx.consume(CALLS["jackpot.look"])
         board = proofs.AUDITS.get(ctx.state, item.task)
         if board is None or board.attempt != item.attempt or not proofs.is_live(board):
-            _clear(ctx, item.task, item.attempt, item.place)
+            _clear(ctx, item.task, item.attempt, audits=item.place)
         elif board.phase == REVEALING and _is_decided(ctx, item.task, board):
             ctx.consume(CALLS["jackpot.deadline"] + CALLS["jackpot.deadline.audit"] * len(unproven(board)))
             _conclude(ctx, item.task, board)
@@ -60,7 +60,8 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
 
     Then open another window after a forced error, or draw replacements for missing verifiers, or settle.
     """
-    task, attempt = tasks.require_task(ctx.state, name), board.attempt
+    task = tasks.require_task(ctx.state, name)
+    attempt = board.attempt
     again = False
     for place in unproven(board):
         key = RoundKey(task=name, attempt=attempt, place=place)
@@ -91,7 +92,8 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> None:
     """Pay the bettors that found a forced error whose claim stood, as far as the pot allows."""
-    audit, winners = board.audits[key.place], found.winners
+    audit = board.audits[key.place]
+    winners = found.winners
     share = jackpot_share(audit.jackpot, len(winners)) if winners else 0
     spare = balances.free(ctx.state, treasury.POT) - balances.existential_deposit(ctx.state)
     share = min(share, spare // max(len(winners), 1))
@@ -126,7 +128,7 @@ def _refute(
             share=spoils.share,
         )
     )
-    return replace_verifier(ctx, key.task, task, board, key.place, 0, reason)
+    return replace_verifier(ctx, key.task, task, board, key.place, parts=0, reason=reason)
 
 
 @PALLET.on_upgrade(2)
@@ -173,7 +175,8 @@ def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None
     ROUNDS.put(ctx.state, key, replace(found, disputes=found.disputes - 1))
     if verdict.winner is Party.CHALLENGER:
         case = LossKey(task=dispute.task, attempt=dispute.attempt, loser=dispute.defender)
-        convict(ctx.state, case, dispute.challenger, dispute.segment, verdict.reason is Reason.SILENCE)
+        by_silence = verdict.reason is Reason.SILENCE
+        convict(ctx.state, case, dispute.challenger, dispute.segment, by_silence)
     tell_jackpot(ctx, dispute.task, board, ctx.clock)
 
 

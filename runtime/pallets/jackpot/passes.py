@@ -51,7 +51,8 @@ def contest_pass(ctx: Context, origin: AccountId, args: ContestPass) -> None:
     place = proofs.find_audit(board, args.verifier)
     if place is None or board.audits[place].status != PASSED or args.segment not in board.audits[place].segments:
         raise NotChallengeable(f"{args.verifier.hex()} has not passed segment {args.segment}")
-    if CONTESTED.contains(ctx.state, key := (args.task, args.verifier, origin)):
+    key = (args.task, args.verifier, origin)
+    if CONTESTED.contains(ctx.state, key):
         raise AlreadyCommitted(f"this account already disputes the pass of {args.verifier.hex()}")
     claim = tasks.claim_of(task.spec, proof.checkpoints, args.segment)
     number = disputes.start(ctx, args.task, disputes.WITNESS, args.segment, claim, origin, args.verifier, part=END)
