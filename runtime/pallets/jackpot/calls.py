@@ -49,32 +49,44 @@ EXPOSURE_BYTES = 3 * ROOT_BYTES
 
 
 class Commit(Record):
-    """Bet on a verifier's witness: commit (`commitment_of`) to the witness found by replaying its segments."""
+    """Bet that a replay of a verifier's segments gives another witness than it has shown."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     commitment: Hash
+    """`commitment_of` the witness that this account's replay gave."""
 
 
 class Expose(Record):
-    """A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by.
-    In a full audit, the other witness is that of the sample in the other tree, and the salt is ignored."""
+    """Answer the bets on this account's witness."""
 
     task: Hash
+    """The task's id."""
     secret: Hash
+    """The secret behind the audit's `forcing_commitment`."""
     witness: Hash
+    """The witness that it has not opened yet; in a full audit, that of the sample in the other tree."""
     salt: Hash
+    """The salt of that witness's seal; ignored in a full audit."""
     roots: tuple[Hash, ...]
+    """The state roots behind the witness that it claims to be true."""
 
 
 class Reveal(Record):
-    """Reveal a bet. ``leaf`` is the first leaf in which the witnesses differ, if they do."""
+    """Reveal a bet."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     witness: Hash
+    """The witness that was committed to."""
     salt: Hash
+    """The random value that hid the commitment's contents."""
     leaf: U32
+    """If that differs from the verifier's claim, the leaf to dispute: the first in which they differ."""
 
 
 def commitment_of(task: bytes, verifier: bytes, witness: bytes, salt: bytes, account: bytes) -> bytes:
@@ -101,8 +113,10 @@ def compute_fee(least: int, stake: int, taken: int) -> int:
 
 @PALLET.call(weight=CALLS["jackpot.commit"])
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
-    """Bet on a witness in the challenge window. It holds a dispute's bond, and costs a fee that rises with each bet.
-    The first bet also pays for the verifier's answer (`expose`)."""
+    """Bet on a witness in the challenge window.
+
+    This holds a bond, and costs a fee that rises with each bet. The first bet also pays for the verifier's `expose`.
+    """
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
     if board.phase != WINDOW or ctx.clock >= board.window or audit.proven:
@@ -155,15 +169,16 @@ def may_expose(state: State, origin: bytes, args: Expose) -> bool:
 
 @PALLET.call(weight=_exposure_weight, operational=may_expose, free=may_expose)
 def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
-    """Reveal the forcing secret and the other witness, once the window's end is final.
+    """Reveal the forcing secret and the other witness, after the challenge window.
 
-    Whistleblowers can reveal only after every verifier has done so or missed its deadline.
+    The bets on this verifier's witness can be revealed from then on.
     """
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, origin)
     key = RoundKey(task=args.task, attempt=board.attempt, place=place)
     found = ROUNDS.get(ctx.state, key) or EMPTY
     theirs = OPEN_BET.blocks(system.parameters(ctx.state))
+    # The end of the phase is kept for the bettors, so that a verifier cannot answer too late for them to reveal.
     latest = board.window - theirs
     if not _may_open(ctx, board) or ctx.clock >= latest or found.exposed or audit.proven:
         raise NotRevealing(f"the board is {board.phase}; its verifiers open before clock height {latest}")
@@ -181,6 +196,7 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     exposed = replace(found, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
     ROUNDS.put(ctx.state, key, exposed)
     ctx.deposit(WitnessExposed(task=args.task, verifier=origin, forced=forced, claim=claim))
+    # Once the last verifier has answered, only the bettors' time is left.
     if all(_is_exposed(ctx.state, args.task, board, place) for place in unproven(board)):
         board = replace(board, window=ctx.clock + theirs)
         proofs.AUDITS.put(ctx.state, args.task, board)
@@ -189,7 +205,7 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
 
 
 def unproven(board: Board) -> list[int]:
-    """Return the positions of the audits whose witnesses the board waits for."""
+    """Return the indices of the passed audits whose witnesses are not yet decided."""
     return [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
 
 
@@ -204,7 +220,7 @@ def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
 
 
 def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
-    """Return the accounts with a sealed bet against the witness of an audit."""
+    """Return the accounts with an unrevealed bet on the witness of an audit."""
     betting = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
     return [bet.account for bet in betting.sealed]
 
@@ -231,7 +247,7 @@ def weigh_reveal(state: State, args: Reveal) -> int:
 
 @PALLET.call(weight=CALLS["jackpot.reveal"], operational=may_reveal, load=weigh_reveal, free=may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
-    """Open a commitment: a forced error was found, or the verifier's claim is disputed at the leaf that differs."""
+    """Reveal a bet. It has found a forced error, or disputes the verifier's claim at one leaf, or is forfeited."""
     task, proof, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
     key = RoundKey(task=args.task, attempt=board.attempt, place=place)
@@ -277,6 +293,7 @@ def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: i
 
 
 def _accuse(ctx: Context, who: bytes, args: Reveal, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
+    """Open a dispute about one of the state roots behind a verifier's claim. Raises `UnknownLeaf`."""
     if args.leaf >= len(found.roots):
         raise UnknownLeaf(f"leaf {args.leaf} of {len(found.roots)}")
     root = found.roots[args.leaf]

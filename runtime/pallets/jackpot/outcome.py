@@ -31,7 +31,7 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def process_rounds(ctx: Context) -> None:
-    """Process the boards that the proofs pallet, a reveal or a verdict has scheduled."""
+    """Conclude the scheduled boards whose bets are decided, and refund the bets on proofs that have ended."""
     market = workers.parameters(ctx.state)
     for item in proofs.REVELATIONS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["jackpot.look"])
@@ -80,6 +80,7 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
             continue
         _pay_winners(ctx, key, found, board)
         board = put_audit(ctx, name, board, place, replace(board.audits[place], proven=True))
+    # Replacing a verifier has started a search, after which another window opens.
     if board.phase != REVEALING:
         return
     if again:
@@ -107,7 +108,7 @@ def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> Non
 def _refute(
     ctx: Context, key: RoundKey, case: LossKey, found: Round, task: tasks.Task, board: Board
 ) -> tuple[tasks.Task, Board]:
-    """Slash a verifier's whole lock, pay the challengers their share, and draw another verifier."""
+    """Slash a verifier's whole stake, reward the challengers, refund unrevealed bets, and replace the verifier."""
     audit = board.audits[key.place]
     reason = "withheld its witness" if not found.exposed else "its witness is false"
     loss = LOSSES.get(ctx.state, case)
@@ -133,7 +134,7 @@ def _refute(
 
 @PALLET.on_upgrade(2)
 def end_windows_again(state: State) -> None:
-    """Give verifiers whose bets were being revealed this runtime's deadlines, or spare them.
+    """Move boards from ``revealing`` back to the end of their window, so that this runtime's deadlines apply to them.
 
     Each such board is scheduled, or has a dispute about a witness.
     """

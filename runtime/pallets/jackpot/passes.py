@@ -20,18 +20,22 @@ from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 END = 1
-"""`Dispute.part` of such a dispute."""
+"""The `Dispute.part` that marks a dispute about a pass. One about a leaf of a witness has 0."""
 
 
 class ContestPass(Record):
     """Dispute a verifier's pass of a segment about which this account has an open dispute with the solver."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that the verifier must defend."""
 
 
 def _disputes_solver(state: State, origin: bytes, args: ContestPass) -> bool:
+    """Return whether the sender has an open dispute with the solver about this segment."""
     return proofs.DISPUTES.contains(
         state, proofs.DisputeKey(task=args.task, segment=args.segment, challenger=origin, is_demand=False)
     )
@@ -61,7 +65,7 @@ def contest_pass(ctx: Context, origin: AccountId, args: ContestPass) -> None:
 
 
 def on_pass_decided(ctx: Context, dispute: disputes.Dispute, verdict: Verdict) -> None:
-    """Note a verifier's loss. It is slashed when all disputes about the proof have ended."""
+    """End a dispute about a pass. A verifier that lost is slashed when all disputes about the proof have ended."""
     CONTESTED.delete(ctx.state, (dispute.task, dispute.defender, dispute.challenger))
     if verdict.winner is Party.CHALLENGER:
         by_silence = verdict.reason is Reason.SILENCE

@@ -10,114 +10,151 @@ from solvent.runtime.state import Map
 PALLET = Pallet("jackpot")
 
 MAXIMUM_COMMITMENTS = 16
-"""Whistleblowers that one audit's round has room for; each puts up more than the audit costs."""
+"""The most unrevealed bets on one audit. `compute_fee` makes it expensive to fill them all."""
 
 
 class RoundKey(Record):
-    """The key of an audit: its position on the board of an attempt's proof."""
+    """The key of the audit that a round of bets is about."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     place: U32
+    """The audit's index in `Board.audits`."""
 
 
 class Sealed(Record):
-    """A whistleblower's commitment to the witness that it found, made in ``block`` with ``bond``."""
+    """A bet: a whistleblower's commitment to the witness that its own replay gave."""
 
     account: AccountId
+    """The whistleblower's account."""
     commitment: Hash
+    """`commitment_of` that witness."""
     bond: U63
+    """The units that are held for the bet."""
     block: U63
+    """The block in which it was made. Only a bet before the exposure can win the jackpot."""
 
 
 class Round(Record):
-    """Everything about the witness of one audit until it has stood its window.
-
-    ``exposed`` is the block in which the verifier opened its secret, 0 before; from then on ``forced`` says whether the
-    witness it had shown was a forced error, ``claim`` is the witness that it stands by and ``roots`` what that hashes.
-    ``winners`` found a forced error. ``disputes`` counts those about the claim that are open.
-    """
+    """The bets on one audit's witness, and its verifier's answer."""
 
     exposed: U63
+    """The block in which the verifier revealed its forcing secret; 0 before."""
     forced: bool
+    """Whether the exposure showed a forced error. It is reset when ``claim`` is given a window of its own."""
     claim: bytes
+    """The witness that the verifier claims to be true; empty before the exposure."""
     roots: tuple[Hash, ...]
+    """The state roots that ``claim`` hashes, each of which can be disputed."""
     sealed: tuple[Sealed, ...]
+    """The bets that are not yet revealed."""
     winners: tuple[AccountId, ...]
+    """The accounts that found the forced error."""
     disputes: U32
+    """The number of open disputes about ``claim``."""
 
 
 EMPTY = Round(exposed=0, forced=False, claim=b"", roots=(), sealed=(), winners=(), disputes=0)
+"""The round of an audit without bets."""
 
 # --- storage
 
 ROUNDS: Map[RoundKey, Round] = PALLET.map("rounds", RoundKey, Round)
-"""Only of audits about whose witness something is open."""
+"""Audit -> its round, from the first bet until the witness is decided or the proof has ended."""
 
 # --- events
 
 
 @PALLET.event
 class WitnessCommitted(Record):
-    """A whistleblower committed to what it found in the segments of a verifier; ``fee`` of it is lost anyway."""
+    """A whistleblower bet on a verifier's witness."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     account: AccountId
+    """The whistleblower's account."""
     bond: U63
+    """The units that are held for the bet."""
     fee: U63
+    """The units that it paid besides, which are never refunded."""
 
 
 @PALLET.event
 class WitnessExposed(Record):
-    """A verifier opened its forcing secret: whether its error was ``forced``, and the witness that it stands by."""
+    """A verifier revealed its forcing secret."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     forced: bool
+    """Whether the witness that it had opened was a forced error."""
     claim: Hash
+    """The witness that it claims to be true."""
 
 
 @PALLET.event
 class WitnessRevealed(Record):
-    """A whistleblower opened its commitment: it ``agrees`` with what the verifier stands by, or a dispute begins."""
+    """A whistleblower revealed its bet."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     account: AccountId
+    """The whistleblower's account."""
     agrees: bool
+    """Whether its witness equals the verifier's claim. If not, a dispute begins."""
 
 
 @PALLET.event
 class WitnessForfeited(Record):
-    """A bet found nothing, or was not opened in time. ``bond`` is what it lost to the pot."""
+    """A bet found nothing, or was not revealed in time."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     account: AccountId
+    """The whistleblower's account."""
     bond: U63
+    """The units that it lost: to the jackpot pool or, in a private task, to the treasury."""
 
 
 @PALLET.event
 class WitnessStood(Record):
-    """The witness of an audit stood its window: each of ``winners`` that found the forced error was paid ``share``."""
+    """A verifier's claimed witness has stood its challenge window."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     winners: tuple[AccountId, ...]
+    """The accounts that found its forced error, if there was one."""
     share: U63
+    """The units of the jackpot paid to each of them."""
 
 
 @PALLET.event
 class WitnessRefuted(Record):
-    """A verifier lost ``slashed`` over its witness: each of ``challengers`` was paid ``share`` of it."""
+    """A verifier was slashed over its witness."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     reason: str
+    """Why: it did not answer the bets, or lost a dispute."""
     slashed: U63
+    """The units that it lost."""
     challengers: tuple[AccountId, ...]
+    """The winners of those disputes or, if it did not answer, the bettors."""
     share: U63
+    """The units paid to each of them."""
 
 
 # --- errors
