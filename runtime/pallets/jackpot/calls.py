@@ -99,14 +99,14 @@ def bond_reason(key: RoundKey) -> bytes:
     return b"witness:" + key.task + key.attempt.to_bytes(4, "big") + key.place.to_bytes(4, "big")
 
 
-def compute_fee(least: int, stake: int, taken: int) -> int:
+def compute_fee(base_fee: int, stake: int, taken: int) -> int:
     """Return the fee of a bet on an audit that already has ``taken`` bets.
 
     It at least doubles with each, and the last slot costs the verifier's ``stake``. So its accomplices cannot keep
     others out for less than it saves by not replaying.
     """
     slots_left = max(MAXIMUM_COMMITMENTS - 1 - taken, 0)
-    doubled_fee = least << taken
+    doubled_fee = base_fee << taken
     part_of_stake = stake >> (2 * slots_left)
     return max(doubled_fee, part_of_stake)
 
@@ -118,34 +118,34 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     This holds a bond, and costs a fee that rises with each bet. The first bet also pays for the verifier's `expose`.
     """
     task, _, board = proofs.require_board(ctx.state, args.task)
-    place, audit = _require_audit(board, args.verifier)
+    index, audit = _require_passed_audit(board, args.verifier)
     if board.phase != WINDOW or ctx.clock >= board.window or audit.proven:
         raise NotChallengeable(f"the board is {board.phase} until {board.window}, the audit {audit.status}")
     if origin in (task.submitter, task.solver) or proofs.find_audit(board, origin) is not None:
         raise RoleConflict("this account has another role on the task")
-    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
-    found = ROUNDS.get(ctx.state, key) or EMPTY
+    key = RoundKey(task=args.task, attempt=board.attempt, place=index)
+    betting = ROUNDS.get(ctx.state, key) or EMPTY
     groups.require_reader(ctx, args.task, origin)
-    if any(one.account == origin for one in found.sealed):
+    if any(earlier.account == origin for earlier in betting.sealed):
         raise AlreadyCommitted(f"{origin.hex()} committed to a witness of this audit")
-    if len(found.sealed) >= MAXIMUM_COMMITMENTS:
+    if len(betting.sealed) >= MAXIMUM_COMMITMENTS:
         raise RoundFull(f"{MAXIMUM_COMMITMENTS} have committed about this audit")
     market = workers.parameters(ctx.state)
     options = tasks.options_of(ctx.state, args.task)
     checked = proofs.checked_segments(task.spec, options, audit)
-    roots = len(witnessed_steps(task.spec, checked))
-    if options.full_audit and not roots:
+    root_count = len(witnessed_steps(task.spec, checked))
+    if options.full_audit and not root_count:
         raise NotChallengeable(f"the sampled segments {checked} have no inner steps")
     longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in checked)
     bond = max(disputes.compute_bond(ctx.state, task.price * longest), audit.gas * task.spec.price_limit)
-    fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
+    fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(betting.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
     if not ROUNDS.contains(ctx.state, key):
-        answer_fee = compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * roots, _weigh_roots(roots))
+        answer_fee = compute_duty_fee(ctx.state, EXPOSURE_BYTES + ROOT_BYTES * root_count, _weigh_roots(root_count))
         prepay(ctx, origin, args.task, answer_fee)
     balances.hold(ctx, origin, bond_reason(key), bond)
-    made = Sealed(account=origin, commitment=args.commitment, bond=bond, block=ctx.number)
-    ROUNDS.put(ctx.state, key, replace(found, sealed=(*found.sealed, made)))
+    bet = Sealed(account=origin, commitment=args.commitment, bond=bond, block=ctx.number)
+    ROUNDS.put(ctx.state, key, replace(betting, sealed=(*betting.sealed, bet)))
     ctx.deposit(WitnessCommitted(task=args.task, verifier=args.verifier, account=origin, bond=bond, fee=fee))
 
 
@@ -160,11 +160,11 @@ def _exposure_weight(args: Expose) -> int:
 def may_expose(state: State, origin: bytes, args: Expose) -> bool:
     """Return whether an exposure is free and operational: the verifier owes it, and is slashed without it."""
     board = proofs.AUDITS.get(state, args.task)
-    place = None if board is None else proofs.find_audit(board, origin)
-    if board is None or place is None or board.phase != REVEALING or board.audits[place].status != PASSED:
+    index = None if board is None else proofs.find_audit(board, origin)
+    if board is None or index is None or board.phase != REVEALING or board.audits[index].status != PASSED:
         return False
-    found = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=place)) or EMPTY
-    return not found.exposed and not board.audits[place].proven
+    betting = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=index)) or EMPTY
+    return not betting.exposed and not board.audits[index].proven
 
 
 @PALLET.call(weight=_exposure_weight, operational=may_expose, free=may_expose)
@@ -174,31 +174,31 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     The bets on this verifier's witness can be revealed from then on.
     """
     task, _, board = proofs.require_board(ctx.state, args.task)
-    place, audit = _require_audit(board, origin)
-    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
-    found = ROUNDS.get(ctx.state, key) or EMPTY
-    theirs = OPEN_BET.blocks(system.parameters(ctx.state))
+    index, audit = _require_passed_audit(board, origin)
+    key = RoundKey(task=args.task, attempt=board.attempt, place=index)
+    betting = ROUNDS.get(ctx.state, key) or EMPTY
+    bettors_blocks = OPEN_BET.blocks(system.parameters(ctx.state))
     # The end of the phase is kept for the bettors, so that a verifier cannot answer too late for them to reveal.
-    latest = board.window - theirs
-    if not _may_open(ctx, board) or ctx.clock >= latest or found.exposed or audit.proven:
-        raise NotRevealing(f"the board is {board.phase}; its verifiers open before clock height {latest}")
+    deadline = board.window - bettors_blocks
+    if not _is_revealing(ctx, board) or ctx.clock >= deadline or betting.exposed or audit.proven:
+        raise NotRevealing(f"the board is {board.phase}; its verifiers open before clock height {deadline}")
     if forcing_commitment(args.secret, origin, args.task) != audit.forcing:
         raise WrongOpening("the secret is not the one committed to on acceptance")
-    other = witness_seal(args.witness, args.salt, origin, args.task)
+    other_seal = witness_seal(args.witness, args.salt, origin, args.task)
     options = tasks.options_of(ctx.state, args.task)
-    if (other not in audit.seals and not options.full_audit) or args.witness == audit.witness:
+    if (other_seal not in audit.seals and not options.full_audit) or args.witness == audit.witness:
         raise WrongOpening("witness and salt do not open the other seal")
     forced = is_forced(args.secret, audit.decider, workers.parameters(ctx.state).forced_rarity)
     claim = args.witness if forced else audit.witness
-    wanted = len(witnessed_steps(task.spec, proofs.checked_segments(task.spec, options, audit)))
-    if len(args.roots) != wanted or witness_root(origin, args.roots) != claim:
-        raise WrongOpening(f"{len(args.roots)} roots are not the {wanted} behind the witness that stands")
-    exposed = replace(found, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
+    root_count = len(witnessed_steps(task.spec, proofs.checked_segments(task.spec, options, audit)))
+    if len(args.roots) != root_count or witness_root(origin, args.roots) != claim:
+        raise WrongOpening(f"{len(args.roots)} roots are not the {root_count} behind the witness that stands")
+    exposed = replace(betting, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
     ROUNDS.put(ctx.state, key, exposed)
     ctx.deposit(WitnessExposed(task=args.task, verifier=origin, forced=forced, claim=claim))
     # Once the last verifier has answered, only the bettors' time is left.
-    if all(_is_exposed(ctx.state, args.task, board, place) for place in unproven(board)):
-        board = replace(board, window=ctx.clock + theirs)
+    if all(_is_exposed(ctx.state, args.task, board, index) for index in unproven(board)):
+        board = replace(board, window=ctx.clock + bettors_blocks)
         proofs.AUDITS.put(ctx.state, args.task, board)
         tell_jackpot(ctx, args.task, board, board.window)
     tell_jackpot(ctx, args.task, board, ctx.clock)
@@ -206,12 +206,12 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
 
 def unproven(board: Board) -> list[int]:
     """Return the indices of the passed audits whose witnesses are not yet decided."""
-    return [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
+    return [index for index, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
 
 
-def _is_exposed(state: State, name: bytes, board: Board, place: int) -> bool:
-    found = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place))
-    return found is not None and found.exposed > 0
+def _is_exposed(state: State, task_id: bytes, board: Board, index: int) -> bool:
+    betting = ROUNDS.get(state, RoundKey(task=task_id, attempt=board.attempt, place=index))
+    return betting is not None and betting.exposed > 0
 
 
 def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
@@ -219,9 +219,9 @@ def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
     return ROUNDS.contains(state, RoundKey(task=name, attempt=board.attempt, place=place))
 
 
-def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
+def list_bettors(state: State, task_id: bytes, board: Board, index: int) -> list[bytes]:
     """Return the accounts with an unrevealed bet on the witness of an audit."""
-    betting = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
+    betting = ROUNDS.get(state, RoundKey(task=task_id, attempt=board.attempt, place=index)) or EMPTY
     return [bet.account for bet in betting.sealed]
 
 
@@ -232,11 +232,11 @@ BETTORS.append(list_bettors)
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
     """Return whether a reveal is due: its bond is held. It is then operational, and that bond pays its fee."""
     board = proofs.AUDITS.get(state, args.task)
-    place = None if board is None else proofs.find_audit(board, args.verifier)
-    if board is None or place is None:
+    index = None if board is None else proofs.find_audit(board, args.verifier)
+    if board is None or index is None:
         return False
-    found = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=place)) or EMPTY
-    return any(one.account == origin for one in found.sealed)
+    betting = ROUNDS.get(state, RoundKey(task=args.task, attempt=board.attempt, place=index)) or EMPTY
+    return any(bet.account == origin for bet in betting.sealed)
 
 
 def weigh_reveal(state: State, args: Reveal) -> int:
@@ -249,20 +249,20 @@ def weigh_reveal(state: State, args: Reveal) -> int:
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a bet. It has found a forced error, or disputes the verifier's claim at one leaf, or is forfeited."""
     task, proof, board = proofs.require_board(ctx.state, args.task)
-    place, audit = _require_audit(board, args.verifier)
-    key = RoundKey(task=args.task, attempt=board.attempt, place=place)
-    found = ROUNDS.get(ctx.state, key) or EMPTY
-    if not _may_open(ctx, board):
+    index, audit = _require_passed_audit(board, args.verifier)
+    key = RoundKey(task=args.task, attempt=board.attempt, place=index)
+    betting = ROUNDS.get(ctx.state, key) or EMPTY
+    if not _is_revealing(ctx, board):
         raise NotRevealing(f"the board is {board.phase} until {board.window}")
-    if not found.exposed:
+    if not betting.exposed:
         raise NotExposedYet("if the verifier lets its time pass, the commitment wins without being opened")
-    bet = next((one for one in found.sealed if one.account == origin), None)
+    bet = next((other for other in betting.sealed if other.account == origin), None)
     if bet is None or commitment_of(args.task, args.verifier, args.witness, args.salt, origin) != bet.commitment:
         raise WrongOpening("witness and salt are not what this account committed to")
 
-    agrees = args.witness == found.claim
+    agrees = args.witness == betting.claim
     # After the exposure, anybody could copy the true witness.
-    wins = agrees and found.forced and bet.block < found.exposed
+    wins = agrees and betting.forced and bet.block < betting.exposed
     fee = min(ctx.waived, bet.bond) if agrees else 0  # otherwise the bond of its dispute pays
     balances.move_held(ctx, origin, bond_reason(key), treasury.ACCOUNT, fee)
     after_fee = replace(bet, bond=bet.bond - fee)
@@ -270,14 +270,14 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
         forfeit_bet(ctx, key, after_fee, audit, task.spec.price_limit)
     else:
         balances.release(ctx, origin, bond_reason(key), after_fee.bond)
-    found = replace(found, sealed=tuple(one for one in found.sealed if one != bet))
+    betting = replace(betting, sealed=tuple(other for other in betting.sealed if other != bet))
     ctx.deposit(WitnessRevealed(task=args.task, verifier=args.verifier, account=origin, agrees=agrees))
     if not agrees:
-        _accuse(ctx, origin, args, task, proof, audit, found)
-        found = replace(found, disputes=found.disputes + 1)
+        _dispute_leaf(ctx, origin, args, task, proof, audit, betting)
+        betting = replace(betting, disputes=betting.disputes + 1)
     elif wins:
-        found = replace(found, winners=(*found.winners, origin))
-    ROUNDS.put(ctx.state, key, found)
+        betting = replace(betting, winners=(*betting.winners, origin))
+    ROUNDS.put(ctx.state, key, betting)
     tell_jackpot(ctx, args.task, board, ctx.clock)
 
 
@@ -292,47 +292,49 @@ def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: i
     ctx.deposit(WitnessForfeited(task=key.task, verifier=audit.verifier, account=bet.account, bond=lost))
 
 
-def _accuse(ctx: Context, who: bytes, args: Reveal, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
+def _dispute_leaf(
+    ctx: Context, bettor: bytes, args: Reveal, task: Task, proof: Proof, audit: Audit, betting: Round
+) -> None:
     """Open a dispute about one of the state roots behind a verifier's claim. Raises `UnknownLeaf`."""
-    if args.leaf >= len(found.roots):
-        raise UnknownLeaf(f"leaf {args.leaf} of {len(found.roots)}")
-    root = found.roots[args.leaf]
+    if args.leaf >= len(betting.roots):
+        raise UnknownLeaf(f"leaf {args.leaf} of {len(betting.roots)}")
+    root = betting.roots[args.leaf]
     checked = proofs.checked_segments(task.spec, tasks.options_of(ctx.state, args.task), audit)
     segment, claim = inner_claim(task.spec, proof.checkpoints, checked, args.leaf, root)
-    disputes.start(ctx, args.task, disputes.WITNESS, segment, claim, who, args.verifier)
+    disputes.start(ctx, args.task, disputes.WITNESS, segment, claim, bettor, args.verifier)
 
 
-def _require_audit(board: Board, verifier: bytes) -> tuple[int, Audit]:
-    place = proofs.find_audit(board, verifier)
-    if place is None or board.audits[place].status != PASSED:
+def _require_passed_audit(board: Board, verifier: bytes) -> tuple[int, Audit]:
+    index = proofs.find_audit(board, verifier)
+    if index is None or board.audits[index].status != PASSED:
         raise NotChallengeable(f"{verifier.hex()} has passed nothing here")
-    return place, board.audits[place]
+    return index, board.audits[index]
 
 
-def _may_open(ctx: Context, board: Board) -> bool:
+def _is_revealing(ctx: Context, board: Board) -> bool:
     return board.phase == REVEALING and ctx.clock < board.window
 
 
 @PALLET.check
 def check(state: State) -> None:
     """Check that every bet holds its bond, and that every round belongs to a live board or is about to be cleared."""
-    waiting = {(item.task, item.attempt) for _, item in proofs.REVELATIONS.pending(state)}
-    for key, found in ROUNDS.items(state):
-        for one in found.sealed:
-            if balances.held(state, one.account, bond_reason(key)) != one.bond:
+    scheduled = {(item.task, item.attempt) for _, item in proofs.REVELATIONS.pending(state)}
+    for key, betting in ROUNDS.items(state):
+        for bet in betting.sealed:
+            if balances.held(state, bet.account, bond_reason(key)) != bet.bond:
                 raise InvariantBroken(f"a commitment about {key} holds no bond")
         board = proofs.AUDITS.get(state, key.task)
         live = board is not None and board.attempt == key.attempt and proofs.is_live(board)
-        if not live and (key.task, key.attempt) not in waiting:
+        if not live and (key.task, key.attempt) not in scheduled:
             raise InvariantBroken(f"nobody will clear the round of {key}")
     now = system.CLOCK.get(state)
-    for name, board in proofs.AUDITS.items(state):
-        if board.phase != REVEALING or (name, board.attempt) in waiting:
+    for task_id, board in proofs.AUDITS.items(state):
+        if board.phase != REVEALING or (task_id, board.attempt) in scheduled:
             continue
         rounds = [
-            ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place))
-            for place in range(len(board.audits))
+            ROUNDS.get(state, RoundKey(task=task_id, attempt=board.attempt, place=index))
+            for index in range(len(board.audits))
         ]
-        if board.window <= now and not any(found and found.disputes for found in rounds):
-            raise InvariantBroken(f"nobody ends the revealing of task {name.hex()}")
-        tasks.require_task(state, name)
+        if board.window <= now and not any(betting and betting.disputes for betting in rounds):
+            raise InvariantBroken(f"nobody ends the revealing of task {task_id.hex()}")
+        tasks.require_task(state, task_id)

@@ -37,64 +37,64 @@ def process_rounds(ctx: Context) -> None:
         ctx.consume(CALLS["jackpot.look"])
         board = proofs.AUDITS.get(ctx.state, item.task)
         if board is None or board.attempt != item.attempt or not proofs.is_live(board):
-            _clear(ctx, item.task, item.attempt, audits=item.place)
+            _refund_bets(ctx, item.task, item.attempt, audits=item.place)
         elif board.phase == REVEALING and _is_decided(ctx, item.task, board):
             ctx.consume(CALLS["jackpot.deadline"] + CALLS["jackpot.deadline.audit"] * len(unproven(board)))
             _conclude(ctx, item.task, board)
 
 
-def _is_decided(ctx: Context, name: bytes, board: Board) -> bool:
+def _is_decided(ctx: Context, task_id: bytes, board: Board) -> bool:
     """Return whether everybody has revealed or missed the deadline, and no dispute is open."""
-    over = ctx.clock >= board.window
-    for place in unproven(board):
-        found = ROUNDS.get(ctx.state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
-        if found.disputes:
+    is_time_over = ctx.clock >= board.window
+    for index in unproven(board):
+        betting = ROUNDS.get(ctx.state, RoundKey(task=task_id, attempt=board.attempt, place=index)) or EMPTY
+        if betting.disputes:
             return False
-        if not over and (not found.exposed or found.sealed):
+        if not is_time_over and (not betting.exposed or betting.sealed):
             return False
     return True
 
 
-def _conclude(ctx: Context, name: bytes, board: Board) -> None:
+def _conclude(ctx: Context, task_id: bytes, board: Board) -> None:
     """Slash and replace verifiers that withheld or were refuted, and pay for the witnesses that stood.
 
     Then open another window after a forced error, or draw replacements for missing verifiers, or settle.
     """
-    task = tasks.require_task(ctx.state, name)
+    task = tasks.require_task(ctx.state, task_id)
     attempt = board.attempt
-    again = False
-    for place in unproven(board):
-        key = RoundKey(task=name, attempt=attempt, place=place)
-        found = ROUNDS.get(ctx.state, key) or EMPTY
-        case = LossKey(task=name, attempt=attempt, loser=board.audits[place].verifier)
-        if not found.exposed or LOSSES.contains(ctx.state, case):
-            task, board = _refute(ctx, key, case, found, task, board)
+    needs_window = False
+    for index in unproven(board):
+        key = RoundKey(task=task_id, attempt=attempt, place=index)
+        betting = ROUNDS.get(ctx.state, key) or EMPTY
+        loss_key = LossKey(task=task_id, attempt=attempt, loser=board.audits[index].verifier)
+        if not betting.exposed or LOSSES.contains(ctx.state, loss_key):
+            task, board = _refute(ctx, key, loss_key, betting, task, board)
             continue
-        for bet in found.sealed:
-            forfeit_bet(ctx, key, bet, board.audits[place], task.spec.price_limit)
-        found = replace(found, sealed=())
-        if found.forced:
+        for bet in betting.sealed:
+            forfeit_bet(ctx, key, bet, board.audits[index], task.spec.price_limit)
+        betting = replace(betting, sealed=())
+        if betting.forced:
             # The witness that it stands by has only now become known: it needs a window of its own.
-            ROUNDS.put(ctx.state, key, replace(found, forced=False))
-            again = True
+            ROUNDS.put(ctx.state, key, replace(betting, forced=False))
+            needs_window = True
             continue
-        _pay_winners(ctx, key, found, board)
-        board = put_audit(ctx, name, board, place, replace(board.audits[place], proven=True))
+        _pay_winners(ctx, key, betting, board)
+        board = put_audit(ctx, task_id, board, index, replace(board.audits[index], proven=True))
     # Replacing a verifier has started a search, after which another window opens.
     if board.phase != REVEALING:
         return
-    if again:
-        open_window(ctx, name, task, board)
+    if needs_window:
+        open_window(ctx, task_id, task, board)
         return
-    proof = PROOFS.get(ctx.state, name)
+    proof = PROOFS.get(ctx.state, task_id)
     assert proof is not None
-    end_window(ctx, name, task, proof, board)
+    end_window(ctx, task_id, task, proof, board)
 
 
-def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> None:
+def _pay_winners(ctx: Context, key: RoundKey, betting: Round, board: Board) -> None:
     """Pay the bettors that found a forced error whose claim stood, as far as the pot allows."""
     audit = board.audits[key.place]
-    winners = found.winners
+    winners = betting.winners
     share = jackpot_share(audit.jackpot, len(winners)) if winners else 0
     spare = balances.free(ctx.state, treasury.POT) - balances.existential_deposit(ctx.state)
     share = min(share, spare // max(len(winners), 1))
@@ -106,18 +106,18 @@ def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> Non
 
 
 def _refute(
-    ctx: Context, key: RoundKey, case: LossKey, found: Round, task: tasks.Task, board: Board
+    ctx: Context, key: RoundKey, loss_key: LossKey, betting: Round, task: tasks.Task, board: Board
 ) -> tuple[tasks.Task, Board]:
     """Slash a verifier's whole stake, reward the challengers, refund unrevealed bets, and replace the verifier."""
     audit = board.audits[key.place]
-    reason = "withheld its witness" if not found.exposed else "its witness is false"
-    loss = LOSSES.get(ctx.state, case)
-    challengers = tuple(one.account for one in found.sealed) if loss is None else loss.winners
-    for one in found.sealed:
-        balances.release(ctx, one.account, bond_reason(key), one.bond)
+    reason = "withheld its witness" if not betting.exposed else "its witness is false"
+    loss = LOSSES.get(ctx.state, loss_key)
+    challengers = tuple(bet.account for bet in betting.sealed) if loss is None else loss.winners
+    for bet in betting.sealed:
+        balances.release(ctx, bet.account, bond_reason(key), bet.bond)
     task, board, spoils = slash_verifier(ctx, task, board, key.place, challengers)
     if loss is not None:
-        LOSSES.put(ctx.state, case, replace(loss, share=spoils.share))
+        LOSSES.put(ctx.state, loss_key, replace(loss, share=spoils.share))
     ROUNDS.delete(ctx.state, key)
     ctx.deposit(
         WitnessRefuted(
@@ -139,26 +139,26 @@ def end_windows_again(state: State) -> None:
     Each such board is scheduled, or has a dispute about a witness.
     """
     now = system.CLOCK.get(state)
-    looked_at = {item.task for _, item in proofs.REVELATIONS.pending(state)}
-    for name in sorted(looked_at | set(disputes.LINES.keys(state))):
-        board = proofs.AUDITS.get(state, name)
+    scheduled = {item.task for _, item in proofs.REVELATIONS.pending(state)}
+    for task_id in sorted(scheduled | set(disputes.LINES.keys(state))):
+        board = proofs.AUDITS.get(state, task_id)
         if board is not None and board.phase == REVEALING:
-            proofs.AUDITS.put(state, name, replace(board, phase=WINDOW, window=now))
+            proofs.AUDITS.put(state, task_id, replace(board, phase=WINDOW, window=now))
             proofs.APPOINTMENTS.schedule(
-                state, now, proofs.Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW)
+                state, now, proofs.Appointment(task=task_id, attempt=board.attempt, place=0, status=WINDOW)
             )
 
 
-def _clear(ctx: Context, name: bytes, attempt: int, audits: int) -> None:
+def _refund_bets(ctx: Context, task_id: bytes, attempt: int, audits: int) -> None:
     """Refund whistleblowers' bonds for the witnesses of a proof that is void or settled."""
-    for place in range(audits):
-        key = RoundKey(task=name, attempt=attempt, place=place)
-        found = ROUNDS.get(ctx.state, key)
-        if found is None:
+    for index in range(audits):
+        key = RoundKey(task=task_id, attempt=attempt, place=index)
+        betting = ROUNDS.get(ctx.state, key)
+        if betting is None:
             continue
         ctx.consume(CALLS["jackpot.clear"])
-        for one in found.sealed:
-            balances.release(ctx, one.account, bond_reason(key), one.bond)
+        for bet in betting.sealed:
+            balances.release(ctx, bet.account, bond_reason(key), bet.bond)
         ROUNDS.delete(ctx.state, key)
 
 
@@ -168,16 +168,16 @@ def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None
         on_pass_decided(ctx, dispute, verdict)
         return
     _, _, board = proofs.require_board(ctx.state, dispute.task)
-    place = proofs.find_audit(board, dispute.defender)
-    assert place is not None
-    key = RoundKey(task=dispute.task, attempt=dispute.attempt, place=place)
-    found = ROUNDS.get(ctx.state, key)
-    assert found is not None
-    ROUNDS.put(ctx.state, key, replace(found, disputes=found.disputes - 1))
+    index = proofs.find_audit(board, dispute.defender)
+    assert index is not None
+    key = RoundKey(task=dispute.task, attempt=dispute.attempt, place=index)
+    betting = ROUNDS.get(ctx.state, key)
+    assert betting is not None
+    ROUNDS.put(ctx.state, key, replace(betting, disputes=betting.disputes - 1))
     if verdict.winner is Party.CHALLENGER:
-        case = LossKey(task=dispute.task, attempt=dispute.attempt, loser=dispute.defender)
+        loss_key = LossKey(task=dispute.task, attempt=dispute.attempt, loser=dispute.defender)
         by_silence = verdict.reason is Reason.SILENCE
-        convict(ctx.state, case, dispute.challenger, dispute.segment, by_silence)
+        convict(ctx.state, loss_key, dispute.challenger, dispute.segment, by_silence)
     tell_jackpot(ctx, dispute.task, board, ctx.clock)
 
 

@@ -52,8 +52,8 @@ def contest_pass(ctx: Context, origin: AccountId, args: ContestPass) -> None:
     is_exact = task.spec.mode == tasks.EXACT or args.segment == 0
     if not is_exact or not _disputes_solver(ctx.state, origin, args):
         raise NotChallengeable(f"dispute the solver's exact claim about segment {args.segment} first")
-    place = proofs.find_audit(board, args.verifier)
-    if place is None or board.audits[place].status != PASSED or args.segment not in board.audits[place].segments:
+    index = proofs.find_audit(board, args.verifier)
+    if index is None or board.audits[index].status != PASSED or args.segment not in board.audits[index].segments:
         raise NotChallengeable(f"{args.verifier.hex()} has not passed segment {args.segment}")
     key = (args.task, args.verifier, origin)
     if CONTESTED.contains(ctx.state, key):
