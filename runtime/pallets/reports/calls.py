@@ -85,7 +85,8 @@ def _submission_weight(args: Submit) -> int:
 
 def weigh_audit(state: State, name: bytes) -> int:
     """Return the weight, in nanoseconds, of checking a tolerant task's audit programs."""
-    task, programs = tasks.TASKS.get(state, name), tasks.AUDIT_PROGRAMS.get(state, name)
+    task = tasks.TASKS.get(state, name)
+    programs = tasks.AUDIT_PROGRAMS.get(state, name)
     if task is None or programs is None:
         return 0
     return sum(tasks.weigh_program(state, one) for one in (task.spec.program, programs.perturbed, programs.distance))
@@ -117,20 +118,32 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     )
     key = ReportKey(task=args.task, attempt=task.attempt, verifier=origin, segment=args.segment)
     if not passed:
-        report = replace(report, until=_queue_defence(ctx, _Standing(task, proof, audit, key, report)))
+        accusation = _Standing(task=task, proof=proof, audit=audit, key=key, report=report)
+        report = replace(report, until=_queue_defence(ctx, accusation))
         ACCUSATIONS.schedule(ctx.state, report.until, key)
     REPORTS.put(ctx.state, key, report)
     PAST.schedule(ctx.state, tasks.kept_until(ctx.clock), key)
     note_report(ctx, args.task, origin, args.secret, args.segment, passed)
     tensor = program.state[judgement.tensor][0] if judgement.tensor < len(program.state) else ""
-    figures = (tensor, judgement.distance, judgement.threshold)
-    ctx.deposit(SegmentReported(args.task, origin, args.segment, passed, *figures, report.until))
+    ctx.deposit(
+        SegmentReported(
+            task=args.task,
+            verifier=origin,
+            segment=args.segment,
+            passed=passed,
+            tensor=tensor,
+            distance=judgement.distance,
+            threshold=judgement.threshold,
+            until=report.until,
+        )
+    )
 
 
 def _queue_defence(ctx: Context, found: _Standing) -> int:
     """Queue the replays with which a solver checks an accusation, and return its deadline to contest it. Otherwise
     several verifiers could accuse it at once, and leave it the time to refute only one."""
-    task, task_id = found.task, found.key.task
+    task = found.task
+    task_id = found.key.task
     comparison = _list_claims(ctx.state, found)[-1]  # its time includes the replays that it compares
     owe_replay(ctx, task_id, task.solver, open_game(comparison))
     to_contest = workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
@@ -142,13 +155,15 @@ def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Su
     it takes, as was fixed when the task was submitted. Raises `BadReport`."""
     programs = tasks.AUDIT_PROGRAMS.get(ctx.state, args.task)
     assert programs is not None
-    distance, tensors = tasks.checked_program(ctx, programs.distance), len(program.state)
+    distance = tasks.checked_program(ctx, programs.distance)
+    tensors = len(program.state)
     replays = count_replays(program, distance)
     states = (args.start, args.claimed, args.replayed, *args.noisy)
     if len(args.noisy) != replays or any(len(roots) != tensors for roots in states):
         raise BadReport(f"a report needs {3 + replays} states of {tensors} tensors each")
-    if len(args.figures) != distance.state[0][2].bytes:
-        raise BadReport(f"figures has {len(args.figures)} bytes; expected {distance.state[0][2].bytes}")
+    _, _, output_type = distance.state[0]
+    if len(args.figures) != output_type.bytes:
+        raise BadReport(f"figures has {len(args.figures)} bytes; expected {output_type.bytes}")
     for roots, checkpoint in ((args.start, args.segment - 1), (args.claimed, args.segment)):
         if tasks.state_root_of(program, roots) != proof.checkpoints[checkpoint]:
             raise BadReport(f"the tensor roots do not match checkpoint {checkpoint}")
@@ -214,29 +229,31 @@ def _require_report(state: State, name: bytes, verifier: bytes, segment: int) ->
     is_current = audit is not None and segment in (*audit.reported, *audit.failed)
     if audit is None or report is None or not is_current or audit.status in (REPLACED, VOIDED):
         raise UnknownReport(f"{verifier.hex()} has no current report on segment {segment}")
-    return _Standing(task, proof, audit, key, report)
+    return _Standing(task=task, proof=proof, audit=audit, key=key, report=report)
 
 
 def _list_claims(state: State, found: _Standing) -> Sequence[Claim]:
-    task, proof, audit, key, report = found
-    programs = tasks.AUDIT_PROGRAMS.get(state, key.task)
+    programs = tasks.AUDIT_PROGRAMS.get(state, found.key.task)
     assert programs is not None
-    return claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report)
+    return claims_of(found.task.spec, programs, found.proof.checkpoints, found.audit.beacon, found.key, found.report)
 
 
 def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
     """Open the dispute about claim ``part`` of a report, with the verifier as the defender."""
-    task, _, _, key, report = found
+    task = found.task
+    key = found.key
+    report = found.report
     if not report.passed and ctx.clock >= report.until:
         raise AccusationOver(f"the time to dispute the accusation ended at {report.until}; the clock is at {ctx.clock}")
     claims = _list_claims(ctx.state, found)
     if part >= len(claims):
         raise UnknownClaim(f"claim {part} is out of range: the report has {len(claims)}")
-    where = (key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier)
     # Only lost disputes use up a solver's reserve. Without it, neither the moves nor another loss would cost anything.
     has_reserve = bool(RESERVED.get(ctx.state, (who, key.task)))
     is_duty = who == task.solver and has_reserve and not report.contested
-    number = disputes.start(ctx, *where, part=part, is_duty=is_duty)
+    number = disputes.start(
+        ctx, key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier, part=part, is_duty=is_duty
+    )
     REPORTS.put(ctx.state, key, replace(report, contested=report.contested + 1))
     on_report_contested(ctx, key.task)
     ctx.deposit(

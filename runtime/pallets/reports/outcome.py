@@ -59,7 +59,8 @@ def _uphold(ctx: Context, key: ReportKey) -> None:
     task, _, board = proofs.require_board(ctx.state, key.task)
     ctx.deposit(AccusationStood(task=key.task, verifier=key.verifier, segment=key.segment, solver=task.solver))
     earlier = board.audits[: proofs.find_audit(board, key.verifier)]
-    is_spared = sum(bool(audit.beacon) for audit in earlier) > task.spec.verifiers
+    opened_earlier = sum(bool(audit.beacon) for audit in earlier)
+    is_spared = opened_earlier > task.spec.verifiers
     doom(ctx, key.task, task, board, key.segment, key.verifier, by_silence=True, is_spared=is_spared)
 
 
