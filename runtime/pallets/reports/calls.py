@@ -42,40 +42,52 @@ Roots = tuple[Hash, ...]
 
 
 class Submit(Record):
-    """Report on a segment that the verifier drew with ``secret``.
-
-    ``start``, ``claimed``, ``replayed`` and ``noisy`` are tensor roots, sorted by name: of the start state, the
-    solver's end state, the exact replay and each perturbed replay. ``figures`` is the f32 output of the distance
-    program.
-    """
+    """Report on one segment of a tolerant task. Each state is given as its tensors' roots, sorted by name."""
 
     task: Hash
+    """The task's id."""
     secret: Hash
+    """The verifier's secret, which shows that it drew the segment."""
     segment: U32
+    """The training segment that it replayed."""
     start: Roots
+    """The solver's state before the segment."""
     claimed: Roots
+    """The solver's state after the segment."""
     replayed: Roots
+    """The state after the exact replay."""
     noisy: tuple[Roots, ...]
+    """The state after each perturbed replay."""
     figures: bytes
+    """The f32 output of the program that compares these states."""
 
 
 class Contest(Record):
-    """Dispute claim ``part`` of a report that accuses this account."""
+    """Dispute a claim of a report that accuses this account."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that the report is about."""
     part: U32
+    """The claim's index (`claims_of`)."""
 
 
 class Reveal(Record):
-    """Reveal the caller's commitment ``number``, to dispute claim ``part`` of a report."""
+    """Reveal a commitment of this account, to dispute a claim of a report."""
 
     number: U63
+    """The commitment's number."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that the report is about."""
     part: U32
+    """The claim's index (`claims_of`)."""
     salt: Hash
+    """The random value that hid the commitment's contents."""
 
 
 def _submission_weight(args: Submit) -> int:
@@ -98,8 +110,7 @@ def _weigh_named(state: State, args: Submit | Contest) -> int:
 
 @PALLET.call(weight=_submission_weight, operational=owes(OPENED), load=_weigh_named)
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
-    """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the claims for
-    disputes."""
+    """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the disputable claims."""
     task, proof, audit = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
     program = tasks.checked_program(ctx, task.spec.program)
     replays = _require_parts(ctx, program, proof, args)
@@ -140,8 +151,10 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
 
 
 def _queue_defence(ctx: Context, found: _Standing) -> int:
-    """Queue the replays with which a solver checks an accusation, and return its deadline to contest it. Otherwise
-    several verifiers could accuse it at once, and leave it the time to refute only one."""
+    """Queue the replays with which a solver checks an accusation, and return its deadline to contest it.
+
+    Without the queue, several verifiers could accuse it at once, and leave it the time to refute only one.
+    """
     task = found.task
     task_id = found.key.task
     comparison = _list_claims(ctx.state, found)[-1]  # its time includes the replays that it compares
@@ -151,8 +164,10 @@ def _queue_defence(ctx: Context, found: _Standing) -> int:
 
 
 def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Submit) -> int:
-    """Check that a report has every part and speaks of the registered checkpoints; returns how many perturbed replays
-    it takes, as was fixed when the task was submitted. Raises `BadReport`."""
+    """Raise `BadReport` unless a report is complete and about the registered checkpoints.
+
+    Returns the number of perturbed replays, which was fixed when the task was submitted.
+    """
     programs = tasks.AUDIT_PROGRAMS.get(ctx.state, args.task)
     assert programs is not None
     distance = tasks.checked_program(ctx, programs.distance)
@@ -209,13 +224,18 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
 
 
 class _Standing(NamedTuple):
-    """A report on the proof that stands, with what it is about."""
+    """A report on a live proof, with what it is about."""
 
     task: Task
+    """The tolerant task."""
     proof: Proof
+    """Its proof."""
     audit: Audit
+    """The audit of the report's verifier."""
     key: ReportKey
+    """The report's key."""
     report: Report
+    """The report."""
 
 
 def _require_report(state: State, name: bytes, verifier: bytes, segment: int) -> _Standing:

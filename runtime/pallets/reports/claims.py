@@ -40,8 +40,8 @@ def claims_of(
 
 
 def count_replays(program: CheckedProgram, distance: CheckedProgram) -> int:
-    """Return how many perturbed replays a task's reports need: fixed by the comparison that was derived at its
-    submission."""
+    """Return the number of perturbed replays in a task's reports, which its comparison program fixes."""
+    # The comparison also reads three other states: the start, the solver's end, and the exact replay's end.
     return len(distance.start_state) // len(program.state) - 3
 
 

@@ -1,5 +1,4 @@
-"""Outcomes of reports: an accusation stands and refutes the proof, or a claim is refuted and the verifier is
-slashed."""
+"""Outcomes of reports: an accusation stands and dooms the proof, or a claim is refuted and its verifier loses."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ def live_board(state: State, key: ReportKey) -> Board | None:
 
 
 def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
-    """Return whether an accusation stands: its time is over, and its verifier has no lost or open dispute."""
+    """Return whether an accusation's time is over, no dispute about it is open, and its verifier has lost none."""
     board = live_board(ctx.state, key)
     place = proofs.find_audit(board, key.verifier) if board else None
     if board is None or place is None or board.audits[place].status != ACCUSING:
@@ -54,10 +53,11 @@ def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
 
 
 def _uphold(ctx: Context, key: ReportKey) -> None:
-    """Doom the proof. Honest segments fail now and then, and a submitter whose verifiers leave could have audits drawn
-    until one does. So the solver's stake answers only to the audits that it accepted, and to one more."""
+    """Doom the proof that an accusation stands against."""
     task, _, board = proofs.require_board(ctx.state, key.task)
     ctx.deposit(AccusationStood(task=key.task, verifier=key.verifier, segment=key.segment, solver=task.solver))
+    # Honest segments fail now and then, and a submitter whose verifiers leave could have audits drawn until one does.
+    # So the solver's stake answers only to as many audits as the task asked for, and to one more.
     earlier = board.audits[: proofs.find_audit(board, key.verifier)]
     opened_earlier = sum(bool(audit.beacon) for audit in earlier)
     is_spared = opened_earlier > task.spec.verifiers
@@ -84,8 +84,7 @@ disputes.OWNERS[disputes.REPORT] = on_report_decided
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: boards count the open disputes about their reports, and every accusation is disputed or
-    will end."""
+    """Check that boards count the open disputes about reports and passes, and that every accusation will be decided."""
     waiting = {key for _, key in ACCUSATIONS.pending(state)}
     passes = [name for name, _, _ in CONTESTED.keys(state)]
     contested: dict[tuple[bytes, int], int] = {}

@@ -16,7 +16,7 @@ OLD: Sweep[ReportKey, Report] = Sweep(PALLET, REPORTS)
 
 @PALLET.on_initialize
 def forget_reports(ctx: Context) -> None:
-    """Remove the reports whose time is over."""
+    """Prune the expired reports. One whose proof is still live is kept for another period."""
     market = workers.parameters(ctx.state)
     for key, _ in OLD.take(ctx.state, tasks.SWEPT):
         ctx.consume(CALLS["disputes.stale"])

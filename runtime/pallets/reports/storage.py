@@ -13,37 +13,43 @@ PALLET = Pallet("reports")
 
 
 class ReportKey(Record):
-    """Storage key of a report: task, attempt, verifier and segment."""
+    """The key of a report."""
 
     task: Hash
+    """The task's id."""
     attempt: U32
+    """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The training segment that it is about."""
 
 
 class Report(Record):
-    """A report as far as disputes need it, and its ``judgement``.
-
-    ``replayed`` and ``noisy`` are the roots of the ends of the exact replay and of the perturbed ones, ``compared`` is
-    that of all states which the comparison read, and ``figures`` that of its result.
-
-    One that did not pass its segment is an accusation: it stands unless a claim of it is disputed before finalized
-    height ``until`` and refuted. ``until`` is 0 for one that passed. ``contested`` counts the open disputes.
-    """
+    """A verifier's claims about one segment of a tolerant task, and the chain's judgement."""
 
     passed: bool
+    """Whether the segment passed. If not, the report is an accusation."""
     judgement: Judgement
+    """What the chain concluded from the comparison's output."""
     replayed: Hash
+    """The state root at the end of the exact replay."""
     noisy: tuple[Hash, ...]
+    """The state root at the end of each perturbed replay."""
     compared: Hash
+    """The root of all states that the comparison read."""
     figures: Hash
+    """The root of the comparison's output."""
     until: U63
+    """The clock height before which an accusation must be disputed; 0 if the segment passed."""
     contested: U32
+    """The number of open disputes about its claims."""
 
 
 # --- storage
 
 REPORTS: Map[ReportKey, Report] = PALLET.map("reports", ReportKey, Report)
+"""Every report, until it is pruned."""
 ACCUSATIONS: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "accusations", ReportKey)
 """Reports that did not pass, by the height at which they stand unless they are contested."""
 PAST: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "past", ReportKey)
@@ -54,44 +60,56 @@ PAST: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "past", ReportKey)
 
 @PALLET.event
 class SegmentReported(Record):
-    """A verifier replayed a segment exactly and with noise, and the solver's checkpoint ``passed`` or failed.
-
-    ``distance`` and ``threshold`` are relative errors, in parts per 10^9 of the segment's update, for the worst
-    ``tensor``; an empty name means the whole state. A failed report is an accusation, which must be disputed before
-    clock height ``until``.
-    """
+    """A verifier replayed a segment exactly and with noise, and compared the results with the solver's checkpoint."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that it replayed."""
     passed: bool
+    """Whether the checkpoint passed. If not, the report is an accusation."""
     tensor: str
+    """The name of the worst tensor; empty for the whole state."""
     distance: U63
+    """Its relative error, in parts per billion of the segment's update."""
     threshold: U63
+    """The largest relative error that it may have, in the same unit."""
     until: U63
+    """The clock height before which an accusation must be disputed; 0 if the checkpoint passed."""
 
 
 @PALLET.event
 class ReportContested(Record):
-    """Claim ``part`` of a report is disputed: 0 is the exact replay, then come the noisy replays and the comparison."""
+    """A claim of a verifier's report is disputed."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that the report is about."""
     part: U32
+    """The claim's index: 0 is the exact replay, then come the perturbed replays and the comparison."""
     challenger: AccountId
+    """The challenger's account."""
     dispute: U63
+    """The dispute's number."""
 
 
 @PALLET.event
 class AccusationStood(Record):
-    """An accusation was not refuted in time. The solver loses to the verifier, as after a missed deadline in
-    a dispute."""
+    """An accusation was not refuted in time, so the solver's proof will be voided."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     segment: U32
+    """The segment that the report failed."""
     solver: AccountId
+    """The solver's account."""
 
 
 # --- errors
