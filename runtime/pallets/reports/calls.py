@@ -101,7 +101,7 @@ def weigh_audit(state: State, name: bytes) -> int:
     programs = tasks.AUDIT_PROGRAMS.get(state, name)
     if task is None or programs is None:
         return 0
-    return sum(tasks.weigh_program(state, one) for one in (task.spec.program, programs.perturbed, programs.distance))
+    return sum(tasks.weigh_program(state, root) for root in (task.spec.program, programs.perturbed, programs.distance))
 
 
 def _weigh_named(state: State, args: Submit | Contest) -> int:
@@ -113,7 +113,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the disputable claims."""
     task, proof, audit = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
     program = tasks.checked_program(ctx, task.spec.program)
-    replays = _require_parts(ctx, program, proof, args)
+    replays = _validate_report(ctx, program, proof, args)
     judgement = judge_figures(args.figures, len(program.state), replays, task.spec.tau_max)
     # A state that has diverged has no distances; a solver that left the very same one is right all the same.
     passed = judgement.passed or args.claimed == args.replayed
@@ -129,7 +129,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     )
     key = ReportKey(task=args.task, attempt=task.attempt, verifier=origin, segment=args.segment)
     if not passed:
-        accusation = _Standing(task=task, proof=proof, audit=audit, key=key, report=report)
+        accusation = _LiveReport(task=task, proof=proof, audit=audit, key=key, report=report)
         report = replace(report, until=_queue_defence(ctx, accusation))
         ACCUSATIONS.schedule(ctx.state, report.until, key)
     REPORTS.put(ctx.state, key, report)
@@ -150,20 +150,20 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     )
 
 
-def _queue_defence(ctx: Context, found: _Standing) -> int:
+def _queue_defence(ctx: Context, accusation: _LiveReport) -> int:
     """Queue the replays with which a solver checks an accusation, and return its deadline to contest it.
 
     Without the queue, several verifiers could accuse it at once, and leave it the time to refute only one.
     """
-    task = found.task
-    task_id = found.key.task
-    comparison = _list_claims(ctx.state, found)[-1]  # its time includes the replays that it compares
+    task = accusation.task
+    task_id = accusation.key.task
+    comparison = _list_claims(ctx.state, accusation)[-1]  # its time includes the replays that it compares
     owe_replay(ctx, task_id, task.solver, open_game(comparison))
     to_contest = workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
     return replays_done(ctx, task_id, task.solver) + to_contest
 
 
-def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Submit) -> int:
+def _validate_report(ctx: Context, program: CheckedProgram, proof: Proof, args: Submit) -> int:
     """Raise `BadReport` unless a report is complete and about the registered checkpoints.
 
     Returns the number of perturbed replays, which was fixed when the task was submitted.
@@ -199,17 +199,17 @@ def may_contest(state: State, origin: bytes, args: Contest) -> bool:
 @PALLET.call(weight=CALLS["reports.contest"], operational=may_contest, load=_weigh_named)
 def contest(ctx: Context, origin: AccountId, args: Contest) -> None:
     """Dispute a claim of a report that accuses the caller, who must be the task's solver."""
-    found = _require_report(ctx.state, args.task, args.verifier, args.segment)
-    tasks.require_solver(found.task, origin)
-    if found.report.passed:
+    live = _require_report(ctx.state, args.task, args.verifier, args.segment)
+    tasks.require_solver(live.task, origin)
+    if live.report.passed:
         raise NotAccused(f"the report passed segment {args.segment}")
-    _begin(ctx, origin, found, args.part)
+    _open_dispute(ctx, origin, live, args.part)
 
 
 def weigh_hidden(state: State, args: Any) -> int:
     """Return `weigh_audit` for a call that reveals commitment ``number``, which identifies its task."""
-    found = disputes.COMMITMENTS.get(state, args.number)
-    return 0 if found is None else weigh_audit(state, found.task)
+    commitment = disputes.COMMITMENTS.get(state, args.number)
+    return 0 if commitment is None else weigh_audit(state, commitment.task)
 
 
 @PALLET.call(
@@ -217,13 +217,13 @@ def weigh_hidden(state: State, args: Any) -> int:
 )
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a report during the hearing, and open the dispute."""
-    found = disputes.require_commitment(ctx, args.number, origin)
-    hidden = challenge_of(found.task, args.verifier, args.segment, args.part, args.salt, origin)
-    disputes.end_commitment(ctx, args.number, found, hidden)
-    _begin(ctx, origin, _require_report(ctx.state, found.task, args.verifier, args.segment), args.part)
+    commitment = disputes.require_commitment(ctx, args.number, origin)
+    revealed = challenge_of(commitment.task, args.verifier, args.segment, args.part, args.salt, origin)
+    disputes.end_commitment(ctx, args.number, commitment, revealed)
+    _open_dispute(ctx, origin, _require_report(ctx.state, commitment.task, args.verifier, args.segment), args.part)
 
 
-class _Standing(NamedTuple):
+class _LiveReport(NamedTuple):
     """A report on a live proof, with what it is about."""
 
     task: Task
@@ -238,46 +238,46 @@ class _Standing(NamedTuple):
     """The report."""
 
 
-def _require_report(state: State, name: bytes, verifier: bytes, segment: int) -> _Standing:
+def _require_report(state: State, task_id: bytes, verifier: bytes, segment: int) -> _LiveReport:
     """Return a verifier's report on a segment. Raises `NoProof` or `UnknownReport`."""
-    task, proof, board = proofs.require_board(state, name)
-    place = proofs.find_audit(board, verifier)
-    key = ReportKey(task=name, attempt=board.attempt, verifier=verifier, segment=segment)
+    task, proof, board = proofs.require_board(state, task_id)
+    index = proofs.find_audit(board, verifier)
+    key = ReportKey(task=task_id, attempt=board.attempt, verifier=verifier, segment=segment)
     report = REPORTS.get(state, key)
-    audit = None if place is None else board.audits[place]
+    audit = None if index is None else board.audits[index]
     # A report can outlast its task, which may then be submitted again.
     is_current = audit is not None and segment in (*audit.reported, *audit.failed)
     if audit is None or report is None or not is_current or audit.status in (REPLACED, VOIDED):
         raise UnknownReport(f"{verifier.hex()} has no current report on segment {segment}")
-    return _Standing(task=task, proof=proof, audit=audit, key=key, report=report)
+    return _LiveReport(task=task, proof=proof, audit=audit, key=key, report=report)
 
 
-def _list_claims(state: State, found: _Standing) -> Sequence[Claim]:
-    programs = tasks.AUDIT_PROGRAMS.get(state, found.key.task)
+def _list_claims(state: State, live: _LiveReport) -> Sequence[Claim]:
+    programs = tasks.AUDIT_PROGRAMS.get(state, live.key.task)
     assert programs is not None
-    return claims_of(found.task.spec, programs, found.proof.checkpoints, found.audit.beacon, found.key, found.report)
+    return claims_of(live.task.spec, programs, live.proof.checkpoints, live.audit.beacon, live.key, live.report)
 
 
-def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
+def _open_dispute(ctx: Context, challenger: bytes, live: _LiveReport, part: int) -> None:
     """Open the dispute about claim ``part`` of a report, with the verifier as the defender."""
-    task = found.task
-    key = found.key
-    report = found.report
+    task = live.task
+    key = live.key
+    report = live.report
     if not report.passed and ctx.clock >= report.until:
         raise AccusationOver(f"the time to dispute the accusation ended at {report.until}; the clock is at {ctx.clock}")
-    claims = _list_claims(ctx.state, found)
+    claims = _list_claims(ctx.state, live)
     if part >= len(claims):
         raise UnknownClaim(f"claim {part} is out of range: the report has {len(claims)}")
     # Only lost disputes use up a solver's reserve. Without it, neither the moves nor another loss would cost anything.
-    has_reserve = bool(RESERVED.get(ctx.state, (who, key.task)))
-    is_duty = who == task.solver and has_reserve and not report.contested
+    has_reserve = bool(RESERVED.get(ctx.state, (challenger, key.task)))
+    is_duty = challenger == task.solver and has_reserve and not report.contested
     number = disputes.start(
-        ctx, key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier, part=part, is_duty=is_duty
+        ctx, key.task, disputes.REPORT, key.segment, claims[part], challenger, key.verifier, part=part, is_duty=is_duty
     )
     REPORTS.put(ctx.state, key, replace(report, contested=report.contested + 1))
     on_report_contested(ctx, key.task)
     ctx.deposit(
         ReportContested(
-            task=key.task, verifier=key.verifier, segment=key.segment, part=part, challenger=who, dispute=number
+            task=key.task, verifier=key.verifier, segment=key.segment, part=part, challenger=challenger, dispute=number
         )
     )

@@ -47,5 +47,5 @@ def count_replays(program: CheckedProgram, distance: CheckedProgram) -> int:
 
 def challenge_of(task: bytes, verifier: bytes, segment: int, part: int, salt: bytes, challenger: bytes) -> bytes:
     """Return the commitment (`disputes.Commit`) of a challenge of claim ``part`` of a report."""
-    where = verifier + segment.to_bytes(4, "big") + part.to_bytes(4, "big")
-    return hash_tagged(b"solvent:commit", challenger + task + where + salt)
+    claim_id = verifier + segment.to_bytes(4, "big") + part.to_bytes(4, "big")
+    return hash_tagged(b"solvent:commit", challenger + task + claim_id + salt)

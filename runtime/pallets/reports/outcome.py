@@ -31,7 +31,7 @@ def process_accusations(ctx: Context) -> None:
     for key in ACCUSATIONS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["reports.deadline"])
         report = REPORTS.get(ctx.state, key)
-        if report is not None and _stands(ctx, key, report):
+        if report is not None and _accusation_stands(ctx, key, report):
             _uphold(ctx, key)
 
 
@@ -41,11 +41,11 @@ def live_board(state: State, key: ReportKey) -> Board | None:
     return board if board is not None and board.attempt == key.attempt and proofs.is_live(board) else None
 
 
-def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
+def _accusation_stands(ctx: Context, key: ReportKey, report: Report) -> bool:
     """Return whether an accusation's time is over, no dispute about it is open, and its verifier has lost none."""
     board = live_board(ctx.state, key)
-    place = proofs.find_audit(board, key.verifier) if board else None
-    if board is None or place is None or board.audits[place].status != ACCUSING:
+    index = proofs.find_audit(board, key.verifier) if board else None
+    if board is None or index is None or board.audits[index].status != ACCUSING:
         return False
     if LOSSES.contains(ctx.state, LossKey(task=key.task, attempt=key.attempt, loser=key.verifier)):
         return False
@@ -74,7 +74,7 @@ def on_report_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     if verdict.winner is Party.CHALLENGER:
         by_silence = verdict.reason is Reason.SILENCE
         on_verifier_lost(ctx, key.task, key.verifier, key.segment, dispute.challenger, by_silence)
-    elif _stands(ctx, key, report):
+    elif _accusation_stands(ctx, key, report):
         ACCUSATIONS.schedule(ctx.state, ctx.number, key)
     on_contest_ended(ctx, key.task)
 
@@ -85,24 +85,26 @@ disputes.OWNERS[disputes.REPORT] = on_report_decided
 @PALLET.check
 def check(state: State) -> None:
     """Check that boards count the open disputes about reports and passes, and that every accusation will be decided."""
-    waiting = {key for _, key in ACCUSATIONS.pending(state)}
-    passes = [name for name, _, _ in CONTESTED.keys(state)]
+    scheduled = {key for _, key in ACCUSATIONS.pending(state)}
+    passes = [task_id for task_id, _, _ in CONTESTED.keys(state)]
     contested: dict[tuple[bytes, int], int] = {}
     for key, report in REPORTS.items(state):
         count = contested.get((key.task, key.attempt), 0)
         contested[(key.task, key.attempt)] = count + report.contested
-    for name, board in proofs.AUDITS.items(state):
+    for task_id, board in proofs.AUDITS.items(state):
         if not proofs.is_live(board):
             continue
-        if board.contested != contested.get((name, board.attempt), 0) + passes.count(name):
-            raise InvariantBroken(f"task {name.hex()} counts {board.contested} disputes about reports")
+        if board.contested != contested.get((task_id, board.attempt), 0) + passes.count(task_id):
+            raise InvariantBroken(f"task {task_id.hex()} counts {board.contested} disputes about reports")
         for audit in board.audits:
             if audit.status != ACCUSING:
                 continue
-            key = ReportKey(task=name, attempt=board.attempt, verifier=audit.verifier, segment=audit.failed[0])
-            found = REPORTS.get(state, key)
-            is_open = found is not None and not found.passed and (found.contested > 0 or key in waiting)
+            key = ReportKey(task=task_id, attempt=board.attempt, verifier=audit.verifier, segment=audit.failed[0])
+            accusation = REPORTS.get(state, key)
+            is_open = (
+                accusation is not None and not accusation.passed and (accusation.contested > 0 or key in scheduled)
+            )
             if not is_open and not LOSSES.contains(
-                state, LossKey(task=name, attempt=board.attempt, loser=audit.verifier)
+                state, LossKey(task=task_id, attempt=board.attempt, loser=audit.verifier)
             ):
                 raise InvariantBroken(f"the accusation {key} has neither a deadline nor an open dispute")
