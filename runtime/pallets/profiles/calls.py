@@ -137,14 +137,19 @@ def _submission_weight(args: Submit) -> int:
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     """Submit a noise profile. The chain decides whether the task is fit, and stores the claims for disputes."""
     profile = require_profile(ctx.state, args.task, origin, OPENED)
-    task, programs = tasks.require_task(ctx.state, args.task), tasks.AUDIT_PROGRAMS.get(ctx.state, args.task)
+    task = tasks.require_task(ctx.state, args.task)
+    programs = tasks.AUDIT_PROGRAMS.get(ctx.state, args.task)
     assert programs is not None
-    program, distance = (tasks.checked_program(ctx, one) for one in (task.spec.program, programs.distance))
-    tensors, replays = len(program.state), count_replays(program, distance)
-    if len(args.noisy) != replays + 1 or any(len(one) != tensors for one in (args.start, args.replayed, *args.noisy)):
+    program = tasks.checked_program(ctx, task.spec.program)
+    distance = tasks.checked_program(ctx, programs.distance)
+    tensors = len(program.state)
+    replays = count_replays(program, distance)
+    submitted = (args.start, args.replayed, *args.noisy)
+    if len(args.noisy) != replays + 1 or any(len(roots) != tensors for roots in submitted):
         raise BadProfile(f"a profile needs {3 + replays} states of {tensors} tensors each")
-    if len(args.figures) != distance.state[0][2].bytes:
-        raise BadProfile(f"figures has {len(args.figures)} bytes; expected {distance.state[0][2].bytes}")
+    _, _, output_type = distance.state[0]
+    if len(args.figures) != output_type.bytes:
+        raise BadProfile(f"figures has {len(args.figures)} bytes; expected {output_type.bytes}")
     start = tasks.state_root_of(program, args.start)
     if not task.spec.init_program and start != task.spec.start:
         raise BadProfile(
@@ -161,7 +166,8 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
         fit=is_fit(worst, workers.parameters(ctx.state).profile_limit),
         worst=worst,
     )
-    key, until = ProfileKey(task=args.task, verifier=origin), ctx.clock + task.estimate.profile_blocks
+    key = ProfileKey(task=args.task, verifier=origin)
+    until = ctx.clock + task.estimate.profile_blocks
     FINDINGS.put(ctx.state, key, found)
     FIRST_COMMITMENT.put(ctx.state, args.task, disputes.NEXT_COMMITMENT.get(ctx.state))
     put_profile(ctx, key, replace(profile, status=REPORTED, deadline=until))
@@ -190,17 +196,20 @@ def may_commit(state: State, origin: bytes, args: Commit) -> bool:
 @PALLET.call(weight=CALLS["disputes.commit"], operational=may_commit)
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     """Commit to a challenge of a task's latest profile. This holds a bond that covers the longest replay."""
-    task, verifier = tasks.require_task(ctx.state, args.task), LATEST.get(ctx.state, args.task)
-    if verifier is None or verifier == origin:
-        raise NotTheProfiler(
-            "this task has no profiler" if verifier is None else "an account cannot challenge its own profile"
-        )
+    task = tasks.require_task(ctx.state, args.task)
+    verifier = LATEST.get(ctx.state, args.task)
+    if verifier is None:
+        raise NotTheProfiler("this task has no profiler")
+    if verifier == origin:
+        raise NotTheProfiler("an account cannot challenge its own profile")
     profile = require_profile(ctx.state, args.task, verifier, REPORTED)
     if profile.heard or ctx.clock >= profile.deadline:
         raise WrongTime(f"the challenge window closed at {profile.deadline}; the clock is at {ctx.clock}")
-    replaying = task.price * max(tasks.replayed_gas(task.spec, task.estimate, (one,)) for one in (0, SEGMENT))
-    where = (args.task, disputes.BEFORE_ANY, origin, args.commitment)
-    disputes.hold_commitment(ctx, *where, replaying, profile.deadline)
+    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in (0, SEGMENT))
+    replay_cost = task.price * longest
+    disputes.hold_commitment(
+        ctx, args.task, disputes.BEFORE_ANY, origin, args.commitment, replay_cost, profile.deadline
+    )
     PROFILES.put(
         ctx.state, ProfileKey(task=args.task, verifier=verifier), replace(profile, commitments=profile.commitments + 1)
     )
@@ -223,7 +232,8 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
             f"is at {ctx.clock}"
         )
     key = ProfileKey(task=found.task, verifier=args.verifier)
-    task, programs = tasks.require_task(ctx.state, found.task), tasks.AUDIT_PROGRAMS.get(ctx.state, found.task)
+    task = tasks.require_task(ctx.state, found.task)
+    programs = tasks.AUDIT_PROGRAMS.get(ctx.state, found.task)
     finding = FINDINGS.get(ctx.state, key)
     assert programs is not None
     assert finding is not None
@@ -231,8 +241,9 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     if args.part >= len(claims):
         raise UnknownClaim(f"claim {args.part} is out of range: the profile has {len(claims)}")
     segment = min(tasks.first_segment(task.spec) + args.part, SEGMENT)
-    where = (found.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier)
-    number = disputes.start(ctx, *where, part=args.part)
+    number = disputes.start(
+        ctx, found.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier, part=args.part
+    )
     PROFILES.put(ctx.state, key, replace(profile, commitments=profile.commitments - 1))
     ctx.deposit(
         ProfileContested(task=found.task, verifier=args.verifier, part=args.part, challenger=origin, dispute=number)

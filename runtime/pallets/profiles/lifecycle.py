@@ -58,22 +58,20 @@ def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> b
     """Draw a verifier that has had no role in the task yet. Return whether one was found."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
     lock = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
-    verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, Reservation(lock, 0), barred)
+    reservation = Reservation(stake=lock, reserve=0)
+    verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, reservation, barred)
     drawn = verifiers.draw(randomness, 1)
-    for verifier in drawn:
-        workers.lock(ctx, verifier, workers.VERIFIER, name, lock)
-        deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
-        tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
-        LATEST.put(ctx.state, name, verifier)
-        put_profile(
-            ctx,
-            ProfileKey(task=name, verifier=verifier),
-            Profile(status=DRAWN, accepted=0, beacon=b"", deadline=deadline, commitments=0, heard=0),
-        )
-        ctx.deposit(
-            ProfilerDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=lock, deadline=deadline)
-        )
-    return bool(drawn)
+    if not drawn:
+        return False
+    verifier = drawn[0]
+    workers.lock(ctx, verifier, workers.VERIFIER, name, lock)
+    deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
+    tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
+    LATEST.put(ctx.state, name, verifier)
+    profile = Profile(status=DRAWN, accepted=0, beacon=b"", deadline=deadline, commitments=0, heard=0)
+    put_profile(ctx, ProfileKey(task=name, verifier=verifier), profile)
+    ctx.deposit(ProfilerDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=lock, deadline=deadline))
+    return True
 
 
 tasks.DRAWS[tasks.PROFILING] = draw_profiler
@@ -86,7 +84,8 @@ def process_profiles(ctx: Context) -> None:
     market = workers.parameters(ctx.state)
     for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["system.stale"])
-        profile, task = PROFILES.get(ctx.state, item.key), tasks.TASKS.get(ctx.state, item.key.task)
+        profile = PROFILES.get(ctx.state, item.key)
+        task = tasks.TASKS.get(ctx.state, item.key.task)
         if profile is None or task is None or profile.status != item.status:
             continue
         if ctx.clock < profile.deadline and not profile.heard:  # the item is of a pruned task with the same id
@@ -97,7 +96,8 @@ def process_profiles(ctx: Context) -> None:
         elif profile.status == REPORTED:
             _conclude(ctx, item.key, task, profile)
         else:
-            _replace_silent(ctx, item.key, task, profile, ACCEPT_AUDIT if profile.status == DRAWN else PROFILE)
+            duty = ACCEPT_AUDIT if profile.status == DRAWN else PROFILE
+            _replace_silent(ctx, item.key, task, profile, duty)
 
 
 def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None:
@@ -147,23 +147,26 @@ def _move_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
     The reveal time counts from the block in which the hearing's start is final, because finality may jump after a
     stall.
     """
-    if not profile.commitments or profile.deadline > ctx.clock:
-        return bool(profile.commitments)
-    if not profile.heard:
+    if not profile.commitments:
+        return False
+    if profile.deadline > ctx.clock:
+        return True
+    if not profile.heard:  # the window has ended, so the hearing begins
         put_profile(ctx, key, replace(profile, heard=ctx.number, deadline=ctx.number))
-    elif profile.deadline == profile.heard:
+        return True
+    if profile.deadline == profile.heard:  # its first block is final, so the time to reveal begins
         until = ctx.clock + disputes.parameters(ctx.state).reveal_blocks
         put_profile(ctx, key, replace(profile, deadline=until))
-    else:
-        return False
-    return True
+        return True
+    return False
 
 
 def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> None:
     """Once a profile's disputes have ended, pay the verifier and pool or fail the task; or slash the verifier."""
     if _move_hearing(ctx, key, profile) or disputes.LINES.contains(ctx.state, key.task):
         return
-    loss, found = LOSSES.get(ctx.state, _loss_key(key)), FINDINGS.get(ctx.state, key)
+    loss = LOSSES.get(ctx.state, _loss_key(key))
+    found = FINDINGS.get(ctx.state, key)
     if loss is not None:
         _refute(ctx, key, task, profile, loss)
         return
@@ -182,7 +185,8 @@ def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> No
 
 def explain_unfit(task: Task, found: Finding) -> str:
     """Return why a task is unfit for tolerant mode, and what its submitter can do. The text is stored on chain."""
-    worst, steps = found.worst, tasks.segment_steps(task.spec, 1)
+    worst = found.worst
+    steps = tasks.segment_steps(task.spec, 1)
     if worst.distance == MAX_DISTANCE:
         return (
             f"unfit: there is no telling how far apart replays of the first {steps} steps are: training diverges, or "
@@ -227,8 +231,8 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
     )
     _end(ctx, key, profile, REFUTED)
     fresh = (who for who in loss.winners if who not in task.reviewers)
-    barred = {"excluded": (*task.excluded, key.verifier), "reviewers": (*task.reviewers, *fresh)}
-    tasks.seek_profile(ctx, replace(task, **barred), "the profile is false")
+    task = replace(task, excluded=(*task.excluded, key.verifier), reviewers=(*task.reviewers, *fresh))
+    tasks.seek_profile(ctx, task, "the profile is false")
 
 
 def forget_profiles(state: State, name: bytes, task: Task) -> None:
@@ -249,7 +253,8 @@ def check(state: State) -> None:
     ends it."""
     waiting = {(item.key, item.status) for _, item in APPOINTMENTS.pending(state)}
     for key, profile in PROFILES.items(state):
-        at_work, task = profile.status in AT_WORK, tasks.require_task(state, key.task)
+        at_work = profile.status in AT_WORK
+        task = tasks.require_task(state, key.task)
         is_awaited = task.status == tasks.PROFILING and not task.deadline
         if at_work != (is_awaited and LATEST.get(state, key.task) == key.verifier):
             raise InvariantBroken(f"profile {key} is {profile.status}, its task {task.status} until {task.deadline}")

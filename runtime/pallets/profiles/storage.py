@@ -26,8 +26,15 @@ class ProfileStatus(StrEnum):
     SILENT = "silent"
 
 
-DRAWN, ACCEPTED, OPENED, REPORTED, STOOD, REFUTED, SILENT = map(str, ProfileStatus)
-"""The statuses as plain strings, which is what records hold."""
+# `ProfileStatus` as plain strings, which is what records hold.
+DRAWN = str(ProfileStatus.DRAWN)
+ACCEPTED = str(ProfileStatus.ACCEPTED)
+OPENED = str(ProfileStatus.OPENED)
+REPORTED = str(ProfileStatus.REPORTED)
+STOOD = str(ProfileStatus.STOOD)
+REFUTED = str(ProfileStatus.REFUTED)
+SILENT = str(ProfileStatus.SILENT)
+
 
 AT_WORK = (DRAWN, ACCEPTED, OPENED, REPORTED)
 """The verifier's bond is locked in these, and the task waits for it."""
