@@ -48,47 +48,55 @@ class Accept(Record):
     """Accept a profiling job. Its noise is seeded by the next beacon."""
 
     task: Hash
+    """The task's id."""
 
 
 class Decline(Record):
     """Decline a profiling job."""
 
     task: Hash
+    """The task's id."""
 
 
 class Submit(Record):
-    """Submit the noise profile of a task's first segment.
-
-    ``start``, ``replayed`` and ``noisy`` are tensor roots, sorted by name: after initialisation, after the exact
-    replay, and after each noisy replay (one more than in an audit). ``figures`` is the f32 output of their comparison,
-    in which the first noisy replay stands in for the solver.
-    """
+    """Submit the noise profile of a task's first segment. Each state is given as its tensors' roots, sorted by name."""
 
     task: Hash
+    """The task's id."""
     start: Roots
+    """The state before the segment."""
     replayed: Roots
+    """The state after the exact replay."""
     noisy: tuple[Roots, ...]
+    """The state after each perturbed replay. There is one more than in an audit: the first stands in for the solver."""
     figures: bytes
+    """The f32 output of the program that compares these states."""
 
 
 class Commit(Record):
-    """Commit to a challenge of a task's profile. ``commitment`` is the hash that `challenge_of` returns."""
+    """Commit to a challenge of a task's profile."""
 
     task: Hash
+    """The task's id."""
     commitment: Hash
+    """The hash that `challenge_of` returns."""
 
 
 class Reveal(Record):
-    """Reveal the caller's commitment ``number``, to dispute claim ``part`` of a profile."""
+    """Reveal a commitment of this account, to dispute a claim of a profile."""
 
     number: U63
+    """The commitment's number."""
     verifier: AccountId
+    """The verifier's account."""
     part: U32
+    """The claim's index (`claims_of`)."""
     salt: Hash
+    """The random value that hid the commitment's contents."""
 
 
 def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> Profile:
-    """Return the profile of a verifier at a point of its life. Raises `NotTheProfiler` or `WrongProfileStatus`."""
+    """Return a verifier's profile. Raises `NotTheProfiler`, or `WrongProfileStatus` unless it has this ``status``."""
     profile = PROFILES.get(state, ProfileKey(task=task, verifier=verifier))
     if profile is None:
         raise NotTheProfiler(f"{verifier.hex()} was not drawn to profile task {task.hex()}")
@@ -98,7 +106,7 @@ def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> 
 
 
 def _owes(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Return whether the chain waits for an account's call, which may then use a block's reserved share."""
+    """Return a predicate: whether the sender's profile has this ``status``, so its call may use the reserved share."""
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
         profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=origin))
@@ -156,6 +164,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
             f"the profile starts from state {start.hex()}, but the task starts from {task.spec.start.hex()}"
         )
     worst = judge_noise(args.figures, tensors, replays, task.spec.tau_max)
+    # The order is that of a report, with the first perturbed replay as the solver's end state.
     states = (args.start, args.noisy[0], args.replayed, *args.noisy[1:])
     found = Finding(
         start=start,
@@ -186,7 +195,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
-    """Return whether a commitment may use that share: from somebody with a bond, about a profile that is there."""
+    """Return whether a commitment may use a block's reserved share: the window is open, and the sender has a bond."""
     profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=LATEST.get(state, args.task) or b""))
     if profile is None or profile.status != REPORTED or profile.heard:
         return False

@@ -17,11 +17,11 @@ from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import comparison_job
 
 SEGMENT = 1
-"""The segment that is measured: the only one that can be before anybody has trained."""
+"""The segment that a profile measures: the only training segment whose start is known before anybody has trained."""
 
 
 def noises(beacon: bytes, verifier: bytes, replays: int) -> tuple[int, ...]:
-    """Return the seeds of the noisy replays of a profile, where an audit has ``replays``."""
+    """Return the random seeds of a profile's perturbed replays: one more than the ``replays`` of an audit."""
     return reports.noises(beacon, verifier, SEGMENT, replays + 1)
 
 

@@ -48,7 +48,7 @@ from solvent.runtime.weights import CALLS
 
 
 def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
-    """Store a profile, and have its deadline looked at."""
+    """Store a profile, and schedule its deadline."""
     PROFILES.put(ctx.state, key, profile)
     if profile.deadline:
         APPOINTMENTS.schedule(ctx.state, profile.deadline, Appointment(key=key, status=profile.status))
@@ -101,7 +101,7 @@ def process_profiles(ctx: Context) -> None:
 
 
 def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None:
-    """Give a verifier the randomness that its noise follows from."""
+    """Give a verifier the beacon that seeds its noise, and start its time for the profile."""
     beacon = system.beacon(ctx.state, profile.accepted, b"profile", encode(item.key))
     if beacon is None:
         APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, profile.accepted), item)
@@ -112,6 +112,7 @@ def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None
 
 
 def _replace_silent(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
+    """Fine a verifier that missed the deadline of a ``duty``, and let the task wait for another one."""
     parts = duty.parts(workers.parameters(ctx.state))
     task, taken = tasks.end_silent(ctx, task, key.verifier, parts, accepted=duty is PROFILE)
     ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=taken))
@@ -120,6 +121,7 @@ def _replace_silent(ctx: Context, key: ProfileKey, task: Task, profile: Profile,
 
 
 def _end(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:
+    """Unlock what is left of a verifier's stake, and store its profile's last ``status``."""
     workers.unlock(ctx, key.verifier, key.task, completed=status == STOOD)
     put_profile(ctx, key, replace(profile, status=status, deadline=0))
 
@@ -130,8 +132,10 @@ def is_heard(ctx: Context, profile: Profile) -> bool:
 
 
 def hearing_opens(ctx: Context, name: bytes) -> int:
-    """Return the clock height from which on challenges of a task's latest profile can be opened, as far as it is known;
-    0 where they can be now, or never."""
+    """Return the earliest clock height, as known now, for revealing challenges of a task's latest profile.
+
+    It is 0 if they can be revealed now, or never.
+    """
     profile = PROFILES.get(ctx.state, ProfileKey(task=name, verifier=LATEST.get(ctx.state, name) or b""))
     if profile is None or profile.status != REPORTED or is_heard(ctx, profile):
         return 0
@@ -221,7 +225,7 @@ def _loss_key(key: ProfileKey) -> LossKey:
 
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
-    """Slash a verifier's whole lock, pay half of it to those who refuted it, and draw another verifier."""
+    """Slash a verifier's whole stake, pay up to half to those who refuted it, and let the task wait for another one."""
     task, spoils = tasks.end_refuted(ctx, task, key.verifier, loss.winners)
     LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=spoils.share))
     ctx.deposit(
@@ -249,8 +253,7 @@ tasks.FORGETTERS.append(forget_profiles)
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: a task that a verifier profiles has that verifier's bond, and a deadline or a dispute that
-    ends it."""
+    """Check that each profile in progress is its task's latest, and has a stake, and a deadline or an open dispute."""
     waiting = {(item.key, item.status) for _, item in APPOINTMENTS.pending(state)}
     for key, profile in PROFILES.items(state):
         at_work = profile.status in AT_WORK

@@ -15,15 +15,22 @@ PALLET = Pallet("profiles")
 
 
 class ProfileStatus(StrEnum):
-    """Status of a profile. `Profile` explains each."""
+    """The stage of a verifier's profile. The pallet's docstring has the transitions."""
 
     DRAWN = "drawn"
+    """The verifier must accept or decline."""
     ACCEPTED = "accepted"
+    """It waits for the beacon that seeds its noise."""
     OPENED = "opened"
+    """It must replay, and submit the profile."""
     REPORTED = "reported"
+    """The profile is submitted, and can be challenged."""
     STOOD = "stood"
+    """It was not refuted, and the verifier was paid."""
     REFUTED = "refuted"
+    """The verifier lost a dispute about it, and was slashed."""
     SILENT = "silent"
+    """The verifier declined, or missed a deadline."""
 
 
 # `ProfileStatus` as plain strings, which is what records hold.
@@ -37,81 +44,94 @@ SILENT = str(ProfileStatus.SILENT)
 
 
 AT_WORK = (DRAWN, ACCEPTED, OPENED, REPORTED)
-"""The verifier's bond is locked in these, and the task waits for it."""
+"""The statuses in which the verifier's stake is locked, and the task waits for it."""
 
 
 class ProfileKey(Record):
     """Storage key of a profile. A verifier profiles a task at most once."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
 
 
 class Profile(Record):
-    """The status and deadlines of one verifier's profile of a task.
-
-    ``drawn``: the verifier must accept; ``accepted``, in block ``accepted``: the ``beacon`` that its noise follows from
-    is awaited; ``opened``: a report is due; ``reported``: people may commit to challenges of what it found
-    (`FINDINGS`) until ``deadline``, and open them in the hearing after that; ``stood``, ``refuted`` or ``silent`` at
-    the end. ``deadline`` is a clock height, 0 at the end; ``commitments`` are still to be opened. ``heard`` is the
-    block in which the hearing began, 0 before: when it is final, no fork can add a commitment any more.
-    """
+    """The status and deadlines of one verifier's profile of a task. Its contents are a `Finding`."""
 
     status: str
+    """A `ProfileStatus`."""
     accepted: U63
+    """The block in which the verifier accepted; 0 before."""
     beacon: bytes
+    """The beacon after that block, which seeds the noise; empty until it is final."""
     deadline: U63
+    """The clock height at which the current wait ends: for the verifier, a beacon, the window or the hearing. It is 0
+    at the end."""
     commitments: U32
+    """The number of challenges that are committed to and not revealed."""
     heard: U63
+    """The block in which the hearing began; 0 before. Once that is final, no fork can add a commitment."""
 
 
 class Finding(Record):
-    """A profile's claims, as far as disputes need them, and the chain's judgement.
-
-    ``start`` is the root of the state after the initialisation, ``replayed`` that of the end of the first segment's
-    exact replay, ``noisy`` those of the perturbed ones. ``compared`` is the root of all states that the comparison
-    read, ``figures`` that of its result. The task is ``fit`` if the ``worst`` of the noisy ends leaves a margin.
-    """
+    """A profile's claims, and the chain's judgement."""
 
     start: Hash
+    """The state root before the first training segment."""
     replayed: Hash
+    """The state root at the end of that segment's exact replay."""
     noisy: tuple[Hash, ...]
+    """The state root at the end of each perturbed replay."""
     compared: Hash
+    """The root of all states that the comparison read."""
     figures: Hash
+    """The root of the comparison's output."""
     fit: bool
+    """Whether ``worst`` leaves solvers a margin (`is_fit`)."""
     worst: Judgement
+    """The judgement of the perturbed replay that comes closest to failing, or fails most."""
 
 
 class Appointment(Record):
-    """A deadline: look at the profile if it still has that status."""
+    """A deadline of a profile."""
 
     key: ProfileKey
+    """The profile's key."""
     status: str
+    """The status that the deadline was set for. If that has changed, the item is skipped."""
 
 
 # --- storage
 
 PROFILES: Map[ProfileKey, Profile] = PALLET.map("profiles", ProfileKey, Profile)
+"""The profile of each verifier that was drawn for a task, until the task is pruned."""
 FINDINGS: Map[ProfileKey, Finding] = PALLET.map("findings", ProfileKey, Finding)
+"""The contents of each submitted profile."""
 LATEST: Map[bytes, bytes] = PALLET.map("latest", Hash, AccountId)
 """Task -> the verifier that was drawn last."""
 FIRST_COMMITMENT: Map[bytes, int] = PALLET.map("first_commitment", Hash, U63)
 """Task -> the lowest number that a commitment about its latest profile can have."""
 APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments", Appointment)
+"""The deadlines of profiles, which `process_profiles` handles."""
 
 # --- events
 
 
 @PALLET.event
 class ProfilerDrawn(Record):
-    """A verifier was drawn from ``candidates`` to profile the task's noise. ``lock`` units of its bond are locked, and
-    it must accept by ``deadline``."""
+    """A verifier was drawn to profile a task's noise."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     candidates: U63
+    """The number of verifiers whose ask is within the task's price limit, whether they qualify or not."""
     lock: U63
+    """The units of its bond that are locked as its stake."""
     deadline: U63
+    """The clock height before which it must accept or decline."""
 
 
 @PALLET.event
@@ -119,79 +139,104 @@ class ProfileAccepted(Record):
     """The verifier accepted the profiling job. Its noise is seeded by the next beacon."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
 
 
 @PALLET.event
 class ProfileOpened(Record):
-    """The beacon is final. The verifier must submit the profile by ``deadline``."""
+    """A profile's noise is fixed, and its verifier must submit it."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     beacon: Hash
+    """The beacon that seeds the noise."""
     deadline: U63
+    """The clock height before which the profile is due."""
 
 
 @PALLET.event
 class TaskProfiled(Record):
-    """A verifier measured the rounding noise of the first segment. ``fit`` is whether tolerant mode suits the task.
-
-    ``distance`` and ``threshold`` are relative errors, in parts per 10^9 of the segment's update, for the ``tensor``
-    closest to its limit; an empty name means the whole state. Challenges must be committed before clock height
-    ``until``.
-    """
+    """A verifier measured the rounding noise of a task's first segment."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     fit: bool
+    """Whether tolerant mode suits the task."""
     tensor: str
+    """The name of the tensor closest to its limit; empty for the whole state."""
     distance: U63
+    """Its relative error, in parts per billion of the segment's update."""
     threshold: U63
+    """The largest relative error that a solver could have, in the same unit."""
     until: U63
+    """The clock height before which challengers must commit."""
 
 
 @PALLET.event
 class ProfileStood(Record):
-    """The profile was not refuted. Its verifier was paid ``fee``, and the task enters the pool if it is ``fit``."""
+    """A profile was not refuted."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     fit: bool
+    """Whether the task now waits for a solver. If not, it fails."""
     fee: U63
+    """The units paid to the verifier."""
 
 
 @PALLET.event
 class ProfileContested(Record):
-    """Claim ``part`` of a profile is disputed. The claims are the initialisation (if any), the exact replay, the noisy
-    replays and the comparison."""
+    """A claim of a profile is disputed."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     part: U63
+    """The claim's index among the initialisation (if any), the exact replay, the perturbed replays and the
+    comparison."""
     challenger: AccountId
+    """The challenger's account."""
     dispute: U63
+    """The dispute's number."""
 
 
 @PALLET.event
 class ProfileRefuted(Record):
-    """A claim of the profile was false or undefended. The verifier lost ``slashed`` units, and each of the ``winners``
-    received ``share``."""
+    """A verifier was slashed, because a claim of its profile was refuted or not defended."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     winners: tuple[AccountId, ...]
+    """The accounts that won disputes against it."""
     share: U63
+    """The units paid to each of them."""
     slashed: U63
+    """The units that the verifier lost."""
 
 
 @PALLET.event
 class ProfilerReplaced(Record):
-    """A profiling verifier lost the job and ``penalty`` units, for ``reason``. Another verifier is drawn."""
+    """A verifier lost a profiling job. Another one is sought."""
 
     task: Hash
+    """The task's id."""
     verifier: AccountId
+    """The verifier's account."""
     reason: str
+    """Why: it declined, or missed a deadline."""
     penalty: U63
+    """Its fine, in units."""
 
 
 # --- errors
