@@ -166,7 +166,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     worst = judge_noise(args.figures, tensors, replays, task.spec.tau_max)
     # The order is that of a report, with the first perturbed replay as the solver's end state.
     states = (args.start, args.noisy[0], args.replayed, *args.noisy[1:])
-    found = Finding(
+    finding = Finding(
         start=start,
         replayed=tasks.state_root_of(program, args.replayed),
         noisy=tuple(tasks.state_root_of(program, roots) for roots in args.noisy),
@@ -177,7 +177,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     )
     key = ProfileKey(task=args.task, verifier=origin)
     until = ctx.clock + task.estimate.profile_blocks
-    FINDINGS.put(ctx.state, key, found)
+    FINDINGS.put(ctx.state, key, finding)
     FIRST_COMMITMENT.put(ctx.state, args.task, disputes.NEXT_COMMITMENT.get(ctx.state))
     put_profile(ctx, key, replace(profile, status=REPORTED, deadline=until))
     tensor = program.state[worst.tensor][0] if worst.tensor < tensors else ""
@@ -185,7 +185,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
         TaskProfiled(
             task=args.task,
             verifier=origin,
-            fit=found.fit,
+            fit=finding.fit,
             tensor=tensor,
             distance=worst.distance,
             threshold=worst.threshold,
@@ -229,20 +229,20 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
 )
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a profile after its challenge window has closed, and open the dispute."""
-    found = disputes.require_commitment(ctx, args.number, origin, is_about_profile=True)
-    if args.number < (FIRST_COMMITMENT.get(ctx.state, found.task) or 0):
+    commitment = disputes.require_commitment(ctx, args.number, origin, is_about_profile=True)
+    if args.number < (FIRST_COMMITMENT.get(ctx.state, commitment.task) or 0):
         raise WrongTime(f"commitment {args.number} is about an earlier profile of this task")
-    hidden = challenge_of(found.task, args.verifier, args.part, args.salt, origin)
-    disputes.end_commitment(ctx, args.number, found, hidden)
-    profile = require_profile(ctx.state, found.task, args.verifier, REPORTED)
+    revealed = challenge_of(commitment.task, args.verifier, args.part, args.salt, origin)
+    disputes.end_commitment(ctx, args.number, commitment, revealed)
+    profile = require_profile(ctx.state, commitment.task, args.verifier, REPORTED)
     if not is_heard(ctx, profile):
         raise WrongTime(
             f"too early to reveal: the challenge window ends at {profile.deadline}, and that must be final; the clock "
             f"is at {ctx.clock}"
         )
-    key = ProfileKey(task=found.task, verifier=args.verifier)
-    task = tasks.require_task(ctx.state, found.task)
-    programs = tasks.AUDIT_PROGRAMS.get(ctx.state, found.task)
+    key = ProfileKey(task=commitment.task, verifier=args.verifier)
+    task = tasks.require_task(ctx.state, commitment.task)
+    programs = tasks.AUDIT_PROGRAMS.get(ctx.state, commitment.task)
     finding = FINDINGS.get(ctx.state, key)
     assert programs is not None
     assert finding is not None
@@ -251,9 +251,11 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
         raise UnknownClaim(f"claim {args.part} is out of range: the profile has {len(claims)}")
     segment = min(tasks.first_segment(task.spec) + args.part, SEGMENT)
     number = disputes.start(
-        ctx, found.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier, part=args.part
+        ctx, commitment.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier, part=args.part
     )
     PROFILES.put(ctx.state, key, replace(profile, commitments=profile.commitments - 1))
     ctx.deposit(
-        ProfileContested(task=found.task, verifier=args.verifier, part=args.part, challenger=origin, dispute=number)
+        ProfileContested(
+            task=commitment.task, verifier=args.verifier, part=args.part, challenger=origin, dispute=number
+        )
     )

@@ -57,20 +57,22 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
     """Draw a verifier that has had no role in the task yet. Return whether one was found."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
-    lock = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
-    reservation = Reservation(stake=lock, reserve=0)
+    stake = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
+    reservation = Reservation(stake=stake, reserve=0)
     verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, reservation, barred)
     drawn = verifiers.draw(randomness, 1)
     if not drawn:
         return False
     verifier = drawn[0]
-    workers.lock(ctx, verifier, workers.VERIFIER, name, lock)
+    workers.lock(ctx, verifier, workers.VERIFIER, name, stake)
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
     LATEST.put(ctx.state, name, verifier)
     profile = Profile(status=DRAWN, accepted=0, beacon=b"", deadline=deadline, commitments=0, heard=0)
     put_profile(ctx, ProfileKey(task=name, verifier=verifier), profile)
-    ctx.deposit(ProfilerDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=lock, deadline=deadline))
+    ctx.deposit(
+        ProfilerDrawn(task=name, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)
+    )
     return True
 
 
@@ -82,45 +84,47 @@ tasks.LATER_STAGES.append(APPOINTMENTS)
 def process_profiles(ctx: Context) -> None:
     """Handle the profile deadlines that are due, oldest first. Stale ones are skipped."""
     market = workers.parameters(ctx.state)
-    for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
+    for appointment in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["system.stale"])
-        profile = PROFILES.get(ctx.state, item.key)
-        task = tasks.TASKS.get(ctx.state, item.key.task)
-        if profile is None or task is None or profile.status != item.status:
+        profile = PROFILES.get(ctx.state, appointment.key)
+        task = tasks.TASKS.get(ctx.state, appointment.key.task)
+        if profile is None or task is None or profile.status != appointment.status:
             continue
         if ctx.clock < profile.deadline and not profile.heard:  # the item is of a pruned task with the same id
             continue
         ctx.consume(CALLS["profiles.deadline"])
         if profile.status == ACCEPTED:
-            _open(ctx, item, task, profile)
+            _open_profile(ctx, appointment, task, profile)
         elif profile.status == REPORTED:
-            _conclude(ctx, item.key, task, profile)
+            _conclude(ctx, appointment.key, task, profile)
         else:
             duty = ACCEPT_AUDIT if profile.status == DRAWN else PROFILE
-            _replace_silent(ctx, item.key, task, profile, duty)
+            _on_missed_deadline(ctx, appointment.key, task, profile, duty)
 
 
-def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None:
+def _open_profile(ctx: Context, appointment: Appointment, task: Task, profile: Profile) -> None:
     """Give a verifier the beacon that seeds its noise, and start its time for the profile."""
-    beacon = system.beacon(ctx.state, profile.accepted, b"profile", encode(item.key))
+    beacon = system.beacon(ctx.state, profile.accepted, b"profile", encode(appointment.key))
     if beacon is None:
-        APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, profile.accepted), item)
+        APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, profile.accepted), appointment)
         return
     deadline = ctx.clock + task.estimate.verdict_blocks
-    put_profile(ctx, item.key, replace(profile, status=OPENED, beacon=beacon, deadline=deadline))
-    ctx.deposit(ProfileOpened(task=item.key.task, verifier=item.key.verifier, beacon=beacon, deadline=deadline))
+    put_profile(ctx, appointment.key, replace(profile, status=OPENED, beacon=beacon, deadline=deadline))
+    ctx.deposit(
+        ProfileOpened(task=appointment.key.task, verifier=appointment.key.verifier, beacon=beacon, deadline=deadline)
+    )
 
 
-def _replace_silent(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
+def _on_missed_deadline(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
     """Fine a verifier that missed the deadline of a ``duty``, and let the task wait for another one."""
-    parts = duty.parts(workers.parameters(ctx.state))
-    task, taken = tasks.end_silent(ctx, task, key.verifier, parts, accepted=duty is PROFILE)
-    ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=taken))
-    _end(ctx, key, profile, SILENT)
+    fine_parts = duty.parts(workers.parameters(ctx.state))
+    task, fine = tasks.end_silent(ctx, task, key.verifier, fine_parts, accepted=duty is PROFILE)
+    ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=fine))
+    _end_job(ctx, key, profile, SILENT)
     tasks.seek_profile(ctx, task, f"the verifier {duty.missed}")
 
 
-def _end(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:
+def _end_job(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:
     """Unlock what is left of a verifier's stake, and store its profile's last ``status``."""
     workers.unlock(ctx, key.verifier, key.task, completed=status == STOOD)
     put_profile(ctx, key, replace(profile, status=status, deadline=0))
@@ -145,7 +149,7 @@ def hearing_opens(ctx: Context, name: bytes) -> int:
 disputes.HEARINGS[disputes.BEFORE_ANY] = hearing_opens
 
 
-def _move_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
+def _advance_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
     """Advance the hearing of a profile that has commitments, and return whether reveals are still awaited.
 
     The reveal time counts from the block in which the hearing's start is final, because finality may jump after a
@@ -167,24 +171,24 @@ def _move_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
 
 def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> None:
     """Once a profile's disputes have ended, pay the verifier and pool or fail the task; or slash the verifier."""
-    if _move_hearing(ctx, key, profile) or disputes.LINES.contains(ctx.state, key.task):
+    if _advance_hearing(ctx, key, profile) or disputes.LINES.contains(ctx.state, key.task):
         return
     loss = LOSSES.get(ctx.state, _loss_key(key))
-    found = FINDINGS.get(ctx.state, key)
+    finding = FINDINGS.get(ctx.state, key)
     if loss is not None:
         _refute(ctx, key, task, profile, loss)
         return
-    assert found is not None
+    assert finding is not None
     fee = task.estimate.profile_fee
     task = tasks.pay(ctx, task, key.verifier, workers.VERIFIER, fee)
     share = parts_of(fee, tasks.terms_of(ctx.state, key.task).treasury_share)
     task = tasks.pay(ctx, task, treasury.ACCOUNT, tasks.PaymentRole.TREASURY, min(share, task.escrow))
-    ctx.deposit(ProfileStood(task=key.task, verifier=key.verifier, fit=found.fit, fee=fee))
-    _end(ctx, key, profile, STOOD)
-    if found.fit:
+    ctx.deposit(ProfileStood(task=key.task, verifier=key.verifier, fit=finding.fit, fee=fee))
+    _end_job(ctx, key, profile, STOOD)
+    if finding.fit:
         tasks.enter_pool(ctx, task, "profiled")
     else:
-        tasks.fail(ctx, task, explain_unfit(task, found))
+        tasks.fail(ctx, task, explain_unfit(task, finding))
 
 
 def explain_unfit(task: Task, found: Finding) -> str:
@@ -233,9 +237,9 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
             task=key.task, verifier=key.verifier, winners=loss.winners, share=spoils.share, slashed=spoils.taken
         )
     )
-    _end(ctx, key, profile, REFUTED)
-    fresh = (who for who in loss.winners if who not in task.reviewers)
-    task = replace(task, excluded=(*task.excluded, key.verifier), reviewers=(*task.reviewers, *fresh))
+    _end_job(ctx, key, profile, REFUTED)
+    new_reviewers = (who for who in loss.winners if who not in task.reviewers)
+    task = replace(task, excluded=(*task.excluded, key.verifier), reviewers=(*task.reviewers, *new_reviewers))
     tasks.seek_profile(ctx, task, "the profile is false")
 
 
@@ -254,7 +258,7 @@ tasks.FORGETTERS.append(forget_profiles)
 @PALLET.check
 def check(state: State) -> None:
     """Check that each profile in progress is its task's latest, and has a stake, and a deadline or an open dispute."""
-    waiting = {(item.key, item.status) for _, item in APPOINTMENTS.pending(state)}
+    scheduled = {(item.key, item.status) for _, item in APPOINTMENTS.pending(state)}
     for key, profile in PROFILES.items(state):
         at_work = profile.status in AT_WORK
         task = tasks.require_task(state, key.task)
@@ -264,5 +268,5 @@ def check(state: State) -> None:
         if at_work and not workers.locked(state, key.verifier, key.task):
             raise InvariantBroken(f"profile {key} is {profile.status} without a lock")
         is_disputed = profile.status == REPORTED and disputes.LINES.contains(state, key.task)
-        if at_work and not is_disputed and (key, profile.status) not in waiting:
+        if at_work and not is_disputed and (key, profile.status) not in scheduled:
             raise InvariantBroken(f"profile {key} is {profile.status} and has no scheduled deadline")
