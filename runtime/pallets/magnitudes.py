@@ -1,10 +1,12 @@
 """Magnitudes pallet: disputes over a solver's claim of how far each segment of a tolerant task moved the state.
 
-Every verifier audits the segments with the largest magnitudes (`solvent.runtime.pallets.proofs.draw`), so a jump is
+Every verifier audits the segments with the largest *magnitudes* (`solvent.runtime.pallets.proofs.draw`), so a jump is
 found unless the solver understates it. Detecting that needs no training, only the two checkpoints and one comparison.
-The challenger commits as usual (`disputes.Commit`). The disputed claim is that `magnitude_program`, run on the two
-registered states, gives the registered magnitude. A solver that loses is slashed as for a false initialisation, and no
-verifier is blamed.
+The disputed claim is that `magnitude_program`, run on the two registered states, gives the registered magnitude.
+
+This pallet stores nothing, and has no states: the magnitudes are part of the `Proof`. **Start with** its only call,
+`reveal`, which follows a `disputes.commit` and opens an ordinary dispute. A solver that loses is slashed as for a false
+checkpoint, and no verifier is blamed.
 """
 
 from __future__ import annotations
@@ -34,14 +36,18 @@ class WrongTensors(DispatchError):
 
 
 class Reveal(Record):
-    """Reveal the caller's commitment ``number``, to dispute a segment's magnitude. ``start`` and ``end`` are the tensor
-    roots, sorted by name, of the segment's start and end states."""
+    """Reveal a commitment of this account, to dispute a segment's magnitude."""
 
     number: U63
+    """The commitment's number."""
     segment: U32
+    """The training segment whose magnitude is disputed."""
     salt: Hash
+    """The random value that hid the commitment's contents."""
     start: tuple[Hash, ...]
+    """The tensor roots of the state before the segment, sorted by name."""
     end: tuple[Hash, ...]
+    """The tensor roots of the state after the segment, sorted by name."""
 
 
 def _reveal_weight(args: Reveal) -> int:
