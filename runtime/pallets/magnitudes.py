@@ -58,10 +58,10 @@ def _reveal_weight(args: Reveal) -> int:
 @PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a segment's magnitude during the hearing, and open the dispute."""
-    found = disputes.require_commitment(ctx, args.number, origin)
-    hidden = disputes.commitment_of(found.task, args.segment, args.salt, origin)
-    disputes.end_commitment(ctx, args.number, found, hidden)
-    task, proof, _ = proofs.require_board(ctx.state, found.task)
+    commitment = disputes.require_commitment(ctx, args.number, origin)
+    revealed = disputes.commitment_of(commitment.task, args.segment, args.salt, origin)
+    disputes.end_commitment(ctx, args.number, commitment, revealed)
+    task, proof, _ = proofs.require_board(ctx.state, commitment.task)
     if not 0 < args.segment <= len(proof.magnitudes):
         raise proofs.UnknownSegment(
             f"segment {args.segment} is out of range: the proof has {len(proof.magnitudes)} magnitudes"
@@ -69,9 +69,9 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     training = tasks.checked_program(ctx, task.spec.program)
     program = tasks.keep_program(ctx, magnitude_program(training.state))
     claim = build_claim(training, program, proof, args)
-    tasks.use_derived(ctx.state, found.task, program)
-    proofs.on_dispute_opened(ctx, found.task, args.segment, origin, committed=True, is_magnitude=True)
-    disputes.start(ctx, found.task, disputes.MAGNITUDE, args.segment, claim, origin, task.solver)
+    tasks.use_derived(ctx.state, commitment.task, program)
+    proofs.on_dispute_opened(ctx, commitment.task, args.segment, origin, committed=True, is_magnitude=True)
+    disputes.start(ctx, commitment.task, disputes.MAGNITUDE, args.segment, claim, origin, task.solver)
 
 
 def build_claim(training: CheckedProgram, program: bytes, proof: Proof, args: Reveal) -> Claim:
