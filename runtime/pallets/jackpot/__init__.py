@@ -11,42 +11,45 @@ a verifier's pass. A parameter ``name`` is a task's id, and ``place`` is an inde
 
 Storage
 -------
-
 `ROUNDS` holds a `Round` for each audit with bets: those bets, and the verifier's answer. The deadlines are in
 `proofs.REVELATIONS`, and jackpots come from the account `treasury.POT`.
 
 Calls
 -----
-
-| call           | sender                   | purpose                                                       |
-| -------------- | ------------------------ | ------------------------------------------------------------- |
-| `commit`       | whistleblower            | bet on a witness, in the challenge window                     |
-| `expose`       | verifier                 | reveal its forcing secret, in the board's phase ``revealing`` |
-| `reveal`       | whistleblower            | open its bet, after the exposure                              |
-| `contest_pass` | challenger of the solver | make a verifier defend its pass of the disputed segment       |
+==============  ========================  =============================================================
+call            sender                    purpose
+==============  ========================  =============================================================
+`commit`        whistleblower             bet on a witness, in the challenge window
+`expose`        verifier                  reveal its forcing secret, in the board's phase ``revealing``
+`reveal`        whistleblower             open its bet, after the exposure
+`contest_pass`  challenger of the solver  make a verifier defend its pass of the disputed segment
+==============  ========================  =============================================================
 
 States of a round
 -----------------
-
 They follow from the fields of `Round`. The hook decides all rounds of a board together, once every bet is revealed or
 the time is over, and their disputes have ended.
 
-| from    | to      | when                                                                                |
-| ------- | ------- | ----------------------------------------------------------------------------------- |
-|         | betting | the first `commit`                                                                  |
-| betting | exposed | `expose`                                                                            |
-| betting | refuted | the verifier misses its deadline; it is slashed and replaced, and the bettors share |
-| exposed | refuted | it has lost a dispute; it is slashed and replaced, and the winners share            |
-| exposed | exposed | the error was forced, so the claim is new, and gets a challenge window of its own   |
-| exposed | stood   | otherwise; those who found a forced error share the jackpot                         |
-| any     | cleared | the proof has ended; the bonds of the remaining bets are refunded                   |
+=======  =======  ===================================================================================
+from     to       when
+=======  =======  ===================================================================================
+(new)    betting  the first `commit`
+betting  exposed  `expose`
+betting  refuted  the verifier misses its deadline; it is slashed and replaced, and the bettors share
+exposed  refuted  it has lost a dispute; it is slashed and replaced, and the winners share
+exposed  exposed  the error was forced, so the claim is new, and gets a challenge window of its own
+exposed  stood    otherwise; those who found a forced error share the jackpot
+any      cleared  the proof has ended; the bonds of the remaining bets are refunded
+=======  =======  ===================================================================================
 
-| a bet that                                                | result                                      |
-| --------------------------------------------------------- | ------------------------------------------- |
-| differs from the claim                                    | a dispute about one state behind the claim  |
-| equals it, and was made before a forced error was exposed | a share of the jackpot, if the claim stands |
-| equals it otherwise                                       | it forfeits as much as the audit pays       |
-| is not revealed in time                                   | the same, unless the verifier is refuted    |
+=========================================================  ===========================================
+a bet that                                                 result
+=========================================================  ===========================================
+differs from the claim                                     a dispute about one state behind the claim
+equals it, and was made before a forced error was exposed  a share of the jackpot, if the claim stands
+equals it otherwise                                        it forfeits as much as the audit pays
+is not revealed in time                                    the same, unless the verifier is refuted
+=========================================================  ===========================================
 """
 
 # Every import is a re-export.

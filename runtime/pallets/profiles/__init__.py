@@ -10,38 +10,41 @@ profile loses its stake.
 
 Storage
 -------
-
-| item               | holds                                                              |
-| ------------------ | ------------------------------------------------------------------ |
-| `PROFILES`         | the status and deadline of each verifier that was drawn for a task |
-| `FINDINGS`         | what it submitted, and whether that makes the task fit             |
-| `LATEST`           | each task's latest verifier                                        |
-| `FIRST_COMMITMENT` | where the commitments about its latest profile begin               |
-| `APPOINTMENTS`     | the deadline queue                                                 |
+==================  ==================================================================
+item                holds
+==================  ==================================================================
+`PROFILES`          the status and deadline of each verifier that was drawn for a task
+`FINDINGS`          what it submitted, and whether that makes the task fit
+`LATEST`            each task's latest verifier
+`FIRST_COMMITMENT`  where the commitments about its latest profile begin
+`APPOINTMENTS`      the deadline queue
+==================  ==================================================================
 
 Calls
 -----
-
-| call                | sender     | purpose                                            |
-| ------------------- | ---------- | -------------------------------------------------- |
-| `accept`, `decline` | verifier   | take or refuse the job that it was drawn for       |
-| `submit`            | verifier   | post the profile, which opens its challenge window |
-| `commit`            | challenger | commit to a challenge, in that window              |
-| `reveal`            | challenger | open the dispute, in the hearing after the window  |
+===================  ==========  ==================================================
+call                 sender      purpose
+===================  ==========  ==================================================
+`accept`, `decline`  verifier    take or refuse the job that it was drawn for
+`submit`             verifier    post the profile, which opens its challenge window
+`commit`             challenger  commit to a challenge, in that window
+`reveal`             challenger  open the dispute, in the hearing after the window
+===================  ==========  ==================================================
 
 States of a profile (`ProfileStatus`)
 -------------------------------------
-
-| from          | to       | when                                                                        |
-| ------------- | -------- | --------------------------------------------------------------------------- |
-|               | drawn    | the verifier is drawn, and its stake is locked                              |
-| drawn         | accepted | `accept`                                                                    |
-| accepted      | opened   | the beacon that seeds its noise is final                                    |
-| opened        | reported | `submit`                                                                    |
-| reported      | stood    | window, hearing and disputes are over, and it lost none; it is paid         |
-| reported      | refuted  | they are over, and it lost a dispute; its whole stake is slashed            |
-| drawn         | silent   | `decline`; no fine                                                          |
-| drawn, opened | silent   | it misses its deadline, and is fined a part of its fee (`tasks.end_silent`) |
+=============  ========  ===========================================================================
+from           to        when
+=============  ========  ===========================================================================
+(new)          drawn     the verifier is drawn, and its stake is locked
+drawn          accepted  `accept`
+accepted       opened    the beacon that seeds its noise is final
+opened         reported  `submit`
+reported       stood     window, hearing and disputes are over, and it lost none; it is paid
+reported       refuted   they are over, and it lost a dispute; its whole stake is slashed
+drawn          silent    `decline`; no fine
+drawn, opened  silent    it misses its deadline, and is fined a part of its fee (`tasks.end_silent`)
+=============  ========  ===========================================================================
 
 After ``stood``, a fit task waits for a solver, and an unfit one fails. After ``refuted`` or ``silent``, the task waits
 for another verifier.

@@ -10,36 +10,39 @@ records, and `pruning` removes old ones.
 
 Storage
 -------
-
-| item          | holds                                      |
-| ------------- | ------------------------------------------ |
-| `REPORTS`     | each verifier's report on each segment     |
-| `ACCUSATIONS` | the deadlines for disputing accusations    |
-| `PAST`, `OLD` | the queue and the sweep that prune reports |
+=============  ==========================================
+item           holds
+=============  ==========================================
+`REPORTS`      each verifier's report on each segment
+`ACCUSATIONS`  the deadlines for disputing accusations
+`PAST`, `OLD`  the queue and the sweep that prune reports
+=============  ==========================================
 
 Calls
 -----
-
-| call      | sender     | purpose                                              |
-| --------- | ---------- | ---------------------------------------------------- |
-| `submit`  | verifier   | report on one training segment of its audit          |
-| `contest` | solver     | dispute a claim of an accusation                     |
-| `reveal`  | challenger | dispute a claim of a report, after `disputes.commit` |
+=========  ==========  ====================================================
+call       sender      purpose
+=========  ==========  ====================================================
+`submit`   verifier    report on one training segment of its audit
+`contest`  solver      dispute a claim of an accusation
+`reveal`   challenger  dispute a claim of a report, after `disputes.commit`
+=========  ==========  ====================================================
 
 States of a report
 ------------------
-
 They follow from `Report.passed` and `Report.contested`.
 
-| from      | to        | when                                                                                  |
-| --------- | --------- | ------------------------------------------------------------------------------------- |
-|           | passed    | `submit`, if the solver's state is within tolerance, or equals the exact replay's     |
-|           | accusing  | `submit` otherwise; the solver has until `Report.until`                               |
-| passed    | contested | `reveal`                                                                              |
-| accusing  | contested | `contest`                                                                             |
-| contested | as before | the verifier wins all those disputes                                                  |
-| contested | refuted   | it loses one; it is slashed and replaced once all disputes about the proof have ended |
-| accusing  | upheld    | the solver's time is over; the proof is doomed, as by a lost dispute                  |
+=========  =========  =====================================================================================
+from       to         when
+=========  =========  =====================================================================================
+(new)      passed     `submit`, if the solver's state is within tolerance, or equals the exact replay's
+(new)      accusing   `submit` otherwise; the solver has until `Report.until`
+passed     contested  `reveal`
+accusing   contested  `contest`
+contested  as before  the verifier wins all those disputes
+contested  refuted    it loses one; it is slashed and replaced once all disputes about the proof have ended
+accusing   upheld     the solver's time is over; the proof is doomed, as by a lost dispute
+=========  =========  =====================================================================================
 
 An upheld accusation costs the solver its stake, unless too many audits came before it (`outcome._uphold`).
 """
