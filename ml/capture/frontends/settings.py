@@ -10,7 +10,7 @@ leaves ``EPOCHS`` to the user; so does ``SOLVENT_EPOCHS = None``, which sets not
 
 from __future__ import annotations
 
-import re
+import ast
 import reprlib
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
@@ -167,12 +167,24 @@ def _prefixed(name: str) -> str:
 
 def refuse_script(path: Path) -> None:
     """Raise `TaskFileError` for a script that is no task file. Running it to find out would train, and pay."""
-    text = re.sub(rb"(?m)^[ \t]*#.*", b"", path.read_bytes())  # a comment may speak of building the model
-    if b"solvent.train(" in text and not re.search(rb"\bbuild\b|import\s*\*", text):
+    try:
+        nodes = list(ast.walk(ast.parse(path.read_bytes())))
+    except (SyntaxError, ValueError):
+        return  # running it reports that, with the line
+    calls_train = any(isinstance(node, ast.Call) and ast.unparse(node.func) == "solvent.train" for node in nodes)
+    if calls_train and not any(map(_may_define_build, nodes)):
         raise TaskFileError(
             f"{path} is a script that calls solvent.train, and no task file, which has DATA and a function build() -> "
             "(model, loss, optimizer); see examples/mnist.py"
         )
+
+
+def _may_define_build(node: ast.AST) -> bool:
+    if isinstance(node, ast.alias):
+        return (node.asname or node.name) in ("build", "*")
+    if isinstance(node, ast.Name):
+        return node.id == "build"
+    return isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name == "build"
 
 
 def _is_old_data(source: Any) -> bool:

@@ -39,13 +39,19 @@ def capture_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, *o
     return ""
 
 
+def test_a_task_file_may_also_be_a_script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    main = "if __name__ == '__main__':\n    solvent.train(model, budget=1)\n"
+    assert capture_error(tmp_path, monkeypatch, DATA + BUILD + main) == ""
+
+
 def test_a_plain_task_file_is_captured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert capture_error(tmp_path, monkeypatch, DATA + BUILD) == ""
     assert (tmp_path / "bundle" / "bundle.task").is_file()
 
 
-def test_a_script_is_refused_before_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    script = "raise SystemExit('it ran')\nsolvent.train(model, loss, optimizer, data, budget=1)\n"
+@pytest.mark.parametrize("line", ["", "x = 1  # build the model", "'We build a model.'", "tokenizer.build()"])
+def test_a_script_is_refused_before_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str) -> None:
+    script = f"raise SystemExit('it ran')\n{line}\nsolvent.train(model, loss, optimizer, data, budget=1)\n"
     assert "is a script that calls solvent.train" in capture_error(tmp_path, monkeypatch, script)
 
 
