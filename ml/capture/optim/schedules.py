@@ -164,7 +164,8 @@ def run_schedules(
             if interval.is_said or "Tried to step" not in str(error):  # as OneCycleLR says after its last step
                 raise
             raise TaskFileError(
-                f"the schedule ends before the training, because it is stepped after every step: {error}. {BY_EPOCH}"
+                f"the schedule ends before the training, because it is stepped after every step: {error}. "
+                f"Give it total_steps={steps}. If it counts epochs instead, {BY_EPOCH}"
             ) from None
     for scheduler in () if interval.is_said else schedulers:
         for optimizer, course in zip(optimizers, courses, strict=True):
