@@ -322,30 +322,34 @@ class _Probe:
 
 
 class _Probabilities(TorchFunctionMode):
-    """Records the results of softmax and sigmoid, and whether a softmax may be written out with exp. Mutable."""
+    """Records the results of softmax and sigmoid, and of exp, with which either may be written out. Mutable."""
 
     def __init__(self) -> None:
         super().__init__()
         self._results: list[Tensor] = []
-        self._has_exp = False
+        self._exponentials: list[Tensor] = []
 
     def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
         name = getattr(func, "__name__", "")
-        self._has_exp |= name in ("exp", "exp_")
-        if name in ("softmax", "sigmoid", "sigmoid_"):
+        if name in ("exp", "exp_"):
+            self._exponentials = [*self._exponentials[-3:], result]
+        if name in ("softmax", "sigmoid", "sigmoid_", "special_expit", "hardsigmoid"):
             self._results = [*self._results[-3:], result]  # those of a large model's layers would fill the memory
         return result
 
     def has(self, tensor: Tensor) -> bool:
         """Return whether a tensor lies in [0, 1], and is such a result, a view of one, or may be an average of some."""
-        if not (self._results or self._has_exp) or not bool(((tensor >= 0) & (tensor <= 1)).all()):
+        if not (self._results or self._exponentials) or not bool(((tensor >= 0) & (tensor <= 1)).all()):
             return False
         address = tensor.untyped_storage().data_ptr()
         if any(result.untyped_storage().data_ptr() == address for result in self._results):
             return True
         if tensor[0].numel() > 1:
             return torch.allclose(tensor.sum(-1), torch.ones(()), atol=1e-4)
+        for odds in map(torch.flatten, self._exponentials):
+            if _is_same(tensor.flatten(), 1 / (1 + odds)) or _is_same(tensor.flatten(), odds / (1 + odds)):
+                return True
         rows = tensor.shape[:1]
         candidates = [result for result in self._results if result.shape[:1] == rows and result[0].numel() == 1]
         # The logits of a few rows may lie between 0 and 1 too.

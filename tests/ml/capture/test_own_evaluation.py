@@ -262,3 +262,16 @@ def test_the_axis_of_the_classes_is_checked_or_named_if_there_are_as_many_positi
         return nn.functional.cross_entropy(logits.flatten(0, 1), labels.flatten())
 
     assert not describe_evaluation(model, rows, loss=classes_last).note
+
+
+@pytest.mark.parametrize(
+    "sigmoid",
+    [lambda x: 1 / (1 + torch.exp(-x)), lambda x: x.exp() / (1 + x.exp()), torch.special.expit, nn.Hardsigmoid()],
+)
+def test_a_sigmoid_in_another_form_is_not_taken_for_a_logit(sigmoid):
+    class Classifier(nn.Linear):
+        def forward(self, features):
+            return sigmoid(super().forward(features))
+
+    with pytest.raises(CannotEvaluate, match="looks like probabilities"):
+        describe_evaluation(Classifier(4, 1), (FEATURES, LABELS), scorer="classification")
