@@ -33,6 +33,8 @@ INDEX = re.compile(r"Unnamed: \d+(\.\d+)*|__index_level_\d+__")
 """The names that pandas gives to an index without a name."""
 AMOUNT = re.compile(r"-?\d[\d.,]*(\s\D+|[a-zA-Z]+)")
 """A number and its unit."""
+UNNAMED = re.compile(r"column\d+")
+"""What a column is called if its table has no header."""
 LISTED = 10
 """The most classes that a note lists by name."""
 QUOTED = "has its numbers in quotes, which makes them text: save them without quotes"
@@ -53,6 +55,8 @@ class Layout:
 
     def __str__(self) -> str:
         target = f"the target is {self.target!r}" + (f" ({list_classes(self.classes)})" if self.classes else "")
+        if all(map(UNNAMED.fullmatch, (self.target, *self.inputs))):  # names that are numbers can look like a sample
+            target += "; a first row of numbers counts as a sample, so write any column names as words"
         texts = ", ".join(map(repr, self.texts[:LISTED])) + (", ..." if len(self.texts) > LISTED else "")
         if not self.texts:
             return target

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from solvent.ml.capture.evaluation.rows import UNNAMED, Rows
+from solvent.ml.capture.evaluation.rows import Rows
+from solvent.ml.samples.tables import UNNAMED
 from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 
 REARRANGED = "its columns or classes must be matched to the training's by name, not by position"

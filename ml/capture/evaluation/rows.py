@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -31,12 +30,11 @@ from solvent.ml.samples.paths import load_path
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, build_fields, parts_of
 from solvent.ml.samples.sources import call_source, load_data, split_source
+from solvent.ml.samples.tables import UNNAMED
 from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 from solvent.ml.training.tensor_files import map_file
 
 TOKEN_IDS = "input_ids"
-UNNAMED = re.compile(r"column\d+")
-"""What a column is called if its table has no header."""
 SAMPLERS_OF_ALL_ROWS = (SequentialSampler, RandomSampler, WeightedRandomSampler)
 READING_SEED = 0
 """The seed of whatever a dataset or a collator draws, so that the same data always has the same root."""
