@@ -18,16 +18,16 @@ from solvent.runtime.crypto import KEY_BYTES, mask
 from solvent.runtime.trees import PADDING, depth_of, hash_pair
 
 HASH_BYTES = 32
-NAMED = CHUNK_BYTES // HASH_BYTES
+FAN_OUT = CHUNK_BYTES // HASH_BYTES
 """The most children of one part: the hashes that fit into it."""
-NAMED_LEVELS = depth_of(NAMED)
+FAN_OUT_LEVELS = depth_of(FAN_OUT)
 
 
 def part_counts(size: int) -> tuple[int, ...]:
     """Return how many parts a tensor of so many bytes has on each level: its chunks first, one part last."""
     counts = [chunk_count(size)]
     while counts[-1] > 1:
-        counts.append(-(-counts[-1] // NAMED))
+        counts.append(-(-counts[-1] // FAN_OUT))
     return tuple(counts)
 
 
@@ -46,11 +46,11 @@ def locate(size: int, part: int) -> tuple[int, int]:
     raise ValueError(f"a tensor of {size} bytes has {sum(part_counts(size))} parts")
 
 
-def find_above(size: int, part: int) -> int | None:
+def find_parent(size: int, part: int) -> int | None:
     """Return the index of a part's parent, or None for the last part, which hashes to the tensor's root."""
     level, index = locate(size, part)
     counts = part_counts(size)
-    return sum(counts[: level + 1]) + index // NAMED if level + 1 < len(counts) else None
+    return sum(counts[: level + 1]) + index // FAN_OUT if level + 1 < len(counts) else None
 
 
 def hash_part(size: int, part: int, data: bytes) -> bytes:
@@ -59,19 +59,19 @@ def hash_part(size: int, part: int, data: bytes) -> bytes:
     counts = part_counts(size)
     if not level:
         return chunk_leaf(data[: size - index * CHUNK_BYTES])
-    width = min(NAMED, counts[level - 1] - index * NAMED)
-    lowest = NAMED_LEVELS * (level - 1)
+    width = min(FAN_OUT, counts[level - 1] - index * FAN_OUT)
+    lowest = FAN_OUT_LEVELS * (level - 1)
     nodes = [data[start : start + HASH_BYTES] for start in range(0, width * HASH_BYTES, HASH_BYTES)]
-    for height in range(lowest, lowest + (NAMED_LEVELS if counts[level] > 1 else depth_of(width))):
+    for height in range(lowest, lowest + (FAN_OUT_LEVELS if counts[level] > 1 else depth_of(width))):
         if len(nodes) % 2:
             nodes.append(PADDING[height])
         nodes = [hash_pair(nodes[at], nodes[at + 1]) for at in range(0, len(nodes), 2)]
     return nodes[0]
 
 
-def name_of(size: int, part: int, above: bytes) -> bytes:
+def child_hash(size: int, part: int, above: bytes) -> bytes:
     """Return the hash that the decrypted parent part ``above`` records for a part."""
-    start = locate(size, part)[1] % NAMED * HASH_BYTES
+    start = locate(size, part)[1] % FAN_OUT * HASH_BYTES
     return above[start : start + HASH_BYTES]
 
 
@@ -80,12 +80,12 @@ def part_input(placement: bytes, item: int, part: int) -> bytes:
     return encode((placement, item, part))
 
 
-def cover_part(output: bytes, data: bytes) -> bytes:
+def mask_part(output: bytes, data: bytes) -> bytes:
     """Encrypt or decrypt a part with the key from its VRF output."""
     return mask(output[:KEY_BYTES], data)
 
 
-def open_part(public: bytes, given: bytes, proof: bytes, data: bytes) -> bytes | None:
+def decrypt_part(public: bytes, given: bytes, proof: bytes, data: bytes) -> bytes | None:
     """Decrypt a part. Return None unless ``proof`` is the VRF proof of the key ``public`` for the input ``given``."""
     output = vrf.verify(public, given, proof)
-    return None if output is None else cover_part(output, data)
+    return None if output is None else mask_part(output, data)

@@ -40,7 +40,7 @@ class GovernanceParameters(Record):
     """Minimum bond of a treasury request."""
 
 
-WATCHED = GovernanceParameters(
+DEV_GOVERNANCE = GovernanceParameters(
     launch_blocks=60,
     voting_blocks=120,
     urgent_blocks=20,
@@ -61,7 +61,7 @@ HOUR = 1_800
 DAY = 24 * HOUR
 
 LIVE = replace(
-    WATCHED,
+    DEV_GOVERNANCE,
     launch_blocks=28 * DAY,
     voting_blocks=28 * DAY,
     urgent_blocks=3 * HOUR,
@@ -77,6 +77,6 @@ LIVE = replace(
 """For public networks with tokens of value: Polkadot's former periods."""
 
 
-def first_figures(preset: str) -> GovernanceParameters:
+def initial_parameters(preset: str) -> GovernanceParameters:
     """Return the initial governance parameters of a preset."""
-    return WATCHED if preset in ("dev", "testnet") else LIVE
+    return DEV_GOVERNANCE if preset in ("dev", "testnet") else LIVE

@@ -16,7 +16,7 @@ WINDOW_BLOCKS = 32
 """The challenge window on a development chain: six seconds at its maximum of five blocks a second."""
 
 
-def renew(parameters: Parameters) -> Parameters:
+def migrate_parameters(parameters: Parameters) -> Parameters:
     """Return a network's parameters with the defaults of runtime version 2.
 
     Answering a demand or revealing a challenge gets as much time as a dispute's moves, because missing it costs as much

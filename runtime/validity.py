@@ -253,7 +253,7 @@ def _check_payer(state: State, signer: bytes, arguments: Record, fee: int) -> tu
     """Require that the fee can be paid. Return the account and the budget that pay it, if the signer is a proxy."""
     payer = _check_proxy(state, signer, arguments, fee) if isinstance(arguments, proxy.Proxied) else None
     try:
-        transaction_payment.require_means(state, payer[0] if payer else signer, fee)
+        transaction_payment.require_affordable(state, payer[0] if payer else signer, fee)
     except transaction_payment.Unaffordable as error:
         raise InvalidExtrinsic("unaffordable", str(error)) from None
     return payer

@@ -10,7 +10,7 @@ from __future__ import annotations
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime import vrf
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_tree
-from solvent.runtime.encrypted_tensors import cover_part, find_above, hash_part, name_of, part_counts, part_input
+from solvent.runtime.encrypted_tensors import child_hash, find_parent, hash_part, mask_part, part_counts, part_input
 from solvent.runtime.pallets.disputes import Part
 
 
@@ -42,8 +42,8 @@ def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: i
     """Decrypt the ``size`` bytes of the tensor with this ``root``. Raises `OtherTensor`."""
     plain = [_cover(seed, placement, item, index, part) for index, part in enumerate(_cut(sealed))]
     for index in reversed(range(len(plain))):
-        parent = find_above(size, index)
-        expected = root if parent is None else name_of(size, index, plain[parent])
+        parent = find_parent(size, index)
+        expected = root if parent is None else child_hash(size, index, plain[parent])
         if hash_part(size, index, plain[index]) != expected:
             raise OtherTensor(item, index)
     return b"".join(plain)[:size]
@@ -51,7 +51,7 @@ def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: i
 
 def show_part(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, part: int) -> tuple[Part, ...]:
     """Build the evidence that proves to the chain that a part is wrong."""
-    parent = find_above(size, part)
+    parent = find_parent(size, part)
     indices = (part,) if parent is None else (part, parent)
     tree = tensor_tree(sealed)
     pieces = _cut(sealed)
@@ -65,4 +65,4 @@ def _cut(data: bytes) -> list[bytes]:
 
 
 def _cover(seed: bytes, placement: bytes, item: int, index: int, part: bytes) -> bytes:
-    return cover_part(vrf.output(vrf.prove(seed, part_input(placement, item, index))), part)
+    return mask_part(vrf.output(vrf.prove(seed, part_input(placement, item, index))), part)

@@ -146,7 +146,7 @@ def treasury_(node: NodeView) -> TreasuryJson:
         "account": to_ss58(treasury.ACCOUNT),
         "balance": str(balances.spendable(state, treasury.ACCOUNT)),
         "owed": str(sum(int(part["amount"]) for part in due)),
-        "nextPayment": str(payments.day_of_payment(state, clock + 1)),
+        "nextPayment": str(payments.next_payout_height(state, clock + 1)),
         "councilBudget": str(payments.council_budget(state, clock)) if _is_version_4(state) else None,
         "payments": shown[:SHOWN_PAYMENTS],
         "due": due[:SHOWN_PAYMENTS],

@@ -23,7 +23,7 @@ def render_proposal(state: State, number: int, proposal: Proposal) -> ProposalJs
         "number": number,
         "decision": render_decision(state, proposal.decision),
         "deposit": str(proposal.deposit),
-        "total": str(democracy.money_behind(proposal)),
+        "total": str(democracy.total_deposit(proposal)),
         "backers": [to_ss58(account) for account in proposal.backers],
     }
 

@@ -364,7 +364,7 @@ def unpin_request(state: State, number: int) -> None:
 def spending_at(state: State, clock: int) -> Spending:
     """Return what the council has approved in the spend period of that clock height."""
     last = SPENDING.get(state)
-    return last if clock < last.until else Spending(until=day_of_payment(state, clock + 1), amount=0)
+    return last if clock < last.until else Spending(until=next_payout_height(state, clock + 1), amount=0)
 
 
 def council_budget(state: State, clock: int) -> int:
@@ -426,13 +426,13 @@ def _schedule_payment(ctx: Context, number: int, payment: Pay) -> None:
     for index, part in enumerate(payment.parts):
         DUES.schedule(
             ctx.state,
-            day_of_payment(ctx.state, ctx.clock + max(part.after, 1)),
+            next_payout_height(ctx.state, ctx.clock + max(part.after, 1)),
             Due(payment=number, part=index, missed=0),
         )
     ctx.deposit(PaymentApproved(payment=number, to=payment.to, amount=total(payment)))
 
 
-def day_of_payment(state: State, height: int) -> int:
+def next_payout_height(state: State, height: int) -> int:
     """Return the first clock height, from ``height`` on, at which the treasury pays."""
     spend_blocks = governance.figures(state).spend_blocks
     return -(-height // spend_blocks) * spend_blocks
@@ -457,7 +457,7 @@ def pay_dues(ctx: Context) -> None:
             ctx.deposit(PartPaid(payment=due.payment, part=due.part, to=to, amount=amount))
             continue
         if due.missed + 1 < PATIENCE:
-            until = day_of_payment(ctx.state, ctx.clock + 1)
+            until = next_payout_height(ctx.state, ctx.clock + 1)
             DUES.schedule(ctx.state, until, replace(due, missed=due.missed + 1))
         else:
             until = 0

@@ -27,7 +27,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode, rep
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, EventRecord, InvariantBroken, Pallet
-from solvent.runtime.parameter_migration import renew
+from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import DEV, PARTS, Parameters
 from solvent.runtime.state import Map, State, Value
 from solvent.runtime.trees import hash_tagged
@@ -251,7 +251,7 @@ def pace_clock(ctx: Context) -> None:
 @PALLET.on_upgrade(2)
 def renew_figures(state: State) -> None:
     """Migrate the network's parameters to the defaults of runtime version 2."""
-    PARAMETERS.put(state, renew(PARAMETERS.get(state)))
+    PARAMETERS.put(state, migrate_parameters(PARAMETERS.get(state)))
 
 
 @PALLET.on_upgrade(4)

@@ -104,7 +104,7 @@ def prepay(ctx: Context, who: bytes, subject: bytes, fee: int) -> None:
     balances.move_held(ctx, who, reason, balances.TREASURY, fee)
 
 
-def require_means(state: State, who: bytes, fee: int) -> None:
+def require_affordable(state: State, who: bytes, fee: int) -> None:
     """Raise `Unaffordable` unless the account stays alive after paying: a fee never closes an account."""
     spendable = balances.spendable(state, who)
     if spendable < fee:
@@ -113,7 +113,7 @@ def require_means(state: State, who: bytes, fee: int) -> None:
 
 def charge(ctx: Context, who: bytes, fee: int, tip: int) -> None:
     """Take the fee; it is paid out when the block ends. Raises `Unaffordable`."""
-    require_means(ctx.state, who, fee)
+    require_affordable(ctx.state, who, fee)
     balances.withdraw(ctx, who, fee, keep_alive=True)
     ctx.fees += fee
     ctx.deposit(FeePaid(payer=who, fee=fee, tip=tip))

@@ -17,7 +17,7 @@ from solvent.runtime.commitments import ITEM_BYTES
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import DataSource, Job
-from solvent.runtime.vm.operator_base import Application, Part, require, require_shape
+from solvent.runtime.vm.operator_base import Application, Feature, require, require_shape
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import INPUT_KINDS, MAX_NODES, MAX_PROGRAM_BYTES, Input, Node, Program
 from solvent.runtime.vm.types import TensorType
@@ -29,7 +29,7 @@ MAX_VALUE_BYTES = 1 << 36
 """Bound on the bytes of one value."""
 MAX_STEP_BYTES = 1 << 36
 """Bound on the bytes of all values of one step together, before runtime version 4."""
-UNBOUNDED_STEP = Part(4, f"a step whose values have more than {MAX_STEP_BYTES >> 30} GiB together")
+UNBOUNDED_STEP = Feature(4, f"a step whose values have more than {MAX_STEP_BYTES >> 30} GiB together")
 MAX_GAS = (1 << 63) - 1
 """Bound on the scalar operations of a step, and of a whole job."""
 
@@ -96,18 +96,18 @@ class CheckedProgram:
         return before == [(name, tensor) for name, _, tensor in self.state]
 
     @cached_property
-    def newest(self) -> Part:
+    def newest(self) -> Feature:
         """Return the feature of this program that needs the newest runtime version."""
-        parts = {Part(INPUT_KINDS[source.kind], source.kind) for source in self.program.inputs}
+        features = {Feature(INPUT_KINDS[source.kind], source.kind) for source in self.program.inputs}
         if self.value_bytes > MAX_STEP_BYTES:
-            parts.add(UNBOUNDED_STEP)
+            features.add(UNBOUNDED_STEP)
         for index in dict.fromkeys(self.alike):
             node = self.program.nodes[index]
             operator = OPERATORS[node.op]
-            parts.add(Part(operator.since, operator.name))
-            if operator.parts is not None:
-                parts.update(operator.parts(node.attributes))
-        return max(parts, default=Part(1, "nothing"))
+            features.add(Feature(operator.since, operator.name))
+            if operator.features is not None:
+                features.update(operator.features(node.attributes))
+        return max(features, default=Feature(1, "nothing"))
 
     @cached_property
     def start_index(self) -> dict[int, int]:

@@ -64,7 +64,7 @@ def example(*inputs: str, attributes: tuple[int, ...] = ()) -> Example:
     return Example(attributes, tuple(map(parse_type, inputs)))
 
 
-class Part(NamedTuple):
+class Feature(NamedTuple):
     """A feature that a task may use."""
 
     since: int
@@ -91,7 +91,7 @@ class Operator:
     """(application, output) -> a bound on the length of its recipes. By default, the first element's is the longest."""
     since: int = 1
     """The first runtime version with this operator. Only workers that support it are drawn for its tasks."""
-    parts: Callable[[tuple[int, ...]], Iterable[Part]] | None = None
+    features: Callable[[tuple[int, ...]], Iterable[Feature]] | None = None
     """attributes -> the features that they use, which may be newer than the operator."""
 
     def groups(self, application: Application, output: int) -> int:

@@ -19,8 +19,8 @@ from solvent.runtime.vm.instructions import Instruction, Recipe, Register, Sourc
 from solvent.runtime.vm.opcodes import OPCODES, Opcode
 from solvent.runtime.vm.operator_base import (
     Application,
+    Feature,
     Operator,
-    Part,
     broadcast_element,
     broadcast_shape,
     example,
@@ -44,8 +44,8 @@ MAX_CELLS = 30
 """The most constants and operations together, since each has a register."""
 _OPERATIONS = tuple((opcode, opcode.operation.sources or (), opcode.operation.result) for opcode in CODES)
 """Each operation by code: its opcode, the kinds that it reads and the one that it gives."""
-_PARTS = tuple(
-    (Part(opcode.operation.since, opcode.name.lower()), 1 + len(opcode.operation.sources or ())) for opcode in CODES
+_FEATURES = tuple(
+    (Feature(opcode.operation.since, opcode.name.lower()), 1 + len(opcode.operation.sources or ())) for opcode in CODES
 )
 """Since when each operation is there, and how many numbers of a line it takes."""
 _DTYPE_OF = {Kind.F32: "f32", Kind.I32: "i32"}
@@ -160,12 +160,12 @@ def _map_price(node: Application, output: int) -> int:
     return node.outputs[output].elements * gas
 
 
-def _map_parts(attributes: tuple[int, ...]) -> Iterator[Part]:
+def _map_features(attributes: tuple[int, ...]) -> Iterator[Feature]:
     at = 1 + attributes[0]
     at += 1 + attributes[at]
     while at < len(attributes):
-        part, width = _PARTS[attributes[at]]
-        yield part
+        feature, width = _FEATURES[attributes[at]]
+        yield feature
         at += width
 
 
@@ -178,6 +178,6 @@ OPERATORS = (
         _map_recipe,
         example("f32[3, 5]", "f32[5]", attributes=_TWICE_PLUS),
         price=_map_price,
-        parts=_map_parts,
+        features=_map_features,
     ),
 )

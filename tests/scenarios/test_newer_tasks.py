@@ -12,7 +12,7 @@ from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.state import Map, Value
-from solvent.runtime.vm.operator_base import Part
+from solvent.runtime.vm.operator_base import Feature
 from tests.scenarios.market import BOND, EVER, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -35,7 +35,7 @@ def pretend(market: Market, monkeypatch: pytest.MonkeyPatch, item: Value[Any] | 
 
 
 def test_a_task_for_a_newer_runtime_skips_a_released_worker(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
-    form = required_version.Form(Part(NOW, "a test"), lambda spec: True)
+    form = required_version.Form(Feature(NOW, "a test"), lambda spec: True)
     monkeypatch.setattr(required_version, "FORMS", (form,))
     market.chain.chain.submit(RELEASED, workers.Register("solver", 5 * BOND, 1, 4))  # says nothing, and never accepts
     market.chain.chain.submit("//Verifier2", workers.Register("verifier", 5 * BOND, 1, 4))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import staking
-from solvent.runtime.parameter_migration import renew
+from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import MAINNET, TOKEN
 
 TASKS_PER_DAY = (10, 100, 1_000)
@@ -24,7 +24,7 @@ def run(
     quick: bool = False, progress: Progress = silent, task_fee: int = 0, validators: int = 0, stake: int = 0
 ) -> Report:
     """Compute the return of ``validators`` with equal stakes on mainnet. Defaults: a full set with minimum stakes."""
-    network = renew(MAINNET)
+    network = migrate_parameters(MAINNET)
     task_fee, stake = task_fee or TASK_FEE, stake or network.consensus.minimum_stake
     validators = validators or network.consensus.maximum_validators
     to_validators, to_treasury = split_share(network.market, task_fee)

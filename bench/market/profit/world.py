@@ -28,7 +28,7 @@ from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.service.session import Session, Worker
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
-from solvent.runtime.governance_parameters import first_figures
+from solvent.runtime.governance_parameters import initial_parameters
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proxy, system, tasks
 from solvent.runtime.pallets.tasks.pricing import largest_value
@@ -130,7 +130,7 @@ class World:
         self.members = [LEADER, *self.idle, *chain(*self.staff.values())]
         self.accounts = {account(name): name for name in self.members}
         """The members, by account."""
-        self.voters = numbered("Voter", first_figures(setting.preset).seats if rules.version > 1 else 0)
+        self.voters = numbered("Voter", initial_parameters(setting.preset).seats if rules.version > 1 else 0)
 
         bonds = dict(self._list_bonds())
         balances = self._fund(bonds)
@@ -139,7 +139,7 @@ class World:
         self.ballot = 3 * sum(balances[name] for name in self.members) // max(len(self.voters), 1)
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
-        faster = max(first_figures(setting.preset).term_blocks // TERM, 1) if setting.election else 1
+        faster = max(initial_parameters(setting.preset).term_blocks // TERM, 1) if setting.election else 1
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, BLUFF_TIMES if bluffs else TIMES)
         if self.voters and setting.election:
             self._hasten()

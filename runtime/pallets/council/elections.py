@@ -106,7 +106,7 @@ def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
     before = BALLOTS.get(ctx.state, origin)
     term_end = TERM_END.get(ctx.state)
     if before is not None and was_counted(ctx.state, origin):
-        governance.serve(ctx, origin, before.amount, term_end)
+        governance.lock_until(ctx, origin, before.amount, term_end)
     governance.set_lock(ctx, origin, BALLOT, args.amount)
     FIRST_ELECTION.put(ctx.state, origin, term_end)
     _put_ballot(ctx.state, origin, Ballot(names=args.names, amount=args.amount))

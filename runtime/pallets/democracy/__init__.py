@@ -37,7 +37,7 @@ and `pruning` deletes old referenda.
 from solvent.runtime.pallets.democracy.calls import Back, Delegate, EndDelegation, Propose, TakeBack, Unlock, Vote
 from solvent.runtime.pallets.democracy.decisions import CancelReferendum, Decision, ScheduleRules, SetParameters
 from solvent.runtime.pallets.democracy.effects import changed_group, group_of, require_possible
-from solvent.runtime.pallets.democracy.hooks import money_behind, proposal_reason, ranked_proposals
+from solvent.runtime.pallets.democracy.hooks import total_deposit, proposal_reason, ranked_proposals
 from solvent.runtime.pallets.democracy.pruning import OLDEST, forget_referendum
 from solvent.runtime.pallets.democracy.referenda import begin_referendum
 from solvent.runtime.pallets.democracy.storage import (

@@ -7,7 +7,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, governance
 from solvent.runtime.pallets.democracy.decisions import Decision
 from solvent.runtime.pallets.democracy.effects import require_possible
-from solvent.runtime.pallets.democracy.hooks import end_proposal, money_behind, proposal_reason, ranked_proposals
+from solvent.runtime.pallets.democracy.hooks import end_proposal, proposal_reason, ranked_proposals, total_deposit
 from solvent.runtime.pallets.democracy.storage import (
     MAXIMUM_BACKERS,
     MAXIMUM_PROPOSALS,
@@ -96,9 +96,10 @@ def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
         raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {minimum} units")
     if len(WAITING.get(state)) >= MAXIMUM_PROPOSALS:
         weakest_number, weakest = ranked_proposals(state)[-1]
-        if money_behind(weakest) >= args.deposit:
+        if total_deposit(weakest) >= args.deposit:
             raise DepositTooSmall(
-                f"the queue is full with {MAXIMUM_PROPOSALS} proposals; deposit more than {money_behind(weakest)} units"
+                f"the queue is full with {MAXIMUM_PROPOSALS} proposals; "
+                f"deposit more than {total_deposit(weakest)} units"
             )
         end_proposal(ctx, weakest_number, weakest, None)
     number = PROPOSAL_COUNT.get(state)
@@ -120,7 +121,7 @@ def back(ctx: Context, origin: AccountId, args: Back) -> None:
     balances.hold(ctx, origin, proposal_reason(args.proposal), proposal.deposit)
     backed = replace(proposal, backers=(*proposal.backers, origin))
     PROPOSALS.put(ctx.state, args.proposal, backed)
-    ctx.deposit(Backed(proposal=args.proposal, backer=origin, total=money_behind(backed)))
+    ctx.deposit(Backed(proposal=args.proposal, backer=origin, total=total_deposit(backed)))
 
 
 @PALLET.call(weight=CALLS["democracy.vote"])

@@ -37,7 +37,7 @@ from solvent.runtime.weights import CALLS
 DUES_PER_BLOCK = 8
 
 
-def money_behind(proposal: Proposal) -> int:
+def total_deposit(proposal: Proposal) -> int:
     """Return the sum of a proposal's deposits."""
     return proposal.deposit * len(proposal.backers)
 
@@ -46,7 +46,7 @@ def ranked_proposals(state: State) -> list[tuple[int, Proposal]]:
     """Return the queued proposals, best-backed first, and then oldest first."""
     stored = ((number, PROPOSALS.get(state, number)) for number in WAITING.get(state))
     waiting = [(number, proposal) for number, proposal in stored if proposal is not None]
-    return sorted(waiting, key=lambda item: (-money_behind(item[1]), item[0]))
+    return sorted(waiting, key=lambda item: (-total_deposit(item[1]), item[0]))
 
 
 def proposal_reason(number: int) -> bytes:

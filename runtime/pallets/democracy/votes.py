@@ -89,7 +89,7 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
     _add_delegated(ctx.state, voter.delegate, stakes_of(voter.amount, voter.conviction), -1)
     put_voter(ctx.state, who, replace(voter, delegate=b"", conviction=0, amount=0))
     if until > ctx.clock:
-        governance.serve(ctx, who, voter.amount, until)
+        governance.lock_until(ctx, who, voter.amount, until)
     governance.set_lock(ctx, who, DELEGATION, 0)
     return voter.delegate, until
 
@@ -105,7 +105,7 @@ def settle(ctx: Context, who: bytes) -> Voter:
         if referendum.status == VOTING:
             running_votes.append(vote)
         elif free_from(referendum, vote) > ctx.clock:
-            governance.serve(ctx, who, vote.amount, free_from(referendum, vote))
+            governance.lock_until(ctx, who, vote.amount, free_from(referendum, vote))
     if len(running_votes) == len(voter.votes):
         return voter
     return _put_votes(ctx, who, voter, tuple(running_votes))

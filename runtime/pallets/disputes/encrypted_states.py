@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
 from solvent.runtime.commitments import chunk_count, chunk_leaf, tensor_bytes
-from solvent.runtime.encrypted_tensors import find_above, hash_part, name_of, open_part, part_counts, part_input
+from solvent.runtime.encrypted_tensors import child_hash, decrypt_part, find_parent, hash_part, part_counts, part_input
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, proofs, tasks
 from solvent.runtime.pallets.disputes.demands import answer, may_place, weigh_answer, weigh_state
@@ -53,7 +53,7 @@ class Part(Record):
     path: tuple[Hash, ...]
     """Its Merkle path to the blob's root."""
     proof: bytes
-    """The proof of this part's key (`open_part`)."""
+    """The proof of this part's key (`decrypt_part`)."""
 
 
 class RejectState(Record):
@@ -107,7 +107,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     size = _tensor_size(ctx, task.spec, args.item)
     if args.part >= sum(part_counts(size)):
         raise WrongPart(f"part {args.part}; the sealed tensor has {sum(part_counts(size))}")
-    parent = find_above(size, args.part)
+    parent = find_parent(size, args.part)
     indices = (args.part,) if parent is None else (args.part, parent)
     if len(args.parts) != len(indices):
         raise WrongPart(f"{len(args.parts)} parts; {len(indices)} show whether part {args.part} is right")
@@ -115,7 +115,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
         _decrypt_part(sealed.public, part_input(demand.placement, args.item, index), items[args.item], index, part)
         for index, part in zip(indices, args.parts, strict=True)
     ]
-    expected_hash = name_of(size, args.part, plaintexts[1]) if parent is not None else sealed.tensors[args.item]
+    expected_hash = child_hash(size, args.part, plaintexts[1]) if parent is not None else sealed.tensors[args.item]
     if hash_part(size, args.part, plaintexts[0]) == expected_hash:
         raise NothingWrong(f"part {args.part} of tensor {args.item} is what it has to be")
     proofs.on_state_rejected(ctx, args.task, args.segment, origin)
@@ -132,7 +132,7 @@ def _decrypt_part(public: bytes, key_input: bytes, item: blobs.Item, index: int,
     """Decrypt a part. Raises `WrongPart`."""
     if not verify_path(item.root, chunk_count(item.size), index, chunk_leaf(part.data), part.path):
         raise WrongPart(f"these bytes are not part {index} of blob {item.root.hex()}")
-    plaintext = open_part(public, key_input, part.proof, part.data)
+    plaintext = decrypt_part(public, key_input, part.proof, part.data)
     if plaintext is None:
         raise WrongPart(f"this proves no key of part {index}")
     return plaintext

@@ -17,7 +17,7 @@ declarations.
 # mypy: implicit-reexport
 # fmt: off
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
-from solvent.runtime.pallets.governance.locks import backing, largest, locks_of, refresh, serve, set_lock
+from solvent.runtime.pallets.governance.locks import backing, largest, lock_until, locks_of, refresh, set_lock
 from solvent.runtime.pallets.governance.storage import (
     FIGURES, LOCKS, PALLET, REASON, Lock, NoChange, OutOfBounds, UnknownParameter, figures,
 )

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from solvent.runtime.codec import U63, Record, replace
-from solvent.runtime.governance_parameters import first_figures
+from solvent.runtime.governance_parameters import initial_parameters
 from solvent.runtime.pallets.governance.storage import NoChange, OutOfBounds, UnknownParameter
 from solvent.runtime.parameters import PARTS, TOKEN
 
@@ -83,7 +83,7 @@ _PERIODS = {
 
 def bounds_for(preset: str) -> tuple[Bound, ...]:
     """Return the bounds of all parameters that a referendum may change on a network of this preset."""
-    first = {name: getattr(first_figures(preset), name) for name in _PERIODS}
+    first = {name: getattr(initial_parameters(preset), name) for name in _PERIODS}
     times = (
         Bound(GOVERNANCE, name, first[name] // FACTOR, first[name] * FACTOR, "blocks", LATER_VOTES, words)
         for name, words in _PERIODS.items()

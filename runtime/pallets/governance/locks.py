@@ -35,7 +35,7 @@ def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
     _put_locks(ctx, who, (*others, Lock(purpose=purpose, amount=amount, until=0)) if amount else others)
 
 
-def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
+def lock_until(ctx: Context, who: bytes, amount: int, until: int) -> None:
     """Keep ``amount`` units locked until clock height ``until``, for a conviction or a council's term."""
     locks = _unexpired_locks(ctx, who)
     kept = [lock for lock in locks if lock.purpose == CONVICTION]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.runtime.codec import U63, AccountId, Record
 from solvent.runtime.errors import DispatchError
-from solvent.runtime.governance_parameters import LIVE, GovernanceParameters, first_figures
+from solvent.runtime.governance_parameters import LIVE, GovernanceParameters, initial_parameters
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.state import Map, State
@@ -54,7 +54,7 @@ class NoChange(DispatchError):
 @PALLET.on_upgrade(2)
 def begin(state: State) -> None:
     """Store the initial governance parameters of the network's preset."""
-    FIGURES.put(state, first_figures(system.parameters(state).preset))
+    FIGURES.put(state, initial_parameters(system.parameters(state).preset))
 
 
 def figures(state: State) -> GovernanceParameters:

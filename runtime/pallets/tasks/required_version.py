@@ -20,24 +20,24 @@ from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import recomputation_time
-from solvent.runtime.vm.operator_base import Part
+from solvent.runtime.vm.operator_base import Feature
 
 
 class Form(NamedTuple):
     """A feature of a spec, and a test of whether a spec uses it."""
 
-    part: Part
+    part: Feature
     """The feature's name, and the first runtime version that has it."""
     is_used: Callable[[TaskSpec], bool]
     """Returns whether a spec uses the feature."""
 
 
-BROUGHT = Part(since=2, name="a start from uploaded weights")
+BROUGHT = Feature(since=2, name="a start from uploaded weights")
 FORMS: tuple[Form, ...] = (Form(part=BROUGHT, is_used=lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
 """The features of specs that runtime version 1 lacks."""
-RECOMPUTE = Part(since=4, name="the recomputation of activations")
-SPEED = Part(since=4, name="a minimum speed")
-REFERENCE = Part(since=4, name="a base model by reference")
+RECOMPUTE = Feature(since=4, name="the recomputation of activations")
+SPEED = Feature(since=4, name="a minimum speed")
+REFERENCE = Feature(since=4, name="a base model by reference")
 
 
 def newest_part(
@@ -46,9 +46,9 @@ def newest_part(
     init: CheckedProgram | None,
     derived: Derived | None = None,
     options: Options = NO_OPTIONS,
-) -> Part:
+) -> Feature:
     """Return the task's feature that requires the latest runtime version."""
-    parts: list[Part] = [checked.newest for checked in list_programs(program, init, derived)]
+    parts: list[Feature] = [checked.newest for checked in list_programs(program, init, derived)]
     if options.recompute:
         parts.append(RECOMPUTE)
     if options.minimum_speed:
@@ -71,7 +71,7 @@ def list_programs(
     return programs
 
 
-def require_rules(part: Part, version: int) -> None:
+def require_rules(part: Feature, version: int) -> None:
     """Raise `SpecError` if a chain with this runtime version lacks a feature."""
     if part.since > version:
         raise SpecError(

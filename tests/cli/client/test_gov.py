@@ -14,7 +14,7 @@ import pytest
 from solvent.cli.client.gov_output import Clock, print_motion, print_voter
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.governance_parameters import WATCHED
+from solvent.runtime.governance_parameters import DEV_GOVERNANCE
 from solvent.runtime.pallets import democracy
 from solvent.runtime.releases.versions import draft_version
 from tests.cli.sent import count_sent
@@ -84,7 +84,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
 
 @pytest.mark.extended
 def test_motions_and_locks_are_described_in_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    client = Mock(call=ReferendumHistory(tmp_path).result, read=lambda _: WATCHED)
+    client = Mock(call=ReferendumHistory(tmp_path).result, read=lambda _: DEV_GOVERNANCE)
     (motion, *_) = client.call("governance_council")["motions"]
     (payment, *_) = client.call("governance_treasury")["payments"]
     print_motion(client, {**motion, "decision": None, "action": "RejectPayment", "request": payment["number"]})

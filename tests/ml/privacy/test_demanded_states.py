@@ -8,11 +8,11 @@ from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_te
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_count, chunk_leaf, tensor_root
 from solvent.runtime.crypto import public_key
 from solvent.runtime.encrypted_tensors import (
-    NAMED,
-    find_above,
+    FAN_OUT,
+    child_hash,
+    decrypt_part,
+    find_parent,
     hash_part,
-    name_of,
-    open_part,
     part_counts,
     part_input,
     sealed_tensor_bytes,
@@ -20,7 +20,7 @@ from solvent.runtime.encrypted_tensors import (
 from solvent.runtime.trees import verify_path
 
 SEED, PLACEMENT, ITEM = bytes([7]) * 32, bytes([8]) * 32, 3
-SIZES = (4, CHUNK_BYTES, CHUNK_BYTES + 4, 5 * CHUNK_BYTES, NAMED * CHUNK_BYTES, (NAMED + 1) * CHUNK_BYTES + 8)
+SIZES = (4, CHUNK_BYTES, CHUNK_BYTES + 4, 5 * CHUNK_BYTES, FAN_OUT * CHUNK_BYTES, (FAN_OUT + 1) * CHUNK_BYTES + 8)
 
 
 def content(size: int) -> bytes:
@@ -29,16 +29,16 @@ def content(size: int) -> bytes:
 
 def is_right(sealed: bytes, size: int, root: bytes, part: int) -> bool:
     """What the chain finds, given no more than it is shown."""
-    shown, above = show_part(SEED, PLACEMENT, ITEM, sealed, size, part), find_above(size, part)
+    shown, above = show_part(SEED, PLACEMENT, ITEM, sealed, size, part), find_parent(size, part)
     places = (part,) if above is None else (part, above)
     plain = []
     for place, one in zip(places, shown, strict=True):
         width = chunk_count(len(sealed))
         assert verify_path(tensor_root(sealed), width, place, chunk_leaf(one.data), one.path)
-        found = open_part(public_key(SEED), part_input(PLACEMENT, ITEM, place), one.proof, one.data)
+        found = decrypt_part(public_key(SEED), part_input(PLACEMENT, ITEM, place), one.proof, one.data)
         assert found is not None
         plain.append(found)
-    return hash_part(size, part, plain[0]) == (root if above is None else name_of(size, part, plain[1]))
+    return hash_part(size, part, plain[0]) == (root if above is None else child_hash(size, part, plain[1]))
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -75,5 +75,5 @@ def test_a_key_decrypts_one_part_of_one_placement() -> None:
     first = show_part(SEED, PLACEMENT, ITEM, sealed, size, 0)[0]
     public = public_key(SEED)
     for given in (part_input(PLACEMENT, ITEM, 1), part_input(PLACEMENT, 0, 0), part_input(bytes(32), ITEM, 0)):
-        assert open_part(public, given, first.proof, first.data) is None
-    assert open_part(public_key(bytes(32)), part_input(PLACEMENT, ITEM, 0), first.proof, first.data) is None
+        assert decrypt_part(public, given, first.proof, first.data) is None
+    assert decrypt_part(public_key(bytes(32)), part_input(PLACEMENT, ITEM, 0), first.proof, first.data) is None

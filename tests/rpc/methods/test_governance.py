@@ -10,7 +10,7 @@ import pytest
 from solvent.rpc.views.votes import render_payment
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.governance_parameters import WATCHED
+from solvent.runtime.governance_parameters import DEV_GOVERNANCE
 from solvent.runtime.pallets import balances, council, democracy, payments, system, treasury, workers
 from solvent.runtime.pallets.democracy import ScheduleRules, SetParameters
 from solvent.runtime.pallets.governance import Change
@@ -180,7 +180,7 @@ def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(
 def test_treasury_debts_are_listed_by_due_date(governance_chain: ReferendumHistory) -> None:
     found = governance_chain.result("governance_treasury")
     assert [(one["payment"], one["amount"]) for one in found["due"]] == [(1, str(90 * TOKEN)), (1, str(60 * TOKEN))]
-    assert [int(one["height"]) % WATCHED.spend_blocks for one in found["due"]] == [0, 0]
+    assert [int(one["height"]) % DEV_GOVERNANCE.spend_blocks for one in found["due"]] == [0, 0]
     assert sum(int(one["amount"]) for one in found["due"]) == int(found["owed"])
 
 

@@ -21,7 +21,7 @@ from solvent.runtime.pallets.tasks.duties import (
     TRAIN,
 )
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, data_blocks
-from solvent.runtime.parameter_migration import renew
+from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
 from tests.runtime.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
 from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
@@ -34,7 +34,7 @@ ALONE = replace(SPEC, verifiers=1, price_limit=20_000_000)
 
 def table() -> Iterator[str]:
     """The rows of docs/design/incentives.md, for blocks of a live network."""
-    network = renew(MAINNET)
+    network = migrate_parameters(MAINNET)
     yield "| who | must | within | or loses |"
     yield "|---|---|---|---|"
     for one in (*DUTIES, *DEFENCES):
@@ -184,5 +184,5 @@ def test_a_solver_that_was_training_at_the_upgrade_still_repays_the_profile() ->
 
 def test_nobody_can_shorten_a_challenge_window_on_a_development_chain() -> None:
     """It makes five blocks a second at most. Networks whose blocks come at their time keep their figures."""
-    assert renew(DEV).market.challenge_blocks >= 6 * 5
-    assert renew(TESTNET).market == TESTNET.market
+    assert migrate_parameters(DEV).market.challenge_blocks >= 6 * 5
+    assert migrate_parameters(TESTNET).market == TESTNET.market

@@ -12,7 +12,7 @@ from solvent.runtime.releases import DIGESTS
 from solvent.runtime.vm import operators_map
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.opcodes import Opcode
-from solvent.runtime.vm.operator_base import Part
+from solvent.runtime.vm.operator_base import Feature
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import INPUT_KINDS
 from tests.runtime.vm.test_check import applied
@@ -32,10 +32,10 @@ def test_an_entry_declares_its_first_runtime_version(version: int) -> None:
 def test_a_program_needs_the_newest_feature_that_it_uses(monkeypatch: pytest.MonkeyPatch) -> None:
     line = applied("map", (0, 1, 1, 9, 0), ("f32", (4,)))  # one operation, the ninth that a line may have
     assert check_program(line).newest.since == 1
-    later = tuple((Part(3, part.name), width) for part, width in operators_map._PARTS)
-    monkeypatch.setattr(operators_map, "_PARTS", later)
-    assert check_program(line).newest == Part(3, "neg_f32")
+    later = tuple((Feature(3, feature.name), width) for feature, width in operators_map._FEATURES)
+    monkeypatch.setattr(operators_map, "_FEATURES", later)
+    assert check_program(line).newest == Feature(3, "neg_f32")
     monkeypatch.setitem(OPERATORS, "map", replace(OPERATORS["map"], since=4))
-    assert check_program(line).newest == Part(4, "map")
+    assert check_program(line).newest == Feature(4, "map")
     monkeypatch.setitem(INPUT_KINDS, "state", 5)
-    assert check_program(line).newest == Part(5, "state")
+    assert check_program(line).newest == Feature(5, "state")

@@ -15,7 +15,7 @@ from solvent.runtime.pallets.blobs.placements import process_releases
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
 from solvent.runtime.pallets.tasks.reserves import RESERVES, reserves_of
-from solvent.runtime.parameter_migration import renew
+from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import MAINNET
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS, secret_of
@@ -268,14 +268,14 @@ def test_a_demander_that_did_not_draw_the_segment_pays_its_holders_if_the_solver
 
 def test_on_a_live_network_a_state_is_due_as_soon_as_a_move_in_a_dispute() -> None:
     """Silence costs as much. What a network has chosen itself stays."""
-    live = renew(MAINNET)
+    live = migrate_parameters(MAINNET)
     assert live.blobs.answer_blocks == live.disputes.clock_blocks == 1_800
     assert live.disputes.reveal_blocks == live.disputes.clock_blocks
     assert 2 * live.blobs.challenge_blocks == live.market.verdict_blocks, "verifiers outlast silent holders"
     own = replace(MAINNET.blobs, answer_blocks=77, challenge_blocks=78)
     chosen = replace(MAINNET, blobs=own, disputes=replace(MAINNET.disputes, reveal_blocks=7))
-    assert renew(chosen) == chosen
-    assert renew(live) == live
+    assert migrate_parameters(chosen) == chosen
+    assert migrate_parameters(live) == live
 
 
 def test_an_outsiders_deposit_is_refunded_if_the_solver_misses_its_deadline(market: WithholdingMarket) -> None:

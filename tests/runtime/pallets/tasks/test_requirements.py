@@ -12,7 +12,7 @@ from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.operator_base import Part
+from solvent.runtime.vm.operator_base import Feature
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import Node, Program
 from tests.runtime.market import tolerant
@@ -169,7 +169,9 @@ def test_a_task_that_needs_a_newer_runtime_is_refused_with_an_explanation() -> N
 def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch: pytest.MonkeyPatch) -> None:
     train, init = check_program(training_program()), check_program(init_program())
     assert required_version.newest_part(SPEC, train, init).since == 1
-    form = required_version.Form(Part(3, "a checkpoint every 300 steps"), lambda spec: spec.checkpoint_interval == 300)
+    form = required_version.Form(
+        Feature(3, "a checkpoint every 300 steps"), lambda spec: spec.checkpoint_interval == 300
+    )
     monkeypatch.setattr(required_version, "FORMS", (form,))
     assert required_version.newest_part(SPEC, train, init) == form.part
     assert required_version.newest_part(replace(SPEC, checkpoint_interval=100), train, init).since == 1
