@@ -183,9 +183,9 @@ def gpu(quick: bool, as_json: bool, keep: Path | None) -> None:
 
     Also counts registers, spills and instructions in their machine code, which needs the extra `cuda-tools` but no GPU.
     """
-    from solvent.bench.kernels.card import faults
+    from solvent.bench.kernels.gpu import faults
 
-    report = measure("kernels.card", quick, as_json, keep=keep)
+    report = measure("kernels.gpu", quick, as_json, keep=keep)
     counts = report.figures["counts"]
     has_gpu = report.figures["card"] is not None
     if report.figures["error"] and (keep or has_gpu or counts["error"]):

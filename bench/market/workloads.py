@@ -17,7 +17,7 @@ from solvent.amounts import format_amount
 from solvent.bench.market.harness.accounts import seed
 from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
-from solvent.bench.market.harness.node_line import NodeConnection
+from solvent.bench.market.harness.node_connection import NodeConnection
 from solvent.bench.market.shard_faults import FAULTS, HONEST, MALLORY, SOURCE, SUBMITTER, VERIFIERS, Play, make_workload
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads

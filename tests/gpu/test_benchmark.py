@@ -11,8 +11,9 @@ import pytest
 from click.testing import CliRunner
 from torch import nn
 
-from solvent.bench.kernels import card, card_assembly, card_cases, card_counts, card_process, cublas
-from solvent.bench.kernels.card_process import CardProcess, CardWorker, TimeUp
+from solvent.bench.kernels import cublas, gpu_assembly, gpu_cases, gpu_counts, gpu_process
+from solvent.bench.kernels import gpu as benchmark
+from solvent.bench.kernels.gpu_process import CardProcess, CardWorker, TimeUp
 from solvent.bench.training import architectures
 from solvent.bench.training.architectures import Architecture
 from solvent.cli.bench import command
@@ -28,37 +29,39 @@ STEP = Placement([0, 0, 0], schedule=[Instruction("matmul", (512, 768, 768), (0,
 
 @pytest.fixture(autouse=True)
 def _short(gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(card_process, "SHORTEST_SECONDS", 0.01)
-    monkeypatch.setattr(card_counts, "list_steps", lambda: {"small": STEP})
+    monkeypatch.setattr(gpu_process, "SHORTEST_SECONDS", 0.01)
+    monkeypatch.setattr(gpu_counts, "list_steps", lambda: {"small": STEP})
 
 
 def test_every_kernel_is_compared() -> None:
-    assert {case.kernel for case in card_cases.all_cases()} == set(KERNELS)
+    assert {case.kernel for case in gpu_cases.all_cases()} == set(KERNELS)
 
 
 @pytest.mark.thorough
 def test_gpu_faults_are_reported_per_kernel_and_saved(
     gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(card, "CASE_SECONDS", 5.0)
-    monkeypatch.setattr(card, "PRODUCTS", ((33, 65, 70),))
-    monkeypatch.setattr(card, "ARCHITECTURES", ())
+    monkeypatch.setattr(benchmark, "CASE_SECONDS", 5.0)
+    monkeypatch.setattr(benchmark, "PRODUCTS", ((33, 65, 70),))
+    monkeypatch.setattr(benchmark, "ARCHITECTURES", ())
     gpu.controls.wrong, gpu.controls.crashing = b"solvent_softmax", b"solvent_layer_norm"
     gpu.controls.hanging = b"solvent_pad"
     wanted = ("layer_norm", "pad", "row_sum", "softmax")
-    cases = [one for one in enumerate(card_cases.all_cases()) if one[1].kernel in wanted]
-    monkeypatch.setattr(card, "number_cases", lambda: cases)
+    cases = [one for one in enumerate(gpu_cases.all_cases()) if one[1].kernel in wanted]
+    monkeypatch.setattr(benchmark, "number_cases", lambda: cases)
     lines: list[str] = []
-    report = card.run(True, lines.append, tmp_path, CardProcess(200))
+    report = benchmark.run(True, lines.append, tmp_path, CardProcess(200))
     rows = {row["kernel"]: row for row in report.figures["kernels"]}
-    assert card.faults(report.figures) == ["layer_norm", "pad", "softmax"]
-    assert card.describe(rows["softmax"]).startswith("softmax of sizes [100, 70, 20], scalars [1056964608, 1]: output")
-    assert card.describe(rows["softmax"]).endswith("1 of 9,600 elements differ")
+    assert benchmark.faults(report.figures) == ["layer_norm", "pad", "softmax"]
+    assert benchmark.describe(rows["softmax"]).startswith(
+        "softmax of sizes [100, 70, 20], scalars [1056964608, 1]: output"
+    )
+    assert benchmark.describe(rows["softmax"]).endswith("1 of 9,600 elements differ")
     assert rows["layer_norm"]["error"] == "cuda:0 Stand-in sm_85: an illegal memory access was encountered"
     assert rows["pad"]["error"] == "timed out after 5 seconds"
     assert any(line.startswith("pad: pad of sizes") for line in lines)
     (product,) = report.figures["products"]
-    assert product["result"] == card.SAME
+    assert product["result"] == benchmark.SAME
     assert min(product["solvent_gflops"], product["int8_gflops"]) > 0
     assert {table.title for table in report.tables} == {
         "Bit-exactness of the GPU against the CPU",
@@ -119,10 +122,10 @@ def test_a_missing_gpu_is_saved_in_the_report(tmp_path: Path, monkeypatch: pytes
 
 
 def test_missing_tools_are_named_before_anything_is_compiled(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(card_assembly, "find_in_wheels", lambda pattern: [])
+    monkeypatch.setattr(gpu_assembly, "find_in_wheels", lambda pattern: [])
     monkeypatch.setenv("PATH", "")
     messages: list[str] = []
-    assert "pip install '.[cuda-tools]'" in card_counts.count(progress=messages.append)["error"]
+    assert "pip install '.[cuda-tools]'" in gpu_counts.count(progress=messages.append)["error"]
     assert messages == []
 
 
@@ -133,7 +136,7 @@ def test_the_counts_need_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert result.exit_code == 0, result.output
     assert all(words in result.output for words in ("sm_80", "not measurements of speed", "Nothing ran on a GPU"))
     assert list(tmp_path.iterdir()) == []
-    monkeypatch.setattr(card_counts, "MIN_FFMA_SHARE", 0.99)
+    monkeypatch.setattr(gpu_counts, "MIN_FFMA_SHARE", 0.99)
     monkeypatch.setattr(CudaMachine, "run", lambda machine, first, last, step: machine._launch(machine._schedule))
     output = CliRunner().invoke(command, ["gpu", "--quick"]).output
     assert "miss their targets: sm_80" in output

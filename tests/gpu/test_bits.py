@@ -8,7 +8,7 @@ from math import prod
 import numpy as np
 import pytest
 
-from solvent.bench.kernels.card_cases import all_cases
+from solvent.bench.kernels.gpu_cases import all_cases
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend, Instruction, Placement
 from solvent.ml.exact.cuda import matmul, plan

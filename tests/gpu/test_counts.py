@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from solvent.bench.kernels import card_counts
-from solvent.bench.kernels.card_assembly import Assembly, Line, disassemble
+from solvent.bench.kernels import gpu_counts
+from solvent.bench.kernels.gpu_assembly import Assembly, Line, disassemble
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Placement
 from solvent.ml.exact.cuda import compiler, launches
@@ -44,7 +44,7 @@ def test_nothing_in_the_assembly_is_approximate_contracted_or_flushed() -> None:
 
 
 def test_a_step_is_one_graph_whose_matmuls_and_convolutions_fill_a_gpu() -> None:
-    for found in map(card_counts.count_launches, card_counts.list_steps().values()):
+    for found in map(gpu_counts.count_launches, gpu_counts.list_steps().values()):
         assert found["fewest_blocks"] >= 108
         assert (found["graph_launches"], found["other_launches"]) == (1, 0)
         assert found["step_kernels"] > found["matmuls"] > 10
@@ -53,7 +53,7 @@ def test_a_step_is_one_graph_whose_matmuls_and_convolutions_fill_a_gpu() -> None
 @pytest.mark.thorough(except_cases=["80"])
 @pytest.mark.parametrize("architecture", [75, 80, 89, 90])
 def test_the_machine_code_meets_its_targets(architecture: int) -> None:
-    found = card_counts.count_code(map(Layout, card_counts.list_steps().values()), architecture)
+    found = gpu_counts.count_code(map(Layout, gpu_counts.list_steps().values()), architecture)
     assert found["kernels"] > 50
     assert found["spilling"] == []
     assert found["resident_blocks"] >= 2

@@ -19,7 +19,7 @@ from typing import Any
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.market import BALANCE, InlineJobs, Market
-from solvent.bench.market.harness.node_line import NodeConnection
+from solvent.bench.market.harness.node_connection import NodeConnection
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger

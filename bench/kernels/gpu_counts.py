@@ -12,7 +12,7 @@ from functools import cache
 from itertools import chain
 from typing import Any
 
-from solvent.bench.kernels.card_assembly import Assembly, DisassemblerError, disassemble, find_tools
+from solvent.bench.kernels.gpu_assembly import Assembly, DisassemblerError, disassemble, find_tools
 from solvent.bench.report import Progress, Table, silent
 from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resnet50
 from solvent.ml.capture.initial import Normal

@@ -1,8 +1,8 @@
 """GPU benchmark: check that an NVIDIA GPU matches the CPU bit for bit, kernel by kernel, and compare its speed with
-cuBLAS and PyTorch. With or without a GPU, count what the compiler made (`solvent.bench.kernels.card_counts`).
+cuBLAS and PyTorch. With or without a GPU, count what the compiler made (`solvent.bench.kernels.gpu_counts`).
 
 The most important checks run first, and the run ends on time whatever the GPU does: a kernel that fails, hangs or
-crashes the driver loses only its own row (`solvent.bench.kernels.card_process`). Results are saved after every stage.
+crashes the driver loses only its own row (`solvent.bench.kernels.gpu_process`). Results are saved after every stage.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-from solvent.bench.kernels import card_counts
-from solvent.bench.kernels.card_cases import Case, all_cases
-from solvent.bench.kernels.card_process import CardError, CardProcess, Sizes, TimeUp
+from solvent.bench.kernels import gpu_counts
+from solvent.bench.kernels.gpu_cases import Case, all_cases
+from solvent.bench.kernels.gpu_process import CardError, CardProcess, Sizes, TimeUp
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, LARGE
 
@@ -54,9 +54,7 @@ def run(
         keep = keep or (Path() if figures["card"] else None)
         if not figures["error"]:
             _measure(card, figures, quick, progress, keep)
-    figures["counts"] = card_counts.count(
-        card_counts.ARCHITECTURES[1:2] if quick else card_counts.ARCHITECTURES, progress
-    )
+    figures["counts"] = gpu_counts.count(gpu_counts.ARCHITECTURES[1:2] if quick else gpu_counts.ARCHITECTURES, progress)
     return _report(figures, keep)
 
 
@@ -161,7 +159,7 @@ def _report(figures: Row, keep: Path | None) -> Report:
         remarks.append("The int8 speed includes the quantization of both operands.")
         remarks.append("PyTorch runs eagerly in float32 without TF32, and only if it was built with CUDA.")
     if counts := figures["counts"]:
-        tables += card_counts.build_tables(counts)
+        tables += gpu_counts.build_tables(counts)
         remarks.append(counts["error"] or "The counts come from the compiler. They are not measurements of speed.")
     if figures["card"] is None:
         remarks.append(f"Nothing ran on a GPU: {figures['error']}")

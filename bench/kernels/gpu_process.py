@@ -17,8 +17,8 @@ import numpy as np
 import torch
 
 from solvent.bench.helper_process import requests, start_helper
-from solvent.bench.kernels.card_cases import all_cases, first_difference, numbered
 from solvent.bench.kernels.cublas import Cublas, CublasError
+from solvent.bench.kernels.gpu_cases import all_cases, first_difference, numbered
 from solvent.bench.training.architectures import find_architecture
 from solvent.bench.training.exact_sides import ExactSide, open_side
 from solvent.ml.exact import selftest
