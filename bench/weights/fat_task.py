@@ -197,7 +197,7 @@ def put_task(
     """Store a task of that status with its programs, escrow and solver; returns its id. ``changes`` are to its spec."""
     init, market = init or init_program(), system.parameters(state).market
     spec = replace(fat_spec(program, salt, segments), init_program=checked(init).root, **changes)
-    name, named = tasks.task_id(spec), {spec.program: encode(program), spec.init_program: encode(init)}
+    name, named = tasks.compute_task_id(spec), {spec.program: encode(program), spec.init_program: encode(init)}
     if status == "pooled":
         tasks.storage.DRAWABLE.put(state, name, ())
     derived = derive_programs(spec, checked(program), market.noise_replays)

@@ -172,6 +172,6 @@ def continue_task(world: World, tensors: int) -> Action:
     spec = replace(fat.fat_spec(program.program), init_program=b"", base=task_ids[0], start=final)
 
     def run(ctx: Context) -> None:
-        STARTS.put(ctx.state, tasks.task_id(spec), check_start(ctx.state, spec, program, roots))
+        STARTS.put(ctx.state, tasks.compute_task_id(spec), check_start(ctx.state, spec, program, roots))
 
     return run

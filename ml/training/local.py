@@ -25,7 +25,7 @@ from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets.tasks.required_version import BROUGHT
+from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.gas import gas_units, step_time
@@ -84,7 +84,7 @@ def outline(bundle: Bundle) -> Outline:
     record = bundle.record
     train, init = programs(bundle)
     weights = describe_weights(init)
-    newest = max(train.newest, init.newest, *([BROUGHT] if weights.brought else []))
+    newest = max(train.newest, init.newest, *([UPLOADED_START] if weights.brought else []))
     operators: dict[str, int] = {}
     for node in train.program.nodes:
         operators[node.op] = operators.get(node.op, 0) + 1

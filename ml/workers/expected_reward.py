@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from solvent.ml.workers.service.session import Chain
 from solvent.runtime.pallets import balances, workers
-from solvent.runtime.pallets.proofs.rewards import spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share
 from solvent.runtime.pallets.tasks import TOLERANT, Task, replayed_gas
 from solvent.runtime.pallets.tasks.accounting import escrow_reason
 from solvent.runtime.pallets.tasks.storage import SETTLED, TASKS
@@ -125,4 +125,4 @@ def estimate_income(task: Task, segments: Sequence[int], record: Record, price: 
     for each verifier that reported on it, since each has its own noise."""
     lock = task.estimate.verifier_lock if task.spec.mode == TOLERANT else task.estimate.solver_lock
     gas = replayed_gas(task.spec, task.estimate, segments)
-    return Income(record.chance, spoils_share(lock, 2), jackpots, gas * price)
+    return Income(record.chance, compute_winner_share(lock, 2), jackpots, gas * price)

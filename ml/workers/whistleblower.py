@@ -30,7 +30,7 @@ from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_unaudited
-from solvent.runtime.pallets.proofs.rewards import spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share
 from solvent.runtime.pallets.proofs.storage import PASSED, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
 from solvent.runtime.pallets.tasks.speed import speed_in_gas
@@ -263,7 +263,7 @@ class Whistleblower(HasStrategy):
         """Return whether repeating a profile is expected to earn more than it costs. It has no forced errors, so the
         only reward is half of a liar's stake. Submitters always check their own tasks."""
         market: MarketParameters = self.session.chain.read(system.PARAMETERS).market
-        reward = spoils_share(parts_of(task.estimate.profile_fee, market.verifier_lock), 2)
+        reward = compute_winner_share(parts_of(task.estimate.profile_fee, market.verifier_lock), 2)
         cost = task.estimate.profile_gas * self.price
         return self.session.account == task.submitter or self._records.verifiers.chance * reward > cost
 

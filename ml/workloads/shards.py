@@ -42,7 +42,7 @@ from solvent.ml.workloads.round_schedule import (
 from solvent.ml.workloads.storage import EndStateFolder, delete_samples
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.tasks.required_version import BROUGHT
+from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.weights import CALLS
 
 MERGED = "merged"
@@ -208,8 +208,10 @@ def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, 
         raise InvalidRequest(
             "shards start from the file's weights; `continues` can only resume an earlier run in shards"
         )
-    if (version := client.read(system.RUNTIME_VERSION)) < BROUGHT.since:
-        raise InvalidRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
+    if (version := client.read(system.RUNTIME_VERSION)) < UPLOADED_START.since:
+        raise InvalidRequest(
+            f"merging shards needs runtime version {UPLOADED_START.since}, and this network runs {version}"
+        )
     course = plan_rounds(lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging)
     plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
     return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)

@@ -56,7 +56,7 @@ class BaseModels:
         a submitter uploads what its node is asked for.
         """
         url = tasks.options_of(state, placement_id).base_url if self._command else ""
-        if not url or placement_id in self._tried or groups.is_closed(state, placement_id):
+        if not url or placement_id in self._tried or groups.is_private(state, placement_id):
             return False
         items = tasks.STARTS.get(state, placement_id) or ()
         missing = {item.root: item.size for item in items if self._store.size(item.root) is None}

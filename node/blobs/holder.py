@@ -161,7 +161,9 @@ class BlobHolder:
     async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:
         """Check a task's data in the background."""
         try:
-            if not groups.is_closed(self._node.ledger.state(), name):  # else it is encrypted, and only readers can tell
+            if not groups.is_private(
+                self._node.ledger.state(), name
+            ):  # else it is encrypted, and only readers can tell
                 async with self._node.blobs.on_disk(spec.data_blob) as path:
                     await trio.to_thread.run_sync(check_samples, path, spec.data)
             if spec.scalar_names and spec.scalars_blob != spec.scalars_root:

@@ -76,7 +76,7 @@ def estimate(
     try:
         result, price = price_as_of(rules, (spec, program, initProgram), network, asked)
         checked = check_bytes(program)
-        tasks.require_keepable(result, checked, network.blobs)
+        tasks.require_storable(result, checked, network.blobs)
         if rules > system.FIRST_RULES:
             require_paying(price, compute_reserves(result, price, checked, network, asked))
         if result.base:

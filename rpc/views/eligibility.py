@@ -163,7 +163,7 @@ class Eligibility:
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
         stake = task.estimate.verifier_lock
-        is_private = groups.is_closed(state, task_id)
+        is_private = groups.is_private(state, task_id)
         asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
         return len(tasks.with_room(state, task_id, workers.VERIFIER, asks))
 

@@ -8,7 +8,7 @@ from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
 from solvent.runtime.pallets.tasks.pool import estimate_pool
-from solvent.runtime.pallets.tasks.private import CLOSED_SINCE
+from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import compute_rules, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
@@ -78,7 +78,7 @@ def pool_as_of(
         stake=price.verifier_lock,
         least=price.verifier_lock + reserves.verifier,
         size=price.verifier_lock,
-        rules=needed if allowlist is None else max(needed, CLOSED_SINCE),
+        rules=needed if allowlist is None else max(needed, PRIVATE_SINCE),
         footprint=tasks.compute_footprint(spec, list_programs(program, init, derived), start, options.recompute),
         options=options,
         allowlist=allowlist,

@@ -7,7 +7,7 @@ import pytest
 from solvent.ml.dispute.reference import WrongOperand
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, disputes, proofs, treasury
-from solvent.runtime.pallets.proofs.rewards import spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share
 from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, SALT, DisputeMarket
 from tests.runtime.market.market import VERIFIERS
 from tests.support.chain import account
@@ -111,9 +111,9 @@ def test_a_cheat_recovers_at_most_half_of_its_stake_and_only_a_quarter_with_an_h
     friends: int,
 ) -> None:
     stake = 10**12
-    assert friends * spoils_share(stake, max(friends, 1)) <= stake // 2
-    assert friends * spoils_share(stake, friends + 1) <= stake // 4
-    assert spoils_share(stake, friends + 1) > 0
+    assert friends * compute_winner_share(stake, max(friends, 1)) <= stake // 2
+    assert friends * compute_winner_share(stake, friends + 1) <= stake // 4
+    assert compute_winner_share(stake, friends + 1) > 0
 
 
 def test_winners_beyond_the_counted_ones_do_not_change_the_shares() -> None:

@@ -20,7 +20,7 @@ def fill_pool(market: Market) -> list[bytes]:
     specs = [with_salt(number, replace(SPEC, price_limit=1)) for number in range(1, CROWD + 1)]
     market.author(*[(SUBMITTER, submission(spec)) for spec in specs])
     assert all(receipt.ok for receipt in market.receipts)
-    return [tasks.task_id(spec) for spec in specs]
+    return [tasks.compute_task_id(spec) for spec in specs]
 
 
 @pytest.mark.parametrize("ends", ["expired", "cancelled"])

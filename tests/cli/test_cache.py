@@ -144,8 +144,8 @@ def test_a_stopped_chain_shows_which_tasks_of_its_workers_have_ended(tmp_path: P
         for tiny in (tiny_task(1), tiny_task(2)):
             call = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
             assert client.submit_and_wait(submitter, "tasks", call).ok
-            states.append(write(folder / tasks.task_id(tiny.spec).hex() / STATE))
-        assert client.submit_and_wait(submitter, "tasks", tasks.Cancel(tasks.task_id(tiny_task(1).spec))).ok
+            states.append(write(folder / tasks.compute_task_id(tiny.spec).hex() / STATE))
+        assert client.submit_and_wait(submitter, "tasks", tasks.Cancel(tasks.compute_task_id(tiny_task(1).spec))).ok
         run("prune", "--workers", "--work-dir", str(tmp_path / "chain"))
         assert [state.exists() for state in states] == [True, True], "the database is in use"
     run("prune", "--workers", "--work-dir", str(tmp_path / "chain"))

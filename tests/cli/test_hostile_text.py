@@ -144,7 +144,7 @@ def chain(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chain]:
     with running_node(tmp_path_factory.mktemp("chain"), genesis=genesis, seal_seconds=3600.0) as (_, client):
         client.submit_and_wait(ALICE, "system", system.Remark(b""))  # governance starts with the first block
         tiny = tiny_task()
-        task = tasks.task_id(tiny.spec)
+        task = tasks.compute_task_id(tiny.spec)
         payment = payments.Pay(public_key(ALICE), (payments.Part(TOKEN, 0),), HOSTILE)
         deposit = client.read(governance.FIGURES).proposal_deposit
         calls: list[tuple[str, Record]] = [

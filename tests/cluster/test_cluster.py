@@ -129,7 +129,7 @@ def submit(client: Any, tiny: TinyTask) -> bytes:
         client.put_blob(blob, alice)
     call = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     assert client.submit_and_wait(alice, "tasks", call).ok
-    return tasks.task_id(tiny.spec)
+    return tasks.compute_task_id(tiny.spec)
 
 
 def test_the_command_trains_tasks_side_by_side_and_pauses_when_it_is_stopped(machines: Dask, tmp_path: Path) -> None:

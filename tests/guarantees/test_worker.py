@@ -65,5 +65,5 @@ def test_a_pickle_in_place_of_a_program_is_refused_and_not_loaded(tmp_path: Path
         tiny = build_task(TaskPlan(), {})
         call = tasks.Submit(encode(tiny.spec), pickle.dumps(MakesFile(trace)), encode(tiny.init_program.program), ())
         assert not market.step([(SUBMITTER, call)])[0].ok
-        assert tasks.TASKS.get(market.state, tasks.task_id(tiny.spec)) is None
+        assert tasks.TASKS.get(market.state, tasks.compute_task_id(tiny.spec)) is None
         assert not trace.exists()

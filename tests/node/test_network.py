@@ -13,7 +13,7 @@ from solvent.runtime.block import slot_of
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, blobs, tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.network import running_network
 
@@ -75,7 +75,7 @@ def test_holders_fetch_a_tasks_data_from_another_node_sign_and_post_the_challeng
             network.full.put_blob(blob, submitter)
         programs = program_bytes(tiny.program), program_bytes(tiny.init_program)
         assert network.full.submit_and_wait(submitter, "tasks", tasks.Submit(encode(tiny.spec), *programs, ())).ok
-        name = task_id(tiny.spec)
+        name = compute_task_id(tiny.spec)
         placing = tasks.PlaceData(name, len(tiny.data_blob))
         assert network.full.submit_and_wait(submitter, "tasks", placing).ok
         network.until(lambda: network.full.read(blobs.PLACEMENTS, name).status == "placed", "both holders signed")

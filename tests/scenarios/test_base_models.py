@@ -345,7 +345,7 @@ def test_the_chain_refuses_a_malformed_url_and_one_without_a_start(url: str, bun
     given = tasks.Submit(codec.encode(spec), bundle.record.train, bundle.record.init, (*bundle.start_roots.values(),))
     call = tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(base_url=url))
     assert "base_url" in market.chain.submit(seed(SUBMITTER), "tasks", call).error.message
-    assert market.chain.read(tasks.TASKS, tasks.task_id(spec)) is None
+    assert market.chain.read(tasks.TASKS, tasks.compute_task_id(spec)) is None
 
 
 def test_the_largest_pretrained_submodule_is_the_base_and_a_folder_is_not_named(tmp_path: Path) -> None:

@@ -25,7 +25,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import blobs, disputes, proofs, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.vm.check import check_program
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
@@ -211,7 +211,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_despite_lying_server
         roots = tuple(map(tensor_root, tensors))
         market.chain.chain.submit(SUBMITTER, tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), b"", roots))
         urls = tuple(tasks.Location(tiny.spec.start, site.url + one) for one in ("noise", "other", "state"))
-        name = task_id(tiny.spec)
+        name = compute_task_id(tiny.spec)
         market.chain.chain.submit(SUBMITTER, tasks.Locate(name, urls))
 
         market.run_until(name, "training")

@@ -14,7 +14,7 @@ from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import program_bytes, tiny_task
@@ -27,7 +27,7 @@ SPARSE = replace(TINY, spec=changed(TINY.spec, checkpoint_interval=2, audits=1))
 
 def submit_hosted(market: Market, site: str) -> bytes:
     """Put the task on the market with URLs in place of blobs."""
-    name, spec = task_id(TINY.spec), TINY.spec
+    name, spec = compute_task_id(TINY.spec), TINY.spec
     programs = program_bytes(TINY.program), program_bytes(TINY.init_program)
     market.chain.chain.submit(SUBMITTER, tasks.Submit(encode(spec), *programs, ()))
     urls = (spec.data_blob, site + "data"), (spec.scalars_blob, site + "scalars")

@@ -19,7 +19,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, Dispute
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.scenarios.market import Market
 from tests.scenarios.test_processes import answers, start_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
@@ -155,4 +155,4 @@ def submit_tiny(client: Client) -> bytes:
     submission = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     outcome = client.submit_and_wait(seed, "tasks", submission)
     assert outcome.ok, outcome.error
-    return task_id(tiny.spec)
+    return compute_task_id(tiny.spec)

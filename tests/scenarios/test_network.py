@@ -10,7 +10,7 @@ from solvent.client import Client
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, tasks, treasury
-from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks import Task, compute_task_id
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.audit import require_sound_chain
 from tests.support.network import Network, running_network
@@ -29,7 +29,7 @@ def submit(client: Client, salt: int) -> bytes:
     submission = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     outcome = client.submit_and_wait(SUBMITTER, "tasks", submission)
     assert outcome.ok, outcome.error
-    return task_id(tiny.spec)
+    return compute_task_id(tiny.spec)
 
 
 def start_worker(network: Network, name: str, role: str, suri: str, node: int, *options: str) -> None:

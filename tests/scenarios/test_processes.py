@@ -21,7 +21,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks import Task, compute_task_id
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.audit import require_sound_chain
 from tests.support.packages import hide_other_packages
@@ -65,7 +65,7 @@ def submit_long_task(client: Client, salt: int = 0) -> bytes:
     submission = tasks.Submit(encode(spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     outcome = client.submit_and_wait(seed, "tasks", submission)
     assert outcome.ok, outcome.error
-    return task_id(spec)
+    return compute_task_id(spec)
 
 
 def start_node(processes: ChildProcesses, folder: Path, port: int, *options: str) -> Child:

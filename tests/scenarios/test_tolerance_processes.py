@@ -15,7 +15,7 @@ from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
-from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks import Task, compute_task_id
 from tests.scenarios.test_processes import connect_to_new_node, wait
 from tests.scenarios.tiny import TinyTask, program_bytes, tolerant_task
 from tests.support.audit import require_sound_chain
@@ -54,7 +54,7 @@ class NodeWithWorkers:
         call = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
         outcome = self.client.submit_and_wait(seed, "tasks", call)
         assert outcome.ok, outcome.error
-        return task_id(tiny.spec)
+        return compute_task_id(tiny.spec)
 
     def submit_file(self, precision: str) -> bytes:
         """Submit `SOURCE` by the command line, with every usual setting of a precision."""

@@ -14,7 +14,7 @@ from functools import cached_property
 from math import comb
 
 from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets.proofs.rewards import jackpot_share, spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share, jackpot_share
 from solvent.runtime.pallets.tasks.stakes import enough_audits, solver_stake
 from solvent.runtime.parameters import TOKEN
 
@@ -61,7 +61,7 @@ class Job:
 
     def refuting_reward(self, count: int) -> int:
         """Return the reward of each of ``count`` whistleblowers that refute an audit passed without a replay."""
-        return spoils_share(self.verifier_stake, count)
+        return compute_winner_share(self.verifier_stake, count)
 
 
 @dataclass(frozen=True)
@@ -102,7 +102,7 @@ def cheating_gain(job: Job, bad: int, beliefs: Beliefs, gain: float = 0.0, collu
     solver.
     """
     caught = detection_chance(job, bad, beliefs, colluding)
-    lost = job.fee + job.stake - spoils_share(job.stake, 2)
+    lost = job.fee + job.stake - compute_winner_share(job.stake, 2)
     return job.fee * bad / job.segments + gain - caught * lost
 
 

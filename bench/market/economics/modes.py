@@ -9,7 +9,7 @@ from solvent.bench.market.economics.incentives import Job
 from solvent.bench.report import Table
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import parts_of
-from solvent.runtime.pallets.proofs.rewards import jackpot_share, spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share, jackpot_share
 
 if TYPE_CHECKING:
     from solvent.bench.market.economics.best_response import Outcome
@@ -49,7 +49,7 @@ def silence_needed(job: Job) -> float:
 
     A verifier gets half of the solver's stake if its accusation stands, and loses its own if it is refuted.
     """
-    return job.verifier_stake / (job.verifier_stake + spoils_share(job.stake, 1))
+    return job.verifier_stake / (job.verifier_stake + compute_winner_share(job.stake, 1))
 
 
 def checks_needed(job: Job) -> float:

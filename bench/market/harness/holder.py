@@ -106,7 +106,7 @@ class Holder(BlobHolder):
         if self.strategy == LYING:
             self._judged[name] = True
             return
-        is_closed, is_here = groups.is_closed(self._connection.state, name), spec.data_blob in self.kept
+        is_closed, is_here = groups.is_private(self._connection.state, name), spec.data_blob in self.kept
         key = (is_closed, is_here, spec.data, spec.data_blob, spec.scalar_names, spec.scalars_blob, spec.scalars_root)
         if key not in _JUDGED:
             trio.run(super()._judge, name, spec)

@@ -204,7 +204,7 @@ class Order(NamedTuple):
 
     @property
     def task(self) -> bytes:
-        return tasks.task_id(self.spec)
+        return tasks.compute_task_id(self.spec)
 
 
 def trace_start(task: bytes, base: bytes, start: Tensors) -> proofs.TraceStart:
@@ -260,5 +260,5 @@ def build_order(
             submit_call = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
         calls = [tasks.SubmitWithOptions(submit_call, options) if has_options else submit_call]
     if rules.blobs.is_on(state):
-        calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
+        calls.append(tasks.PlaceData(tasks.compute_task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))

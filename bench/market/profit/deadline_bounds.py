@@ -160,7 +160,7 @@ def _read_program(state: State, root: bytes) -> CheckedProgram:
 
 def _count_state_bytes(state: State, task_id: bytes, task: tasks.Task) -> int:
     sizes = [tensor_bytes(kind.dtype, kind.shape) for _, _, kind in _read_program(state, task.spec.program).state]
-    return sum(map(sealed_tensor_bytes, sizes) if groups.is_closed(state, task_id) else sizes)
+    return sum(map(sealed_tensor_bytes, sizes) if groups.is_private(state, task_id) else sizes)
 
 
 def _count_jobs(state: State, who: bytes, ended_jobs: Sequence[tuple[bytes, bytes]]) -> int:

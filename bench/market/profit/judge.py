@@ -177,7 +177,7 @@ class Judge:
             if block == self.market.number:
                 state = self.market.state
                 lock = 0 if role == "holder" else reservation_of(state, self.market.task(task), role).total
-                is_private_audit = role == "verifier" and groups.is_closed(state, task)
+                is_private_audit = role == "verifier" and groups.is_private(state, task)
                 rivals = (rival for who, rival in self._rivals[role].items() if who not in drawn)
                 others = [rival.stake for rival in rivals if rival.has_room(lock, is_private_audit)]
                 chance = warranted_chance(role, self._stakes[role], others)

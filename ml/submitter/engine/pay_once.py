@@ -206,7 +206,7 @@ def _add_entry(context: RunContext, job: Job, task: _PreparedTask) -> Entry:
         round=journal.current_round,
         key=job.key,
         name=journal.name + context.builder.name(job, journal.current_round),
-        task=tasks.task_id(task.spec),
+        task=tasks.compute_task_id(task.spec),
         escrow=task.submission.offer.estimate.escrow,
         sent_at=None,
     )
@@ -218,7 +218,7 @@ def _add_entry(context: RunContext, job: Job, task: _PreparedTask) -> Entry:
 def _journal_spec(context: RunContext, entry: Entry, task: _PreparedTask, spec: TaskSpec) -> None:
     """Write the spec that is about to be sent to the journal, and the bundle and a note to the task's own folder."""
     journal = context.journal
-    entry.task = tasks.task_id(spec)
+    entry.task = tasks.compute_task_id(spec)
     entry.escrow = task.submission.offer.estimate.escrow
     entry.mark_sending(spec)
     context.save()

@@ -103,7 +103,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         spec, allowlist = seal_samples(client, seed, bundle, spec, allowlist)
 
     while True:
-        task_id = tasks.task_id(spec)
+        task_id = tasks.compute_task_id(spec)
         existing: Task | None = client.read(tasks.TASKS, task_id)
         if existing is not None and existing.submitter == account:
             break  # an earlier attempt has paid
@@ -112,7 +112,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             # account pays only for the new one.
             spec = _with_new_salt(spec)
             if allowlist is not None:
-                keep_keys(tasks.task_id(spec), allowlist.keys)
+                keep_keys(tasks.compute_task_id(spec), allowlist.keys)
             record(spec)
             continue
 
@@ -157,7 +157,7 @@ def seal_samples(
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
         encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed)
     spec = replace(spec, data_blob=encrypted_root)
-    keep_keys(tasks.task_id(spec), keys)
+    keep_keys(tasks.compute_task_id(spec), keys)
     return spec, allowlist._replace(keys=keys)
 
 

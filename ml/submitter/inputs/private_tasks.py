@@ -20,7 +20,7 @@ from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.proxies import find_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import groups, system, workers
-from solvent.runtime.pallets.tasks.private import CLOSED_SINCE
+from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.text_files import UnreadableFile, read_text_file
 
@@ -53,8 +53,8 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
     """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `InvalidRequest`."""
     if not named:
         return None
-    if client.read(system.RUNTIME_VERSION) < CLOSED_SINCE:
-        raise InvalidRequest(f"`readers` needs runtime version {CLOSED_SINCE}; this network runs an older one")
+    if client.read(system.RUNTIME_VERSION) < PRIVATE_SINCE:
+        raise InvalidRequest(f"`readers` needs runtime version {PRIVATE_SINCE}; this network runs an older one")
     group_name = get_group_name(named)
     if group_name:
         group = client.read(groups.GROUPS, group_name)
@@ -98,7 +98,7 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
     for account, role in product(allowlist.accounts, workers.ROLES):
         worker = client.read(workers.WORKERS, (account, role))
         declared = client.read(workers.KNOWLEDGE, (account, role))
-        if worker is None or not worker.bond or declared is None or declared.rules < CLOSED_SINCE:
+        if worker is None or not worker.bond or declared is None or declared.rules < PRIVATE_SINCE:
             continue
         if takes_private(client.read(workers.TERMS, (account, role)), declared.rules):
             available[role] += 1
@@ -111,7 +111,7 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
         return ""
     explanation = (
         f"It would wait: the {len(allowlist.accounts)} allowlisted accounts have {solvers} solvers and {verifiers} "
-        f"verifiers that support runtime version {CLOSED_SINCE}; it needs 1 and {verifiers_needed}."
+        f"verifiers that support runtime version {PRIVATE_SINCE}; it needs 1 and {verifiers_needed}."
     )
     if not_opted_in:
         addresses = ", ".join(not_opted_in)

@@ -17,7 +17,7 @@ from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.minimum_prices import least_limit
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.required_version import BROUGHT
+from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
 from solvent.runtime.vm.operators_int8 import INT8_SINCE
@@ -39,7 +39,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
     network = client.read(system.PARAMETERS)
     version = client.read(system.RUNTIME_VERSION)
     _validate_runtime_version(bundle, spec, version)
-    tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
+    tasks.require_storable(spec, check_bytes(bundle.record.train), network.blobs)
     submission = encode(spec), bundle.record.train, bundle.record.init
     try:
         _, estimate = _price_once(version, submission, network, options)
@@ -51,11 +51,11 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
 def _validate_runtime_version(bundle: Bundle, spec: TaskSpec, version: int) -> None:
     """Raise `InvalidRequest`, with a remedy, if a task uses a feature that is newer than the network's runtime."""
     uploaded = [] if spec.base else [name.removeprefix(MODEL) for name in bundle.start_layout]
-    if uploaded and version < BROUGHT.since:
+    if uploaded and version < UPLOADED_START.since:
         names = f"{uploaded[0]} and others" if len(uploaded) > 1 else uploaded[0]
         raise InvalidRequest(
-            f"this file uploads initial weights ({names}), which needs runtime version {BROUGHT.since}; this network "
-            f"runs {version}. Wait for its upgrade, or initialize them with INITIAL"
+            f"this file uploads initial weights ({names}), which needs runtime version {UPLOADED_START.since}; "
+            f"this network runs {version}. Wait for its upgrade, or initialize them with INITIAL"
         )
     program = check_bytes(bundle.record.train)
     if program.value_bytes > MAX_STEP_BYTES and version < UNBOUNDED_STEP.since:

@@ -38,7 +38,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
-from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
+from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
 
 AGAIN_SECONDS = 1.0
 """The pause between two attempts to fetch a state."""
@@ -134,7 +134,7 @@ def size_of(layout: Layout) -> int:
 
 def _allow_seconds(layout: Layout) -> float:
     """Return the time that deadlines give a state. One that comes later may leave no time for its replay."""
-    return GRACE_SECONDS + size_of(layout) / LINE_SPEED
+    return GRACE_SECONDS + size_of(layout) / NETWORK_BANDWIDTH
 
 
 def ask_for_all(session: Session, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> None:

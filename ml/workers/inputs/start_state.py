@@ -32,7 +32,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks import TaskSpec, task_id
+from solvent.runtime.pallets.tasks import TaskSpec, compute_task_id
 from solvent.runtime.vm.check import CheckedProgram
 
 
@@ -48,12 +48,12 @@ class StartState:
         self._spec = spec
         self._items = items
         self._layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in first.start_state}
-        readers = find_readers(session, task_id(spec))
+        readers = find_readers(session, compute_task_id(spec))
         self.sealed: Sequence[Item] = readers.start if readers is not None else ()
         """Its blobs where not everybody may read it: the task's own, then packs."""
         self._base: BaseModel | None = None
         if base_url and not self.sealed:
-            self._base = BaseModel(session, task_id(spec), base_url, self.places)
+            self._base = BaseModel(session, compute_task_id(spec), base_url, self.places)
 
     def read(self) -> Tensors:
         """Read the whole state, and check it against the root in the spec."""
@@ -133,7 +133,7 @@ class StartState:
         root = self.sealed[0].root
         limit = sealed_size(file_limit(self._layout))
         data = fetch_cached(self._session.chain, root, limit, self._session.folder / BLOBS)
-        keys = find_keys(self._session, task_id(self._spec))
+        keys = find_keys(self._session, compute_task_id(self._spec))
         content = b"".join(unseal(keys, data))
         return split_listing(parse_tensors(content))
 
@@ -157,7 +157,9 @@ class StartState:
         try:
             self._session.chain.save_blob(tensor.blob, path, tensor.size)
         except BlobFailed:
-            hosted = HostedBlobs(self._session, self._session.chain.read(tasks.LOCATIONS, task_id(self._spec)) or ())
+            hosted = HostedBlobs(
+                self._session, self._session.chain.read(tasks.LOCATIONS, compute_task_id(self._spec)) or ()
+            )
             if self.sealed or not hosted.urls(self._spec.start):
                 raise
             paths = {place.name: self._path(place.blob) for place in self.places}

@@ -97,7 +97,7 @@ def challenge_reason(key: ChallengeKey) -> bytes:
 @PALLET.call(weight=CALLS["blobs.challenge_chunk"])
 def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> None:
     """Ask for a chunk, with a bond, and pay the fee of the answer."""
-    figures = parameters(ctx.state)
+    config = parameters(ctx.state)
     placement = PLACEMENTS.get(ctx.state, args.placement)
     if placement is None or placement.status not in OPEN:
         raise UnknownPlacement(f"placement {args.placement.hex()} is not open")
@@ -106,14 +106,14 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
     _require_chunk(ctx.state, args.placement, args.item, args.chunk)
     key = ChallengeKey(placement=args.placement, holder=args.holder, item=args.item, chunk=args.chunk)
     count = CHALLENGED.get(ctx.state, args.placement) or 0
-    if CHALLENGES.contains(ctx.state, key) or count >= figures.maximum_challenges:
-        raise TooManyChallenges(f"{count} chunks are challenged; at most {figures.maximum_challenges}, each once")
+    if CHALLENGES.contains(ctx.state, key) or count >= config.maximum_challenges:
+        raise TooManyChallenges(f"{count} chunks are challenged; at most {config.maximum_challenges}, each once")
     # The answer is free for the holder, so whoever causes it pays (`solvent.runtime.duties`).
     fee = transaction_payment.compute_duty_fee(ctx.state, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
     transaction_payment.prepay(ctx, origin, args.placement, fee)
-    balances.hold(ctx, origin, challenge_reason(key), figures.challenge_bond)
-    deadline = ctx.clock + figures.challenge_blocks
-    CHALLENGES.put(ctx.state, key, Challenge(challenger=origin, bond=figures.challenge_bond, deadline=deadline))
+    balances.hold(ctx, origin, challenge_reason(key), config.challenge_bond)
+    deadline = ctx.clock + config.challenge_blocks
+    CHALLENGES.put(ctx.state, key, Challenge(challenger=origin, bond=config.challenge_bond, deadline=deadline))
     CHALLENGED.put(ctx.state, args.placement, count + 1)
     ANSWERS.schedule(ctx.state, deadline, key)
     ctx.deposit(
@@ -177,8 +177,8 @@ def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
 @PALLET.on_initialize
 def process_answers(ctx: Context) -> None:
     """Slash holders that missed a challenge's deadline, unless the placement was released meanwhile."""
-    figures = parameters(ctx.state)
-    for key in ANSWERS.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
+    config = parameters(ctx.state)
+    for key in ANSWERS.drain(ctx, config.deadlines_per_block, config.deadline_weight):
         ctx.consume(CALLS["system.stale"])
         challenge = CHALLENGES.get(ctx.state, key)
         if challenge is None or challenge.deadline > ctx.clock:
@@ -234,15 +234,18 @@ def check(state: State) -> None:
     seats: dict[bytes, int] = {}
     waiting = {(due.placement, due.status, due.committees) for _, due in DUES.pending(state)}
     behind = any(block <= now for block, _ in (*DUES.pending(state), *ANSWERS.pending(state)))
-    for name, placement in PLACEMENTS.items(state):
-        if not asked_validators(state, name):
+    for placement_id, placement in PLACEMENTS.items(state):
+        if not asked_validators(state, placement_id):
             for seat in placement.seats:
                 locks[seat.holder] = locks.get(seat.holder, 0) + placement.lock
                 seats[seat.holder] = seats.get(seat.holder, 0) + 1
         is_open = placement.status in OPEN
-        if balances.held(state, placement.payer, pot_reason(name)) != (placement.pot if is_open else 0):
+        if balances.held(state, placement.payer, pot_reason(placement_id)) != (placement.pot if is_open else 0):
             raise InvariantBroken(f"the pot of {placement} is not what is held")
-        if placement.status in (DRAWING, PLACING) and (name, placement.status, placement.committees) not in waiting:
+        if (
+            placement.status in (DRAWING, PLACING)
+            and (placement_id, placement.status, placement.committees) not in waiting
+        ):
             raise InvariantBroken(f"{placement} waits for nothing")
         if placement.status == PLACING and placement.deadline <= now and not behind:
             raise InvariantBroken(f"{placement} has outlived its deadline")

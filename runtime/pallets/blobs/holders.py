@@ -44,14 +44,14 @@ def _weigh_eviction(state: State, args: RegisterHolder) -> int:
 @PALLET.call(weight=CALLS["blobs.register_holder"] + CALLS["sortition.update"], load=_weigh_eviction)
 def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> None:
     """Join the holders, or add to the bond."""
-    figures = parameters(ctx.state)
+    config = parameters(ctx.state)
     existing = HOLDERS.get(ctx.state, origin)
-    if existing is None and len(ROSTER.get(ctx.state)) >= figures.maximum_holders:
+    if existing is None and len(ROSTER.get(ctx.state)) >= config.maximum_holders:
         _evict_smallest(ctx, args.bond)
     holder = existing or Holder(account=origin, bond=0, locked=0, seats=0, since=0, leaving=False, faults=0, slashed=0)
     bond = holder.bond + args.bond
-    if bond < figures.minimum_bond:
-        raise HolderBondTooSmall(f"the bond would be {bond} units; at least {figures.minimum_bond} are needed")
+    if bond < config.minimum_bond:
+        raise HolderBondTooSmall(f"the bond would be {bond} units; at least {config.minimum_bond} are needed")
     balances.hold(ctx, origin, HOLDER_REASON, args.bond)
     _put(ctx, replace(holder, bond=bond, since=ctx.number, leaving=False))
     if existing is None:

@@ -134,26 +134,28 @@ def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, .
     _await_draw(ctx, name, placement, ctx.number)
 
 
-def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
+def open_state(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
     """Place a demanded state, for the pot that ``payer`` holds already, if any. It goes ``to_holders`` first, and to
     the validators if those have no room or do not sign."""
-    placement = _open(ctx, name, payer, items)
+    placement = _open(ctx, placement_id, payer, items)
     if to_holders:
-        FALLBACKS.put(ctx.state, name, Fallback(validators=(), reporters=()))
-        _await_draw(ctx, name, placement, ctx.number)
+        FALLBACKS.put(ctx.state, placement_id, Fallback(validators=(), reporters=()))
+        _await_draw(ctx, placement_id, placement, ctx.number)
     else:
-        _ask_validators(ctx, name, placement)
+        _ask_validators(ctx, placement_id, placement)
 
 
-def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
+def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
     """Store a new placement's blobs, and return its record, which the caller stores."""
-    figures = parameters(ctx.state)
-    pot = balances.held(ctx.state, payer, pot_reason(name))
-    ITEMS.put(ctx.state, name, items)
+    config = parameters(ctx.state)
+    pot = balances.held(ctx.state, payer, pot_reason(placement_id))
+    ITEMS.put(ctx.state, placement_id, items)
     ctx.deposit(
-        PlacementOpened(placement=name, payer=payer, items=len(items), size=sum(item.size for item in items), pot=pot)
+        PlacementOpened(
+            placement=placement_id, payer=payer, items=len(items), size=sum(item.size for item in items), pot=pot
+        )
     )
-    pay_per_seat = pot // (COMMITTEES * figures.committee)
+    pay_per_seat = pot // (COMMITTEES * config.committee)
     return Placement(
         payer=payer,
         status=DRAWING,
@@ -163,11 +165,11 @@ def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> P
         seats=(),
         pot=pot,
         pay=pay_per_seat,
-        lock=figures.lock,
+        lock=config.lock,
     )
 
 
-def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
+def charge_defaulter(ctx: Context, lost: bytes, placement_id: bytes) -> bytes | None:
     """Pay for a new placement out of the slash that made an earlier one ``lost``.
 
     Return the slashed holder, which becomes the new placement's payer, or None if there is none.
@@ -175,7 +177,7 @@ def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
     defaulter = DEFAULTERS.get(ctx.state, lost)
     if defaulter is not None:
         kept = balances.held(ctx.state, defaulter, default_reason(lost))
-        balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(name), kept)
+        balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(placement_id), kept)
         DEFAULTERS.delete(ctx.state, lost)
     return defaulter
 
@@ -187,11 +189,11 @@ def weigh_holders(state: State) -> int:
 
 def require_size(state: State, items: Sequence[Item]) -> None:
     """Raise `PlacementTooLarge` if a placement is empty or exceeds the limits."""
-    figures = parameters(state)
+    config = parameters(state)
     size = sum(item.size for item in items)
-    if not 0 < len(items) <= figures.maximum_items or not 0 < size <= figures.maximum_bytes:
+    if not 0 < len(items) <= config.maximum_items or not 0 < size <= config.maximum_bytes:
         raise PlacementTooLarge(
-            f"{len(items)} blobs of {size} bytes; at most {figures.maximum_items} of {figures.maximum_bytes}"
+            f"{len(items)} blobs of {size} bytes; at most {config.maximum_items} of {config.maximum_bytes}"
         )
 
 
@@ -224,9 +226,9 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
 
     A solver may have had to place every state of its proof, and each has seats to pay and unlock.
     """
-    for name in names[:RELEASED_AT_ONCE]:
+    for placement_id in names[:RELEASED_AT_ONCE]:
         ctx.consume(CALLS["blobs.deadline"])
-        release(ctx, name)
+        release(ctx, placement_id)
     if len(names) > RELEASED_AT_ONCE:
         RELEASES.schedule(ctx.state, ctx.clock, Pointless(names=names[RELEASED_AT_ONCE:]))
 
@@ -289,8 +291,8 @@ def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) ->
 @PALLET.on_initialize
 def process_dues(ctx: Context) -> None:
     """Draw committees, and end those whose deadline has passed."""
-    figures = parameters(ctx.state)
-    for due in DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
+    config = parameters(ctx.state)
+    for due in DUES.drain(ctx, config.deadlines_per_block, config.deadline_weight):
         ctx.consume(CALLS["system.stale"])
         placement = PLACEMENTS.get(ctx.state, due.placement)
         # The deadline is compared too, because the item may be left from a lost placement that was opened again.
@@ -305,26 +307,26 @@ def process_dues(ctx: Context) -> None:
 @PALLET.on_initialize
 def process_releases(ctx: Context) -> None:
     """Continue releasing the placements of proofs that have ended."""
-    figures = parameters(ctx.state)
-    for item in RELEASES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
+    config = parameters(ctx.state)
+    for item in RELEASES.drain(ctx, config.deadlines_per_block, config.deadline_weight):
         release_all(ctx, item.names)
 
 
-def _await_draw(ctx: Context, name: bytes, placement: Placement, since: int) -> None:
+def _await_draw(ctx: Context, placement_id: bytes, placement: Placement, since: int) -> None:
     """Schedule a committee's draw with the beacon of block ``since``."""
-    PLACEMENTS.put(ctx.state, name, replace(placement, status=DRAWING, since=since, deadline=0))
+    PLACEMENTS.put(ctx.state, placement_id, replace(placement, status=DRAWING, since=since, deadline=0))
     DUES.schedule(
         ctx.state,
         system.beacon_due(ctx.state, since),
-        Due(placement=name, status=DRAWING, committees=placement.committees),
+        Due(placement=placement_id, status=DRAWING, committees=placement.committees),
     )
 
 
 def _draw(ctx: Context, due: Due, placement: Placement) -> None:
     """Draw a committee. If too few holders have room, a state goes to the validators, and data wait for a new draw."""
-    name = due.placement
-    figures = parameters(ctx.state)
-    randomness = system.beacon(ctx.state, placement.since, b"committee", encode((name, placement.committees)))
+    placement_id = due.placement
+    config = parameters(ctx.state)
+    randomness = system.beacon(ctx.state, placement.since, b"committee", encode((placement_id, placement.committees)))
     if randomness is None:  # left from an earlier placement of this name
         DUES.schedule(ctx.state, max(system.beacon_due(ctx.state, placement.since), ctx.clock + 1), due)
         return
@@ -334,80 +336,80 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
     def qualifies(account: bytes) -> bool:
         return account not in barred and can_sit(ctx.state, account, placement.lock, placement.since)
 
-    drawn = POOL.committed(ctx.state, placement.since).draw(ctx, randomness, figures.committee, qualifies)
-    if len(drawn) + count_receipts(placement) >= figures.receipts:
+    drawn = POOL.committed(ctx.state, placement.since).draw(ctx, randomness, config.committee, qualifies)
+    if len(drawn) + count_receipts(placement) >= config.receipts:
         for account in drawn:
             take_seat(ctx, account, placement.lock)
-        _seat_committee(ctx, name, replace(placement, committees=placement.committees + 1), drawn)
-    elif FALLBACKS.contains(ctx.state, name):
+        _seat_committee(ctx, placement_id, replace(placement, committees=placement.committees + 1), drawn)
+    elif FALLBACKS.contains(ctx.state, placement_id):
         ctx.consume(weigh_validators(ctx.state))
-        _ask_validators(ctx, name, placement)
+        _ask_validators(ctx, placement_id, placement)
     else:
-        _await_draw(ctx, name, placement, ctx.number + figures.placement_blocks)
+        _await_draw(ctx, placement_id, placement, ctx.number + config.placement_blocks)
 
 
-def _seat_committee(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
+def _seat_committee(ctx: Context, placement_id: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
     """Seat a committee, and start its time for receipts."""
-    deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
-    if asked_validators(ctx.state, name):
+    deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, placement_id) or ())
+    if asked_validators(ctx.state, placement_id):
         deadline += REPORT_BLOCKS
     seats = (*placement.seats, *(Seat(holder=account, signed=False) for account in committee))
-    PLACEMENTS.put(ctx.state, name, replace(placement, status=PLACING, seats=seats, deadline=deadline))
-    DUES.schedule(ctx.state, deadline, Due(placement=name, status=PLACING, committees=placement.committees))
-    ctx.deposit(CommitteeDrawn(placement=name, committee=committee, deadline=deadline))
+    PLACEMENTS.put(ctx.state, placement_id, replace(placement, status=PLACING, seats=seats, deadline=deadline))
+    DUES.schedule(ctx.state, deadline, Due(placement=placement_id, status=PLACING, committees=placement.committees))
+    ctx.deposit(CommitteeDrawn(placement=placement_id, committee=committee, deadline=deadline))
 
 
-def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
+def _ask_validators(ctx: Context, placement_id: bytes, placement: Placement) -> None:
     """Begin a round in which the active validators are asked for a state. Earlier receipts and reports lapse."""
-    _free_seats(ctx, name, placement.seats, placement.lock)
+    _free_seats(ctx, placement_id, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
-    FALLBACKS.put(ctx.state, name, Fallback(validators=validators, reporters=()))
+    FALLBACKS.put(ctx.state, placement_id, Fallback(validators=validators, reporters=()))
     changed = replace(placement, committees=max(placement.committees + 1, COMMITTEES), seats=(), lock=0)
-    _seat_committee(ctx, name, changed, tuple(validator.account for validator in validators))
+    _seat_committee(ctx, placement_id, changed, tuple(validator.account for validator in validators))
 
 
-def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
+def _end_committee(ctx: Context, placement_id: bytes, placement: Placement) -> None:
     """End a committee's time for receipts: unlock unsigned seats and, if too few signed, ask others or give up."""
     ctx.consume(CALLS["blobs.deadline"])
     # Not signing costs nothing: the chain cannot tell whether the holder was denied the bytes.
     unsigned = [seat for seat in placement.seats if not seat.signed]
-    _free_seats(ctx, name, unsigned, placement.lock)
+    _free_seats(ctx, placement_id, unsigned, placement.lock)
     changed = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
-    PLACEMENTS.put(ctx.state, name, changed)
+    PLACEMENTS.put(ctx.state, placement_id, changed)
     if placement.status != PLACING:
         return
-    if _is_last_round(ctx.state, name, changed):
-        ctx.deposit(PlacementFailed(placement=name, receipts=count_receipts(changed)))
-        _close(ctx, name, replace(changed, pay=0))
-        PLACEMENTS.put(ctx.state, name, replace(changed, status=FAILED, seats=(), pot=0))
-    elif FALLBACKS.contains(ctx.state, name):
+    if _is_last_round(ctx.state, placement_id, changed):
+        ctx.deposit(PlacementFailed(placement=placement_id, receipts=count_receipts(changed)))
+        _close(ctx, placement_id, replace(changed, pay=0))
+        PLACEMENTS.put(ctx.state, placement_id, replace(changed, status=FAILED, seats=(), pot=0))
+    elif FALLBACKS.contains(ctx.state, placement_id):
         ctx.consume(weigh_validators(ctx.state))
-        _ask_validators(ctx, name, changed)
+        _ask_validators(ctx, placement_id, changed)
     else:
-        _await_draw(ctx, name, changed, ctx.number)
+        _await_draw(ctx, placement_id, changed, ctx.number)
 
 
-def _is_last_round(state: State, name: bytes, placement: Placement) -> bool:
+def _is_last_round(state: State, placement_id: bytes, placement: Placement) -> bool:
     """Return whether a placement fails if its present committee times out."""
-    return placement.committees >= COMMITTEES and not is_inconclusive(state, name, placement)
+    return placement.committees >= COMMITTEES and not is_inconclusive(state, placement_id, placement)
 
 
-def _free_seats(ctx: Context, name: bytes, seats: Sequence[Seat], lock: int) -> None:
+def _free_seats(ctx: Context, placement_id: bytes, seats: Sequence[Seat], lock: int) -> None:
     """Unlock what these seats lock; those of validators lock nothing."""
-    if not asked_validators(ctx.state, name):
+    if not asked_validators(ctx.state, placement_id):
         for seat in seats:
             leave_seat(ctx, seat.holder, lock)
 
 
-def _close(ctx: Context, name: bytes, placement: Placement) -> None:
+def _close(ctx: Context, placement_id: bytes, placement: Placement) -> None:
     """Pay the seats that signed, free every seat, and return the rest of the pot. Many validators share the pot."""
     signers = [seat.holder for seat in placement.seats if seat.signed]
     pay = min(placement.pay, placement.pot // max(len(signers), 1))
-    if pay and asked_validators(ctx.state, name):
+    if pay and asked_validators(ctx.state, placement_id):
         ctx.consume(CALLS["balances.transfer"] * len(signers))
     for holder in signers:
-        balances.move_held(ctx, placement.payer, pot_reason(name), holder, pay)
-    _free_seats(ctx, name, placement.seats, placement.lock)
+        balances.move_held(ctx, placement.payer, pot_reason(placement_id), holder, pay)
+    _free_seats(ctx, placement_id, placement.seats, placement.lock)
     paid = pay * len(signers)
-    balances.release(ctx, placement.payer, pot_reason(name), placement.pot - paid)
-    ctx.deposit(PlacementReleased(placement=name, paid=paid, returned=placement.pot - paid))
+    balances.release(ctx, placement.payer, pot_reason(placement_id), placement.pot - paid)
+    ctx.deposit(PlacementReleased(placement=placement_id, paid=paid, returned=placement.pot - paid))

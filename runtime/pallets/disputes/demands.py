@@ -70,7 +70,7 @@ from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.proofs.demands import compute_queue_wait
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.pallets.tasks import Task, TaskSpec
-from solvent.runtime.pallets.tasks.accounting import hold_of_bond, is_short
+from solvent.runtime.pallets.tasks.accounting import hold_from_bond, is_short
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.tasks.reserves import reserves_of
@@ -203,7 +203,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         raise blobs.AvailabilityOff("this attempt began before such a state could be demanded on this network")
     stored = DEMANDS.get(ctx.state, key)
     earlier = stored if stored is not None and stored.attempt == task.attempt else None
-    items = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
+    items = state_items(ctx, task.spec, None, groups.is_private(ctx.state, args.task))
     blobs.require_size(ctx.state, items)
     committee_blocks = _committee_blocks(ctx.state, items)
 
@@ -268,7 +268,7 @@ def _pay_for_answer(
     ctx: Context, demander: bytes, args: DemandState, items: Sequence[blobs.Item], asks_validators: bool
 ) -> None:
     """Make a demander pay for the solver's answer and the validators' receipts. A verifier can put that on its tab."""
-    roots = len(items) * (2 if groups.is_closed(ctx.state, args.task) else 1)
+    roots = len(items) * (2 if groups.is_private(ctx.state, args.task) else 1)
     weight = weigh_answer([item.root for item in items]) + weigh_state(ctx.state, args)
     fee = transaction_payment.compute_duty_fee(ctx.state, ROOT_BYTES * roots, weight)
     if asks_validators:
@@ -378,7 +378,7 @@ def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand
     if not blobs.is_on(ctx.state) or (placed + 1) * pay > reserves_of(ctx.state, task).demands:
         return None
     if is_short(ctx.state, task.solver, pay):
-        hold_of_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pay)
+        hold_from_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pay)
     else:
         balances.hold(ctx, task.solver, blobs.pot_reason(demand.placement), pay)
     return task.solver

@@ -43,7 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
 )
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.storage import FAILED
-from solvent.runtime.pallets.tasks.accounting import hold_of_bond, is_short
+from solvent.runtime.pallets.tasks.accounting import hold_from_bond, is_short
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Claim
@@ -239,7 +239,7 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
     number = NEXT.get(ctx.state)
     bond = compute_bond(ctx.state, task.price * due_gas(ctx, game))
     if is_duty and is_short(ctx.state, challenger, bond):
-        hold_of_bond(ctx, task, challenger, bond_reason(number), bond)
+        hold_from_bond(ctx, task, challenger, bond_reason(number), bond)
         FROM_RESERVE.put(ctx.state, number, True)
     else:
         balances.hold(ctx, challenger, bond_reason(number), bond)

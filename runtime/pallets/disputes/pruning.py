@@ -97,7 +97,7 @@ def _prune_task(state: State, task_id: bytes, task: tasks.Task) -> None:
             DEMANDS.put(state, key, replace(demand, attempt=BEFORE_ANY))
 
 
-tasks.FORGETTERS.append(_prune_task)
+tasks.PRUNERS.append(_prune_task)
 
 
 @PALLET.on_upgrade(2)

@@ -36,7 +36,7 @@ member              outside    ``disband``; a request stays until its account re
 # fmt: off
 from solvent.runtime.pallets.groups.members import Admit, Ask, Create, Disband, Remove
 from solvent.runtime.pallets.groups.readers import (
-    ChangeKeys, allowlist, among, enter_readers, is_closed, pot_of, require_form, require_key, require_reader,
+    ChangeKeys, allowlist, among, enter_readers, is_private, pot_of, require_form, require_key, require_reader,
 )
 from solvent.runtime.pallets.groups.storage import (
     GROUPS, MAXIMUM_BOX, MAXIMUM_MEMBERS, PALLET, READERS, REQUESTS, Group, KeysOutdated, Readers, Request, SealedKeys,

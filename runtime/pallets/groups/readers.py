@@ -112,22 +112,22 @@ def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
     return others
 
 
-def is_closed(state: State, task: bytes) -> bool:
+def is_private(state: State, task_id: bytes) -> bool:
     """Return whether a task is private."""
-    return READERS.contains(state, task)
+    return READERS.contains(state, task_id)
 
 
-def _find(ctx: Context, task: bytes) -> Readers | None:
+def _find(ctx: Context, task_id: bytes) -> Readers | None:
     """Return a private task's readers, or None. Consumes the weight of scanning them, which callers do not count."""
-    readers = READERS.get(ctx.state, task)
+    readers = READERS.get(ctx.state, task_id)
     if readers is not None:
         ctx.consume(weigh_keys(readers.keys))
     return readers
 
 
-def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
+def allowlist(ctx: Context, task_id: bytes) -> list[bytes] | None:
     """Return the accounts that may be drawn for a private task, its submitter included; None for any other task."""
-    readers = _find(ctx, task)
+    readers = _find(ctx, task_id)
     if readers is None:
         return None
     accounts = list(dict.fromkeys(sealed.account for sealed in readers.keys))
@@ -155,7 +155,7 @@ def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
 
 def require_form(state: State, task: bytes, sealed: bool) -> None:
     """Raise `NotForHolders` unless a state is ``sealed`` (encrypted) if and only if its task is private."""
-    if is_closed(state, task) != sealed:
+    if is_private(state, task) != sealed:
         advice = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
         raise NotForHolders(f"the states of task {task.hex()} {advice}")
 
@@ -175,4 +175,4 @@ def require_key(state: State, task: bytes, public: bytes) -> None:
 def pot_of(state: State, task: bytes) -> bytes:
     """Return the account that receives lost bets on a task's witnesses: the jackpot pool, or the treasury for a private
     task."""
-    return treasury.ACCOUNT if is_closed(state, task) else treasury.POT
+    return treasury.ACCOUNT if is_private(state, task) else treasury.POT

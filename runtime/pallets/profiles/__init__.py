@@ -43,7 +43,7 @@ opened         reported  `submit`
 reported       stood     window, hearing and disputes are over, and it lost none; it is paid
 reported       refuted   they are over, and it lost a dispute; its whole stake is slashed
 drawn          silent    `decline`; no fine
-drawn, opened  silent    it misses its deadline, and is fined a part of its fee (`tasks.end_silent`)
+drawn, opened  silent    it misses its deadline, and is fined a part of its fee (`tasks.fine_worker`)
 =============  ========  ===========================================================================
 
 After ``stood``, a fit task waits for a solver, and an unfit one fails. After ``refuted`` or ``silent``, the task waits

@@ -118,7 +118,7 @@ def _open_profile(ctx: Context, appointment: Appointment, task: Task, profile: P
 def _on_missed_deadline(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
     """Fine a verifier that missed the deadline of a ``duty``, and let the task wait for another one."""
     fine_parts = duty.parts(workers.parameters(ctx.state))
-    task, fine = tasks.end_silent(ctx, task, key.verifier, fine_parts, accepted=duty is PROFILE)
+    task, fine = tasks.fine_worker(ctx, task, key.verifier, fine_parts, accepted=duty is PROFILE)
     ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=fine))
     _end_job(ctx, key, profile, SILENT)
     tasks.seek_profile(ctx, task, f"the verifier {duty.missed}")
@@ -230,7 +230,7 @@ def _loss_key(key: ProfileKey) -> LossKey:
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
     """Slash a verifier's whole stake, pay up to half to those who refuted it, and let the task wait for another one."""
-    task, spoils = tasks.end_refuted(ctx, task, key.verifier, loss.winners)
+    task, spoils = tasks.slash_worker(ctx, task, key.verifier, loss.winners)
     LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=spoils.share))
     ctx.deposit(
         ProfileRefuted(
@@ -252,7 +252,7 @@ def forget_profiles(state: State, name: bytes, task: Task) -> None:
     FIRST_COMMITMENT.delete(state, name)
 
 
-tasks.FORGETTERS.append(forget_profiles)
+tasks.PRUNERS.append(forget_profiles)
 
 
 @PALLET.check

@@ -85,7 +85,7 @@ When a verifier misses a deadline
 `appointments.process_appointments` finds the deadline, and calls `board.replace_verifier`:
 
 1. The verifier is not paid. It is fined a part of its *fee*, which goes to the treasury, and the rest of its stake is
-   unlocked. One that never accepted may also be paused, so that it is not drawn again (`tasks.end_silent`).
+   unlocked. One that never accepted may also be paused, so that it is not drawn again (`tasks.fine_worker`).
 2. Another verifier is drawn, unless the solver has already lost. The solver loses only time.
 3. If the search finds nobody, the proof goes on with the audits that it has. With none, it stays open for longer, and
    then settles as unaudited unless it is refuted (`board.is_unaudited`).
@@ -118,7 +118,7 @@ When a solver loses a dispute
    dispute it. So more challengers can win.
 3. `verdicts.conclude` slashes the solver's whole stake S for this task, and the solver is not paid. Each of k winners
    gets S / 2^k. The rest pays, in order: the verifiers that gave a verdict and were not replaced, the jackpot pool, the
-   submitter's profile and stated value, and the treasury (`tasks.end_refuted`).
+   submitter's profile and stated value, and the treasury (`tasks.slash_worker`).
 4. The board becomes void. A verifier that passed the false segment keeps its stake, unless it has lost a dispute of its
    own (`jackpot.contest_pass`).
 5. The task keeps its escrow and waits for another solver. After ``maximum_attempts`` solvers, it fails and the escrow

@@ -205,7 +205,7 @@ def replace_verifier(
     # While a demand is open, this verifier may lack a state too, so a missing verdict is not its fault.
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
-    task, fine = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
+    task, fine = tasks.fine_worker(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
     ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=fine))
     if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
         audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())

@@ -237,7 +237,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
         status = SEALED
         deadline = ctx.number  # not the verifier's: the hook looks for the beacon from then on
     jackpot = audit.jackpot
-    if not groups.is_closed(ctx.state, args.task):
+    if not groups.is_private(ctx.state, args.task):
         sample = list_sampled(task.spec, segments)[: task.spec.audits] if options.full_audit else segments
         witnessed = witnessed_gas(task.spec, task.estimate, sample)
         offered = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)

@@ -223,7 +223,7 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
     index = find_audit(board, challenger)
     if index is not None and board.audits[index].status == DISPUTING and segment in board.audits[index].failed:
-        task, _ = tasks.end_refuted(ctx, task, challenger, winners=())
+        task, _ = tasks.slash_worker(ctx, task, challenger, winners=())
         task, board = replace_verifier(ctx, name, task, board, index, parts=0, reason="failed a segment that stands")
     _resume(ctx, name, task, board)
 

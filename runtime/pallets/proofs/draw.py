@@ -19,7 +19,14 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from solvent.runtime.pallets.proofs.storage import Audit, Proof
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec, first_segment, segment_count, task_id
+from solvent.runtime.pallets.tasks.spec import (
+    NO_OPTIONS,
+    Options,
+    TaskSpec,
+    compute_task_id,
+    first_segment,
+    segment_count,
+)
 from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import hash_tagged
 
@@ -50,7 +57,7 @@ def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes, options: Options
     """Return the segments that the verifier of an opened audit must replay. Chain and verifier both compute this."""
     if options.full_audit:
         return (0, *audit.required)[first_segment(spec) :]
-    randomness = draw_randomness(audit.beacon, secret, audit.verifier, task_id(spec))
+    randomness = draw_randomness(audit.beacon, secret, audit.verifier, compute_task_id(spec))
     drawn = draw_segments(randomness, segment_count(spec), spec.audits)[first_segment(spec) :]
     return tuple(sorted({*drawn, *audit.required}))
 

@@ -242,4 +242,4 @@ def _prune(state: State, task_id: bytes, task: tasks.Task) -> None:
         ORIGINS.delete(state, task_id)
 
 
-tasks.FORGETTERS.append(_prune)
+tasks.PRUNERS.append(_prune)

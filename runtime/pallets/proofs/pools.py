@@ -149,4 +149,4 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
     forget_draws(state, task_id)
 
 
-tasks.FORGETTERS.append(_prune)
+tasks.PRUNERS.append(_prune)

@@ -18,13 +18,13 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs.storage import PALLET, Audit
-from solvent.runtime.pallets.tasks import Task, options_of, task_id
-from solvent.runtime.pallets.tasks.accounting import pot_budget, predates_upgrade, spoils_share
+from solvent.runtime.pallets.tasks import Task, compute_task_id, options_of
+from solvent.runtime.pallets.tasks.accounting import compute_winner_share, pot_budget, predates_upgrade
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.state import State
 
-__all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "refuted_share", "spoils_share"]
+__all__ = ["compute_winner_share", "funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "refuted_share"]
 
 
 @PALLET.on_upgrade(4)
@@ -50,7 +50,7 @@ def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
 
 def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
     """Return what the pot is owed for the jackpots of these audits: their expected value and its margin."""
-    market = terms_of(state, task_id(task.spec))
+    market = terms_of(state, compute_task_id(task.spec))
     offered = sum(audit.jackpot for audit in audits if audit.seals)
     if not offered or predates_upgrade(state, task):
         return 0
@@ -65,9 +65,9 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
     """
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT
-    market = terms_of(state, task_id(task.spec))
+    market = terms_of(state, compute_task_id(task.spec))
     verifiers = task.spec.verifiers
-    prior_claims = verifiers * task.estimate.verifier_fee + options_of(state, task_id(task.spec)).value
+    prior_claims = verifiers * task.estimate.verifier_fee + options_of(state, compute_task_id(task.spec)).value
     funds = min(pot_budget(task), task.estimate.solver_lock // 2 - prior_claims)
     share = min(funds // verifiers, funds - pot_due(state, task, audits))
     return share * market.jackpot // market.jackpot_share if share > 0 else 0

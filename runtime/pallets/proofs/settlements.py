@@ -77,4 +77,4 @@ def _prune(state: State, task_id: bytes, task: tasks.Task) -> None:
     SETTLEMENTS.delete(state, task_id)
 
 
-tasks.FORGETTERS.append(_prune)
+tasks.PRUNERS.append(_prune)

@@ -1,6 +1,6 @@
 """What follows once all disputes about a proof have ended: losers are slashed, and winners are paid.
 
-Start at `conclude`. A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the
+Start at `conclude`. A solver that lost any dispute loses its whole stake (`tasks.slash_worker`). At most half goes to
 challengers. The rest pays the attempt's audits, so that the escrow still covers the next attempt, then the jackpot pool
 (the *pot*), the submitter and the treasury. A verifier whose own report, witness or pass was refuted loses its whole
 stake too.
@@ -53,7 +53,7 @@ from solvent.runtime.pallets.proofs.storage import (
     Result,
 )
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.pallets.tasks.accounting import Spoils
+from solvent.runtime.pallets.tasks.accounting import SlashSplit
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -108,11 +108,11 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
 
 def slash_verifier(
     ctx: Context, task: Task, board: Board, index: int, winners: Sequence[bytes]
-) -> tuple[Task, Board, Spoils]:
+) -> tuple[Task, Board, SlashSplit]:
     """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
     audit = board.audits[index]
     due = pot_due(ctx.state, task, (audit,))
-    task, spoils = tasks.end_refuted(ctx, task, audit.verifier, winners, pot=due)
+    task, spoils = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due)
     left_after_winners = spoils.taken - spoils.share * len(winners)
     if 0 < due <= left_after_winners:
         board = with_audit(board, index, replace(audit, jackpot=0))
@@ -125,12 +125,12 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
     if loss.winners or loss.conceded:
         with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
         audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
-        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
+        task, spoils = tasks.slash_worker(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
         LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     else:
         # Without a slash, the escrow pays the pot.
         task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due_to_pot)
-        spoils = Spoils(taken=0, share=0, repaid=0, to_treasury=0)
+        spoils = SlashSplit(taken=0, share=0, repaid=0, to_treasury=0)
     ctx.deposit(
         ProofVoided(
             task=key.task,
@@ -183,7 +183,7 @@ def forget_proof(state: State, name: bytes, task: Task) -> None:
     AUDITS.delete(state, name)
 
 
-tasks.FORGETTERS.append(forget_proof)
+tasks.PRUNERS.append(forget_proof)
 
 
 @PALLET.check

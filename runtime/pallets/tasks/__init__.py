@@ -4,7 +4,7 @@ A *submitter* pays for a task, a *solver* trains it, and *verifiers* audit the s
 task, draws its solver and makes its payments. The proofs pallet decides whether the proof stands.
 
 **Start with** `storage.Task`, then `lifecycle`, which has the transitions below. For a missed deadline, read `duties`
-and `accounting.end_silent`. For a lost dispute, read `accounting.end_refuted`.
+and `accounting.fine_worker`. For a lost dispute, read `accounting.slash_worker`.
 
 Storage
 -------
@@ -80,11 +80,12 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     accept_by, drop_solver, enter_pool, fail, put_task, require_status, require_task, seek_profile, set_status, settle,
     wait_again,
 )
-from solvent.runtime.pallets.tasks.pruning import FORGETTERS, forget_tasks, use_derived
-from solvent.runtime.pallets.tasks.size_limits import require_keepable
+from solvent.runtime.pallets.tasks.pruning import PRUNERS, forget_tasks, use_derived
+from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.locations import Locate
 from solvent.runtime.pallets.tasks.accounting import (
-    Spoils, end_refuted, end_silent, escrow_reason, list_open, note_payment, note_slash, pay, spoils_share,
+    SlashSplit, compute_winner_share, escrow_reason, fine_worker, list_open, note_payment, note_slash, pay,
+    slash_worker,
 )
 from solvent.runtime.pallets.tasks.names import NAMES, NAMES_SINCE, BadName, Name, Named
 from solvent.runtime.pallets.tasks.required_version import needed_rules, newest_part, require_rules
@@ -97,7 +98,7 @@ from solvent.runtime.pallets.tasks.programs import (
 from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (
     EXACT, NO_OPTIONS, OPTIONS_SINCE, TOLERANT, Mode, Options, SpecError, TaskSpec, claim_of, first_segment,
-    segment_count, segment_job, segment_steps, task_id, validate_bounds, validate_programs,
+    segment_count, segment_job, segment_steps, compute_task_id, validate_bounds, validate_programs,
 )
 from solvent.runtime.pallets.tasks.start_states import require_base
 from solvent.runtime.pallets.tasks.stakes import enough_audits, required_stake

@@ -3,9 +3,9 @@
 The rule of fault: **a worker that did what it was asked never loses stake through what third parties do or omit.**
 Only two things take stake, and both are the worker's own:
 
-- It missed its own deadline (`end_silent`). The fine is a part of its fee and goes to the treasury, so nobody earns
+- It missed its own deadline (`fine_worker`). The fine is a part of its fee and goes to the treasury, so nobody earns
   from an outage. It is waived in a private task that the worker has not accepted, or whose keys were changed.
-- Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
+- Its own claim was refuted, or it did not defend that claim (`slash_worker`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
 No duty needs a free balance: a worker that `is_short` pays from the job's reserve, and its fees go on the job's tab.
@@ -20,7 +20,7 @@ from solvent.runtime.codec import U63, replace
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, caps, groups, staking, system, treasury, workers
-from solvent.runtime.pallets.tasks.spec import task_id
+from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.stakes import UNRECOVERABLE
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
@@ -76,8 +76,8 @@ def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: in
     if account != task.submitter:
         caps.on_earned(ctx.state, account, amount)
     paid = replace(task, payments=(*task.payments, Payment(account=account, role=role, amount=amount)))
-    TASKS.put(ctx.state, task_id(task.spec), paid)
-    ctx.deposit(Paid(task=task_id(task.spec), account=account, role=role, amount=amount))
+    TASKS.put(ctx.state, compute_task_id(task.spec), paid)
+    ctx.deposit(Paid(task=compute_task_id(task.spec), account=account, role=role, amount=amount))
     return paid
 
 
@@ -86,13 +86,13 @@ def note_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int)
     if amount == 0:
         return task
     slashed = replace(task, slashes=(*task.slashes, Payment(account=account, role=role, amount=amount)))
-    TASKS.put(ctx.state, task_id(task.spec), slashed)
+    TASKS.put(ctx.state, compute_task_id(task.spec), slashed)
     return slashed
 
 
 def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
     """Pay ``amount`` out of the task's escrow, and return the updated task."""
-    reason = escrow_reason(task_id(task.spec))
+    reason = escrow_reason(compute_task_id(task.spec))
     if account == task.submitter:
         balances.release(ctx, account, reason, amount)
     else:
@@ -114,17 +114,17 @@ def is_short(state: State, who: bytes, amount: int) -> bool:
     return spendable_at_work(state, who) < 2 * amount
 
 
-def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: int) -> int:
+def hold_from_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: int) -> int:
     """Hold the cost of a duty out of a worker's bond, and return what is held. The job's reserve pays first, then the
     spare bond."""
-    workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
+    workers.unlock_reserve(ctx, who, compute_task_id(task.spec), amount)
     role = _role_of(task, who)
     freed = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
     balances.hold(ctx, who, reason, freed)
     return freed
 
 
-def end_silent(
+def fine_worker(
     ctx: Context, task: Task, who: bytes, parts: int, repays: bool = False, *, accepted: bool = True
 ) -> tuple[Task, int]:
     """Fine a worker for a missed deadline, and end its job. Return the task and the fine.
@@ -142,7 +142,7 @@ def end_silent(
     fee = _fee_at_risk(ctx.state, task, who, is_absent)
     # Since runtime version 4 a fine refunds nothing, or a submitter could earn from a solver's outage through a
     # verifier of its own.
-    refund = spent_in_vain(task) if predates_upgrade(ctx.state, task) else 0
+    refund = unrefunded_profile_cost(task) if predates_upgrade(ctx.state, task) else 0
     least_fine = refund if repays else 0
     fine = min(max(parts_of(fee, parts), least_fine), fee)
     task, taken, _ = _take(ctx, task, who, fine, (), refund)
@@ -157,15 +157,15 @@ def _role_of(task: Task, who: bytes) -> str:
 
 def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
     """Return the fee that a fine is a part of, or 0 if the worker is not at fault."""
-    name = task_id(task.spec)
+    task_id = compute_task_id(task.spec)
     role = _role_of(task, who)
     fee = fee_of(task, who)
-    readers = groups.READERS.get(state, name)
+    readers = groups.READERS.get(state, task_id)
     if readers is not None and (is_absent or len(readers.publics) > 1):
         return 0  # the submitter picked an absent worker, or changed the keys, perhaps to unusable ones
     if is_absent and role == workers.VERIFIER:
         # A late search draws verifiers that cannot lock the full stake, for a fee of the submitter's choice.
-        return min(fee, workers.locked(state, who, name) * PARTS // terms_of(state, name).verifier_lock)
+        return min(fee, workers.locked(state, who, task_id) * PARTS // terms_of(state, task_id).verifier_lock)
     return fee
 
 
@@ -179,7 +179,7 @@ def _pause(ctx: Context, who: bytes, role: str) -> None:
         ctx.deposit(workers.AskChanged(account=who, role=role, price=worker.price, capacity=0))
 
 
-def end_refuted(
+def slash_worker(
     ctx: Context,
     task: Task,
     who: bytes,
@@ -187,12 +187,12 @@ def end_refuted(
     owed: Sequence[tuple[bytes, int]] = (),
     *,
     pot: int = 0,
-) -> tuple[Task, Spoils]:
+) -> tuple[Task, SlashSplit]:
     """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
 
     The stake pays, in this order and as far as it reaches:
 
-    1. the ``winners``, who share at most half (`spoils_share`);
+    1. the ``winners``, who share at most half (`compute_winner_share`);
     2. the audits that are ``owed``, as (verifier, fee);
     3. the jackpot pool, which is due ``pot``;
     4. the submitter, for the task's profile and, if the worker is the solver, for `Options.value`;
@@ -201,11 +201,11 @@ def end_refuted(
     Winners, verifiers and submitter may all be the worker's accomplices, and a sham dispute must still lose. So the
     refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake` is large enough that the audits do not.
     """
-    name = task_id(task.spec)
+    task_id = compute_task_id(task.spec)
     is_solver = who == task.solver
-    stake = workers.locked(ctx.state, who, name)
+    stake = workers.locked(ctx.state, who, task_id)
 
-    share = spoils_share(stake, len(winners)) if winners else 0
+    share = compute_winner_share(stake, len(winners)) if winners else 0
     winner_role = PaymentRole.CHALLENGER if is_solver else PaymentRole.WHISTLEBLOWER
     payouts = [(winner, winner_role, share) for winner in winners]
     remaining = stake - share * len(winners)
@@ -220,14 +220,14 @@ def end_refuted(
     # The jackpot pool's payment counts towards the unrecoverable part, so it is not deducted from `remaining`.
     payouts.append((treasury.POT, PaymentRole.JACKPOT, min(pot, remaining)))
     refundable = max(remaining - stake // UNRECOVERABLE, 0)
-    value = options_of(ctx.state, name).value if is_solver else 0
-    refund = min(spent_in_vain(task) + value, refundable)
+    value = options_of(ctx.state, task_id).value if is_solver else 0
+    refund = min(unrefunded_profile_cost(task) + value, refundable)
 
     task, taken, to_treasury = _take(ctx, task, who, stake, payouts, refund)
-    return task, Spoils(taken=taken, share=share, repaid=repaid, to_treasury=to_treasury)
+    return task, SlashSplit(taken=taken, share=share, repaid=repaid, to_treasury=to_treasury)
 
 
-class Spoils(NamedTuple):
+class SlashSplit(NamedTuple):
     """How a slashed stake was divided."""
 
     taken: int
@@ -240,7 +240,7 @@ class Spoils(NamedTuple):
     """What was left for the treasury."""
 
 
-def spoils_share(stake: int, count: int) -> int:
+def compute_winner_share(stake: int, count: int) -> int:
     """Return what each of ``count`` winners earns of a slashed stake: (stake / 2) / 2^(count - 1).
 
     Each further winner halves the share, so a challenger gains nothing by posing as several accounts.
@@ -248,7 +248,7 @@ def spoils_share(stake: int, count: int) -> int:
     return (stake // 2) >> (count - 1)
 
 
-def spent_in_vain(task: Task) -> int:
+def unrefunded_profile_cost(task: Task) -> int:
     """Return what the submitter of an unsettled task has paid for its profile, less refunds."""
     refunded = sum(payment.amount for payment in task.payments if payment.role == PaymentRole.REFUND)
     return max(_profile_cost(task) - refunded, 0)
@@ -273,14 +273,14 @@ def _take(
 
     It pays ``payouts`` (account, role, amount), then up to ``refund`` to the submitter, and the rest to the treasury.
     """
-    name = task_id(task.spec)
+    task_id = compute_task_id(task.spec)
     role = _role_of(task, who)
-    amount = min(amount, workers.locked(ctx.state, who, name))
+    amount = min(amount, workers.locked(ctx.state, who, task_id))
     remaining = amount - sum(units for _, _, units in payouts)
     refund = min(refund, remaining)
     all_payouts = [*payouts, (task.submitter, PaymentRole.REFUND, refund)]
-    taken = workers.slash(ctx, who, name, amount, [(account, units) for account, _, units in all_payouts])
-    workers.unlock(ctx, who, name)
+    taken = workers.slash(ctx, who, task_id, amount, [(account, units) for account, _, units in all_payouts])
+    workers.unlock(ctx, who, task_id)
     task = note_slash(ctx, task, who, role, taken)
     for account, purpose, units in all_payouts:
         task = note_payment(ctx, task, account, purpose, units)

@@ -14,14 +14,14 @@ from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, transaction_payment, workers
-from solvent.runtime.pallets.tasks.accounting import end_silent
+from solvent.runtime.pallets.tasks.accounting import fine_worker
 from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.lifecycle import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
 from solvent.runtime.pallets.tasks.minimum_prices import least_solver_price
 from solvent.runtime.pallets.tasks.pool import count_towards_floor, draw_budget
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
-from solvent.runtime.pallets.tasks.spec import task_id
+from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
@@ -110,11 +110,11 @@ def process_turns(ctx: Context) -> None:
         _retry(ctx, market, weight_left)
 
 
-def _on_acceptance_missed(ctx: Context, name: bytes, task: Task, market: MarketParameters) -> None:
+def _on_acceptance_missed(ctx: Context, task_id: bytes, task: Task, market: MarketParameters) -> None:
     """Fine and replace a solver that neither accepted nor declined in time."""
     task, fine = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
-    ctx.deposit(AcceptanceMissed(task=name, solver=task.solver, penalty=fine))
-    if blobs.status(ctx.state, name) == blobs.PLACED:
+    ctx.deposit(AcceptanceMissed(task=task_id, solver=task.solver, penalty=fine))
+    if blobs.status(ctx.state, task_id) == blobs.PLACED:
         # Holders have the data, so only the solver is at fault. If this used up an attempt, rivals could make a task
         # fail by ignoring it.
         pass_on(ctx, task, ACCEPT_TASK.missed)
@@ -122,10 +122,10 @@ def _on_acceptance_missed(ctx: Context, name: bytes, task: Task, market: MarketP
         drop_solver(ctx, task, ACCEPT_TASK.missed)
 
 
-def _on_training_missed(ctx: Context, name: bytes, task: Task, market: MarketParameters) -> None:
+def _on_training_missed(ctx: Context, task_id: bytes, task: Task, market: MarketParameters) -> None:
     """Fine and drop a solver that registered no proof in time."""
-    task, fine = end_silent(ctx, task, task.solver, TRAIN.parts(market), repays=True)
-    ctx.deposit(TrainingMissed(task=name, solver=task.solver, penalty=fine))
+    task, fine = fine_worker(ctx, task, task.solver, TRAIN.parts(market), repays=True)
+    ctx.deposit(TrainingMissed(task=task_id, solver=task.solver, penalty=fine))
     drop_solver(ctx, task, TRAIN.missed)
 
 
@@ -184,14 +184,14 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
             _draw_later(ctx, item.task, task, next_since, RETRIES)
 
 
-def _wait_until(ctx: Context, name: bytes, task: Task, data_status: str) -> int:
+def _wait_until(ctx: Context, task_id: bytes, task: Task, data_status: str) -> int:
     """Return the clock height until which a task waits for its data, its beacon, or room for its proof; else 0."""
     state = ctx.state
     if data_status != blobs.PLACED:
-        placement = blobs.PLACEMENTS.get(state, name)
+        placement = blobs.PLACEMENTS.get(state, task_id)
         committee_draw = system.beacon_due(state, placement.since if placement else ctx.clock)
         return max(committee_draw, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
-    if not DRAWABLE.contains(state, name):
+    if not DRAWABLE.contains(state, task_id):
         return 0
     if ctx.clock < system.beacon_due(state, task.since):
         return system.beacon_due(state, task.since)
@@ -200,7 +200,7 @@ def _wait_until(ctx: Context, name: bytes, task: Task, data_status: str) -> int:
     return ctx.clock + MAXIMUM_LAG if is_full else 0
 
 
-def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
+def _draw_later(ctx: Context, task_id: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
     """Fix the beacon after block ``since`` for a task's draw. If it lacks verifiers, look again later instead."""
     state = ctx.state
     look_at = system.beacon_due(ctx.state, since)
@@ -208,17 +208,17 @@ def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: Deadli
     is_checked_now = task.status == POOLED and not system.has_one_author(state)
     needed_verifiers = _find_needed_verifiers(ctx, task) if is_checked_now else ()
     if needed_verifiers is None:
-        DRAWABLE.delete(state, name)
+        DRAWABLE.delete(state, task_id)
         look_at = max(look_at, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
         put_task(state, task, task.deadline, look_at, RETRIES)
     else:
-        DRAWABLE.put(state, name, needed_verifiers)
+        DRAWABLE.put(state, task_id, needed_verifiers)
         put_task(state, replace(task, since=since), task.deadline, look_at, queue)
 
 
-def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
+def _draw_solver(ctx: Context, task_id: bytes, task: Task, randomness: bytes) -> bool:
     """Assign a pooled task, and return whether a solver was found."""
-    needed = _find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, name)
+    needed = _find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, task_id)
     if needed is None:
         return False
     solvers = _solvers(ctx, task, needed)
@@ -227,15 +227,15 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
         return False
     reservation = reservation_of(ctx.state, task, workers.SOLVER)
     deadline = accept_by(ctx, task, ACCEPT_TASK)
-    workers.lock(ctx, choice.account, workers.SOLVER, name, reservation.stake, reservation.reserve)
-    GAS.put(ctx.state, (choice.account, name), task.estimate.gas)
+    workers.lock(ctx, choice.account, workers.SOLVER, task_id, reservation.stake, reservation.reserve)
+    GAS.put(ctx.state, (choice.account, task_id), task.estimate.gas)
     # A tiny task must still cover its solver's costs, as far as the price limit allows.
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     assigned = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, assigned, deadline)
     ctx.deposit(
         Assigned(
-            task=name,
+            task=task_id,
             solver=choice.account,
             attempt=assigned.attempt,
             candidates=solvers.count(),
@@ -250,9 +250,9 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
 DRAWS[POOLED] = _draw_solver
 
 
-def weigh_lot(state: State, name: bytes) -> int:
-    """Return the weight of `is_being_drawn` for the task with the id ``name``, in nanoseconds."""
-    task = TASKS.get(state, name)
+def weigh_draw_check(state: State, task_id: bytes) -> int:
+    """Return the weight of `is_being_drawn` for the task with the id ``task_id``, in nanoseconds."""
+    task = TASKS.get(state, task_id)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
     return 2 * workers.draw_weight(state, workers.SOLVER)
@@ -297,7 +297,7 @@ def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None
     found = verifiers.draw(ctx.parent_hash, count)
     if len(found) < count:
         return None
-    required_stake = requirements_of(ctx.state, task_id(task.spec)).pool_stake
+    required_stake = requirements_of(ctx.state, compute_task_id(task.spec)).pool_stake
     if required_stake and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required_stake:
         return None
     also_solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))

@@ -11,7 +11,7 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, blobs, groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import escrow_reason, fee_of, pay
-from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_room, weigh_lot
+from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_room, weigh_draw_check
 from solvent.runtime.pallets.tasks.duties import TRAIN
 from solvent.runtime.pallets.tasks.lifecycle import (
     enter_pool,
@@ -27,13 +27,13 @@ from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, pu
 from solvent.runtime.pallets.tasks.pruning import use_programs
 from solvent.runtime.pallets.tasks.required_version import newest_part, note_needs, require_rules
 from solvent.runtime.pallets.tasks.reserves import note_reserves
-from solvent.runtime.pallets.tasks.size_limits import require_keepable
+from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.spec import (
     NO_OPTIONS,
     TOLERANT,
     Options,
     TaskSpec,
-    task_id,
+    compute_task_id,
     validate_bounds,
     validate_options,
     validate_programs,
@@ -204,36 +204,36 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     spec, priced = validate_submission(
         args.spec, args.program, args.init_program, market, version, distinct, carried, options
     )
-    name = task_id(spec)
-    if TASKS.contains(ctx.state, name):
-        raise DuplicateTask(f"task {name.hex()} exists already: change its salt")
+    task_id = compute_task_id(spec)
+    if TASKS.contains(ctx.state, task_id):
+        raise DuplicateTask(f"task {task_id.hex()} exists already: change its salt")
     require_room(ctx)
     if spec.base:
         groups.require_reader(ctx, spec.base, origin)
     program = check_bytes(args.program)
     init = check_bytes(args.init_program) if spec.init_program else None
-    require_keepable(spec, program, network.blobs)
+    require_storable(spec, program, network.blobs)
     if options != NO_OPTIONS:
-        OPTIONS.put(ctx.state, name, options)
+        OPTIONS.put(ctx.state, task_id, options)
     note_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
-    balances.hold(ctx, origin, escrow_reason(name), priced.escrow)
+    balances.hold(ctx, origin, escrow_reason(task_id), priced.escrow)
     put_program(ctx.state, args.program)
     if start:
-        STARTS.put(ctx.state, name, start)
+        STARTS.put(ctx.state, task_id, start)
     if spec.init_program:
         put_program(ctx.state, args.init_program)
     derived = derive_programs(spec, program, market.noise_replays)
     if derived is not None:
-        AUDIT_PROGRAMS.put(ctx.state, name, derived.roots)
+        AUDIT_PROGRAMS.put(ctx.state, task_id, derived.roots)
         for data in derived:
             put_program(ctx.state, data)
-    use_programs(ctx.state, name, spec)
-    keep_terms(ctx.state, name)
+    use_programs(ctx.state, task_id, spec)
+    keep_terms(ctx.state, task_id)
     note_needs(ctx.state, spec, program, init, derived)
     ctx.deposit(
         Submitted(
-            task=name,
+            task=task_id,
             submitter=origin,
             gas=priced.gas,
             solver_fee=priced.solver_fee,
@@ -243,7 +243,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         )
     )
     if spec.base:
-        ctx.deposit(Continued(task=spec.base, successor=name, submitter=origin))
+        ctx.deposit(Continued(task=spec.base, successor=task_id, submitter=origin))
     task = Task(
         submitter=origin,
         spec=spec,
@@ -267,7 +267,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         seek_profile(ctx, task, "submitted")
     else:
         enter_pool(ctx, task, "submitted")
-    return name
+    return task_id
 
 
 def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
@@ -345,7 +345,7 @@ def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
     ctx.deposit(Progressed(task=args.task, step=args.step, loss_bits=args.loss_bits))
 
 
-@PALLET.call(weight=CALLS["tasks.cancel"], load=lambda state, args: weigh_lot(state, args.task))
+@PALLET.call(weight=CALLS["tasks.cancel"], load=lambda state, args: weigh_draw_check(state, args.task))
 def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
     """Cancel a task, and refund its escrow less the listing fee. It fails while a verifier profiles the task or once a
     solver trains it. An assigned solver is paid what a missed proof would cost it, or a submitter could resubmit until
@@ -435,18 +435,18 @@ def check(state: State) -> None:
     now = system.CLOCK.get(state)
     queue = [(block, item.task, item.turn) for block, item in TURNS.pending(state)]
     queue += [(block, item.task, item.turn) for block, item in (*LOOKS.pending(state), *RETRIES.pending(state))]
-    pending = {name for _, name, turn in queue if _is_current(state, name, turn)}
+    pending = {task_id for _, task_id, turn in queue if _is_current(state, task_id, turn)}
     is_behind = any(block <= now for block, _, _ in queue)
-    for name, task in TASKS.items(state):
-        held = balances.held(state, task.submitter, escrow_reason(name))
+    for task_id, task in TASKS.items(state):
+        held = balances.held(state, task.submitter, escrow_reason(task_id))
         if held != task.escrow or (task.status in LIVE) != (held > 0):
-            raise InvariantBroken(f"task {name.hex()} is {task.status} with {task.escrow} in escrow, {held} held")
-        if (workers.locked(state, task.solver, name) > 0) != (task.status in WITH_SOLVER) and task.solver:
-            raise InvariantBroken(f"task {name.hex()} is {task.status}, and its solver's lock does not say so")
-        if task.deadline and (name not in pending or (task.deadline <= now and not is_behind)):
-            raise InvariantBroken(f"task {name.hex()} is {task.status} past its deadline {task.deadline} at {now}")
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status} with {task.escrow} in escrow, {held} held")
+        if (workers.locked(state, task.solver, task_id) > 0) != (task.status in WITH_SOLVER) and task.solver:
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status}, and its solver's lock does not say so")
+        if task.deadline and (task_id not in pending or (task.deadline <= now and not is_behind)):
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status} past its deadline {task.deadline} at {now}")
 
 
-def _is_current(state: State, name: bytes, turn: int) -> bool:
-    task = TASKS.get(state, name)
+def _is_current(state: State, task_id: bytes, turn: int) -> bool:
+    task = TASKS.get(state, task_id)
     return task is not None and task.turn == turn

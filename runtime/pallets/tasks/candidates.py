@@ -13,7 +13,7 @@ from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, sample_stakes
 from solvent.runtime.pallets.tasks.required_version import needed_rules, needs_slashable_solver
 from solvent.runtime.pallets.tasks.reserves import Reservation
-from solvent.runtime.pallets.tasks.spec import task_id
+from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import Task, options_of
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
@@ -117,11 +117,11 @@ class Candidates:
 def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> Job:
     """Collect what a task requires of a worker in ``role``."""
     state = ctx.state
-    name = task_id(task.spec)
-    version = needed_rules(state, name)
-    if role == workers.SOLVER and needs_slashable_solver(state, name):
+    task_id = compute_task_id(task.spec)
+    version = needed_rules(state, task_id)
+    if role == workers.SOLVER and needs_slashable_solver(state, task_id):
         version = max(version, consent.CONSENT_SINCE)
-    allowlist = groups.allowlist(ctx, name)
+    allowlist = groups.allowlist(ctx, task_id)
     return Job(
         role=role,
         submitter=task.submitter,
@@ -130,8 +130,8 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
         least=least,
         size=task.estimate.gas if role == workers.SOLVER else stake,
         rules=version,
-        footprint=FOOTPRINTS.get(state, name),
-        options=options_of(state, name),
+        footprint=FOOTPRINTS.get(state, task_id),
+        options=options_of(state, task_id),
         allowlist=allowlist,
         leaves_half=allowlist is not None and role == workers.VERIFIER and not predates_upgrade(state, task),
     )

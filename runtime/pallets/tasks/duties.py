@@ -1,9 +1,9 @@
 """Deadlines of every role, and the penalty for missing each.
 
 **An unchallenged worker loses at most the fee of the job whose deadline it missed**, since an outage only delays
-others. Such a deadline is a `Duty`, and `accounting.end_silent` takes its fine from the job's stake.
+others. Such a deadline is a `Duty`, and `accounting.fine_worker` takes its fine from the job's stake.
 
-A worker that a bonded party has challenged must defend its claim, or loses its whole stake (`accounting.end_refuted`).
+A worker that a bonded party has challenged must defend its claim, or loses its whole stake (`accounting.slash_worker`).
 Such a deadline is a `Defence`.
 
 This module is only the table. `assignment.process_turns` enforces a solver's duties, and the proofs and profiles

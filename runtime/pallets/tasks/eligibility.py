@@ -175,15 +175,15 @@ class Eligibility:
         excess = self.job.size
         for task_id in worker.jobs:
             self._consume(2 * CALLS["workers.ask"])
-            if self.job.allowlist is not None or not groups.is_closed(self.state, task_id):
+            if self.job.allowlist is not None or not groups.is_private(self.state, task_id):
                 excess -= self._size_of(worker.account, task_id)
             if excess <= 0:
                 return False
         return True
 
-    def _size_of(self, who: bytes, task: bytes) -> int:
+    def _size_of(self, who: bytes, task_id: bytes) -> int:
         """Return a job's size by a measure that its submitter pays for. A verifier is paid the price limit, so its
         stake will do. A solver may be paid far less, so its gas counts; a job of unknown gas is never outweighed."""
         if self.job.role == workers.VERIFIER:
-            return workers.locked(self.state, who, task)
-        return GAS.get(self.state, (who, task)) or self.job.size
+            return workers.locked(self.state, who, task_id)
+        return GAS.get(self.state, (who, task_id)) or self.job.size

@@ -14,13 +14,13 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, treasury, workers
 from solvent.runtime.pallets.tasks.accounting import (
-    end_silent,
+    fine_worker,
     pay,
     pot_budget,
 )
 from solvent.runtime.pallets.tasks.duties import Duty
 from solvent.runtime.pallets.tasks.pricing import carried_bytes, data_blocks
-from solvent.runtime.pallets.tasks.spec import task_id
+from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
@@ -79,7 +79,7 @@ def require_status(task: Task, *statuses: str) -> None:
 
 def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
     """Return the clock height by which a worker must accept its job, which includes the time to fetch the data."""
-    start_bytes = sum(item.size for item in STARTS.get(ctx.state, task_id(task.spec)) or ())
+    start_bytes = sum(item.size for item in STARTS.get(ctx.state, compute_task_id(task.spec)) or ())
     network = system.parameters(ctx.state)
     return ctx.clock + duty.blocks(network) + data_blocks(task.spec, start_bytes, carried_bytes(network.block))
 
@@ -93,33 +93,38 @@ def put_task(
     :param look: for a task that waits for a worker, the clock height at which ``queue`` visits it, if that is earlier.
     """
     changed = replace(task, turn=task.turn + 1, deadline=deadline or 0)
-    name = task_id(task.spec)
-    TASKS.put(state, name, changed)
+    task_id = compute_task_id(task.spec)
+    TASKS.put(state, task_id, changed)
     if deadline is not None and look is not None:
         role = workers.VERIFIER if task.status == PROFILING else workers.SOLVER
         item = Look(
-            task=name, turn=changed.turn, role=role, limit=task.spec.price_limit, pooled=task.pooled, deadline=deadline
+            task=task_id,
+            turn=changed.turn,
+            role=role,
+            limit=task.spec.price_limit,
+            pooled=task.pooled,
+            deadline=deadline,
         )
         queue.schedule(state, min(deadline, look), item)
     elif deadline is not None:
-        TURNS.schedule(state, deadline, Turn(task=name, turn=changed.turn))
+        TURNS.schedule(state, deadline, Turn(task=task_id, turn=changed.turn))
     return changed
 
 
 def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
     """Let a tolerant task wait for a verifier that measures its noise, before any solver may be drawn."""
     waiting = _wait_in_line(ctx, replace(task, status=PROFILING, price=task.spec.price_limit))
-    ctx.deposit(ProfileSought(task=task_id(task.spec), reason=reason, deadline=waiting.deadline))
+    ctx.deposit(ProfileSought(task=compute_task_id(task.spec), reason=reason, deadline=waiting.deadline))
     return waiting
 
 
 def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
     """Let a task wait for a solver, and discard the progress that an earlier one reported."""
-    name = task_id(task.spec)
-    PROGRESS.delete(ctx.state, name)
-    CURVES.delete(ctx.state, name)
+    task_id = compute_task_id(task.spec)
+    PROGRESS.delete(ctx.state, task_id)
+    CURVES.delete(ctx.state, task_id)
     waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
-    ctx.deposit(Pooled(task=name, attempt=task.attempt, reason=reason, deadline=waiting.deadline))
+    ctx.deposit(Pooled(task=task_id, attempt=task.attempt, reason=reason, deadline=waiting.deadline))
     return waiting
 
 
@@ -133,7 +138,7 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
     if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
         return line(ctx, task, reason)
     expired, refund = finish(ctx, task, EXPIRED)
-    ctx.deposit(Expired(task=task_id(task.spec), refund=refund))
+    ctx.deposit(Expired(task=compute_task_id(task.spec), refund=refund))
     return expired
 
 
@@ -141,7 +146,7 @@ def _wait_in_line(ctx: Context, task: Task) -> Task:
     """Queue a task for a draw, and start the time after which it expires."""
     if system.has_one_author(ctx.state):
         # A single author chooses every beacon anyway, so the beacon of this block will do.
-        DRAWABLE.put(ctx.state, task_id(task.spec), ())
+        DRAWABLE.put(ctx.state, compute_task_id(task.spec), ())
     # Counted from the block number: the time begins when the clock, which may be far behind, reaches this block.
     deadline = ctx.number + workers.parameters(ctx.state).pool_blocks
     return put_task(ctx.state, replace(task, since=ctx.number, pooled=ctx.number), deadline, look=ctx.number)
@@ -149,7 +154,7 @@ def _wait_in_line(ctx: Context, task: Task) -> Task:
 
 def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
     """End this attempt: unlock and exclude its solver. The task is pooled again, or fails after its last attempt."""
-    workers.unlock(ctx, task.solver, task_id(task.spec))
+    workers.unlock(ctx, task.solver, compute_task_id(task.spec))
     changed = replace(task, excluded=(*task.excluded, task.solver))
     if task.attempt >= workers.parameters(ctx.state).maximum_attempts:
         return fail(ctx, changed, reason)
@@ -158,47 +163,47 @@ def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
 
 def pass_on(ctx: Context, task: Task, reason: str) -> Task:
     """Exclude a solver that has not accepted, and draw another. This does not count as an attempt."""
-    workers.unlock(ctx, task.solver, task_id(task.spec))
+    workers.unlock(ctx, task.solver, compute_task_id(task.spec))
     changed = replace(task, attempt=task.attempt - 1, excluded=(*task.excluded, task.solver))
     return wait_again(ctx, changed, enter_pool, reason)
 
 
 def penalise_solver(ctx: Context, task: Task, parts: int) -> tuple[Task, int]:
     """Fine a solver ``parts`` of its fee for a missed deadline. Returns the task and the fine."""
-    return end_silent(ctx, task, task.solver, parts)
+    return fine_worker(ctx, task, task.solver, parts)
 
 
 def set_status(ctx: Context, task: Task, status: str) -> Task:
     """Set a task to proved, auditing or disputed. In these statuses, the proofs pallet keeps the deadlines."""
     if task.status == status:
         return task
-    ctx.deposit(StatusChanged(task=task_id(task.spec), before=task.status, after=status))
+    ctx.deposit(StatusChanged(task=compute_task_id(task.spec), before=task.status, after=status))
     return put_task(ctx.state, replace(task, status=status))
 
 
 def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     """End a task with a final ``status``, unlock its solver and empty its escrow. Return the task and the refund."""
-    name = task_id(task.spec)
+    task_id = compute_task_id(task.spec)
     if task.status in WITH_SOLVER:
-        workers.unlock(ctx, task.solver, name, completed=status == SETTLED)
+        workers.unlock(ctx, task.solver, task_id, completed=status == SETTLED)
     failed_before_proof = status == FAILED and task.status in (ASSIGNED, TRAINING)
     if status in (CANCELLED, EXPIRED) or failed_before_proof:
         # Every node has run this task's draws, so filling the queues must not be free.
         task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.LISTING, min(task.estimate.listing_fee, task.escrow))
-    blobs.release(ctx, name)
+    blobs.release(ctx, task_id)
     for stored in (DRAWABLE, LOCATIONS, STARTS):
-        stored.delete(ctx.state, name)
+        stored.delete(ctx.state, task_id)
     refund = task.escrow
     task = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)
     ended = put_task(ctx.state, replace(task, status=status))
-    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=ended.turn))
+    ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=task_id, turn=ended.turn))
     return ended, refund
 
 
 def fail(ctx: Context, task: Task, reason: str) -> Task:
     """End a task without a model, and refund the rest of its escrow."""
     failed, refund = finish(ctx, task, FAILED)
-    ctx.deposit(Failed(task=task_id(task.spec), reason=reason, refund=refund))
+    ctx.deposit(Failed(task=compute_task_id(task.spec), reason=reason, refund=refund))
     return failed
 
 
@@ -218,8 +223,8 @@ def settle(
     :param due: the least that the jackpot pool is owed for the jackpots that were offered, also on the audits of
         verifiers that left.
     """
-    name = task_id(task.spec)
-    options = options_of(ctx.state, name)
+    task_id = compute_task_id(task.spec)
+    options = options_of(ctx.state, task_id)
     estimate = task.estimate
     jackpot_budget = pot_budget(task)  # derived from the escrow, so it must precede the payments
 
@@ -234,20 +239,20 @@ def settle(
         task = pay(ctx, task, verifier, workers.VERIFIER, audit_fee + verifier_window_pay)
         verifiers_paid += audit_fee
 
-    market = terms_of(ctx.state, name)
+    market = terms_of(ctx.state, task_id)
     treasury_share = parts_of(solver_paid + verifiers_paid, market.treasury_share)
     task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.TREASURY, min(treasury_share, task.escrow))
 
     witnessed_fees = verifiers_paid if witnessed is None else witnessed * task.spec.price_limit
     # A private task has no jackpots, which its workers could collect for each other (`groups.readers`).
-    jackpot_share = 0 if groups.is_closed(ctx.state, name) else parts_of(witnessed_fees, market.jackpot_share)
+    jackpot_share = 0 if groups.is_private(ctx.state, task_id) else parts_of(witnessed_fees, market.jackpot_share)
     jackpot_share = min(max(jackpot_share, due), jackpot_budget)
     task = pay(ctx, task, treasury.POT, PaymentRole.JACKPOT, min(jackpot_share, task.escrow))
 
     settled, refund = finish(ctx, replace(task, final_root=final_root), SETTLED)
     ctx.deposit(
         Settled(
-            task=name,
+            task=task_id,
             solver=task.solver,
             final_root=final_root,
             solver_paid=solver_paid,

@@ -58,9 +58,9 @@ def submit_with_options(ctx: Context, origin: AccountId, args: SubmitWithOptions
 @PALLET.call(weight=_weigh)
 def submit_with_requirements(ctx: Context, origin: AccountId, args: SubmitWithRequirements) -> None:
     """Submit a task that waits for a large enough pool of verifiers, or for a solver that can be slashed."""
-    name = _enter(ctx, origin, args.submission, args.options)
+    task_id = _enter(ctx, origin, args.submission, args.options)
     if args.requirements != NO_REQUIREMENTS:
-        REQUIREMENTS.put(ctx.state, name, args.requirements)
+        REQUIREMENTS.put(ctx.state, task_id, args.requirements)
 
 
 def _enter(ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options) -> bytes:

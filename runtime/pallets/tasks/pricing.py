@@ -40,11 +40,11 @@ MAXIMUM_VALUE = 32
 MAXIMUM_BLOCKS = 2**40
 """Longest time for a verdict or for fetching data: far beyond any use, and far below what a height can hold."""
 
-LINE_SPEED = 512 * 1024
+NETWORK_BANDWIDTH = 512 * 1024
 """The bandwidth that deadlines assume, in bytes per second."""
-MACHINE_SPEED = 16 * 1024 * 1024
+LOCAL_BANDWIDTH = 16 * 1024 * 1024
 """The bandwidth on a chain with one author, whose workers are near it: that of a slow disk."""
-FETCHED_BYTES = 2 * LINE_SPEED
+FETCHED_BYTES = 2 * NETWORK_BANDWIDTH
 """The bytes that a worker transfers in a block of two seconds."""
 
 
@@ -159,7 +159,7 @@ def carried_bytes(block: BlockParameters) -> int:
     """Return the bytes that a worker is assumed to transfer per block. Every deadline allows for its transfers at this
     rate: the data, the published checkpoints, the states of an audit, and a challenger's state, even if it must be
     demanded (`solvent.runtime.pallets.disputes.demands`)."""
-    return max((MACHINE_SPEED if block.instant_finality else LINE_SPEED) * block.slot_milliseconds // 1000, 1)
+    return max((LOCAL_BANDWIDTH if block.instant_finality else NETWORK_BANDWIDTH) * block.slot_milliseconds // 1000, 1)
 
 
 def minimum_training_blocks(

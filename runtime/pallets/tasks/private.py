@@ -12,11 +12,11 @@ from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.groups.readers import weigh_keys
 from solvent.runtime.pallets.tasks.calls import SubmitCounted, enter, weigh_counted
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
 from solvent.runtime.state import State
 
-CLOSED_SINCE = 2
+PRIVATE_SINCE = 2
 """The first runtime version that has private tasks."""
 
 
@@ -50,16 +50,16 @@ def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
 
 def enter_private(ctx: Context, origin: AccountId, args: SubmitFor, options: Options = NO_OPTIONS) -> bytes:
     """Store a new private task, and return its id."""
-    name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options)
+    task_id = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options)
     readers = groups.Readers(
         submitter=origin, group=args.group, keys=args.keys, start=args.start, publics=(args.public,)
     )
-    groups.enter_readers(ctx, name, readers)
-    NEEDS.put(ctx.state, name, max(NEEDS.get(ctx.state, name) or 0, CLOSED_SINCE))
-    return name
+    groups.enter_readers(ctx, task_id, readers)
+    NEEDS.put(ctx.state, task_id, max(NEEDS.get(ctx.state, task_id) or 0, PRIVATE_SINCE))
+    return task_id
 
 
 def may_audit_own(state: State, task: Task) -> bool:
     """Return whether the submitter may be drawn to audit a proof that no verifier has passed. Only an audit can refute
     a tolerant proof, and no outsider can audit a private one."""
-    return task.spec.mode == TOLERANT and groups.is_closed(state, task_id(task.spec))
+    return task.spec.mode == TOLERANT and groups.is_private(state, compute_task_id(task.spec))

@@ -41,7 +41,7 @@ from solvent.runtime.state import State
 from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
-FORGETTERS: list[Callable[[State, bytes, Task], None]] = []
+PRUNERS: list[Callable[[State, bytes, Task], None]] = []
 """Functions that delete a task's entries in other pallets, which register them here. The last one runs first."""
 OLD: Sweep[bytes, Task] = Sweep(PALLET, TASKS)
 """The sweep over the tasks of runtime version 1, which counted no programs and pruned nothing."""
@@ -74,9 +74,9 @@ def _add_reference(state: State, program: bytes) -> None:
     USES.put(state, program, (USES.get(state, program) or 0) + 1)
 
 
-def leave_programs(state: State, name: bytes, spec: TaskSpec) -> None:
+def release_programs(state: State, task_id: bytes, spec: TaskSpec) -> None:
     """Lower the reference count of a task's programs, and delete those that no other task uses."""
-    for root in programs_of(state, name, spec):
+    for root in programs_of(state, task_id, spec):
         uses = (USES.get(state, root) or 1) - 1
         if uses:
             USES.put(state, root, uses)
@@ -90,11 +90,11 @@ def forget_tasks(ctx: Context) -> None:
     """Prune the tasks whose retention is over, with everything that only they needed."""
     market = workers.parameters(ctx.state)
     swept = OLD.take(ctx.state, SWEPT)
-    for name, task in swept:
+    for task_id, task in swept:
         ctx.consume(CALLS["tasks.deadline"])
-        use_programs(ctx.state, name, task.spec)
+        use_programs(ctx.state, task_id, task.spec)
         if task.status in OVER:
-            ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=name, turn=task.turn))
+            ENDED.schedule(ctx.state, kept_until(ctx.clock), Turn(task=task_id, turn=task.turn))
     if swept:
         return  # reference counts are incomplete until the sweep has ended
     for item in ENDED.drain(ctx, market.deadlines_per_block, market.deadline_weight):
@@ -110,22 +110,22 @@ def count_demands_to_check(task: Task) -> int:
     return segment_count(task.spec) if task.attempt and task.status != SETTLED else 0
 
 
-def _prune(state: State, name: bytes, task: Task) -> None:
+def _prune(state: State, task_id: bytes, task: Task) -> None:
     """Delete a task's entries in all pallets. A settled task keeps a shortened record."""
-    for forget in reversed(FORGETTERS):
-        forget(state, name, task)
-    leave_programs(state, name, task.spec)
+    for forget in reversed(PRUNERS):
+        forget(state, task_id, task)
+    release_programs(state, task_id, task.spec)
     for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
-        per_task.delete(state, name)
+        per_task.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         rewards = tuple(
             payment for payment in task.payments if payment.role in (PaymentRole.CHALLENGER, PaymentRole.WHISTLEBLOWER)
         )
-        TASKS.put(state, name, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=rewards))
+        TASKS.put(state, task_id, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=rewards))
         return
     for stored in (TASKS, NAMES, NEEDS, OPTIONS, groups.READERS):
-        stored.delete(state, name)
+        stored.delete(state, task_id)
 
 
 @PALLET.on_upgrade(2)

@@ -14,7 +14,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
@@ -32,8 +32,10 @@ class Form(NamedTuple):
     """Returns whether a spec uses the feature."""
 
 
-BROUGHT = Feature(since=2, name="a start from uploaded weights")
-FORMS: tuple[Form, ...] = (Form(part=BROUGHT, is_used=lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
+UPLOADED_START = Feature(since=2, name="a start from uploaded weights")
+FORMS: tuple[Form, ...] = (
+    Form(part=UPLOADED_START, is_used=lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),
+)
 """The features of specs that runtime version 1 lacks."""
 RECOMPUTE = Feature(since=4, name="the recomputation of activations")
 SPEED = Feature(since=4, name="a minimum speed")
@@ -92,13 +94,15 @@ def note_needs(
     state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
     """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
-    name = task_id(spec)
-    options = options_of(state, name)
+    task_id = compute_task_id(spec)
+    options = options_of(state, task_id)
     version = compute_rules(spec, program, init, derived, options)
     if version > system.FIRST_RULES:
-        NEEDS.put(state, name, version)
+        NEEDS.put(state, task_id, version)
     programs = list_programs(program, init, derived)
-    FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or (), options.recompute))
+    FOOTPRINTS.put(
+        state, task_id, compute_footprint(spec, programs, STARTS.get(state, task_id) or (), options.recompute)
+    )
     if options.recompute:
         for checked in programs:
             RECOMPUTATION.put(state, checked.root, min(recomputation_time(checked), MAXIMUM_AMOUNT))
@@ -109,7 +113,7 @@ def needed_rules(state: State, task: bytes) -> int:
     return NEEDS.get(state, task) or system.FIRST_RULES
 
 
-def needs_slashable_solver(state: State, task: bytes) -> bool:
+def needs_slashable_solver(state: State, task_id: bytes) -> bool:
     """Return whether a task's solver must have declared runtime version 4 or later. Earlier releases are not slashed
     for every state that they withhold. Nor can they limit their stake, which options may raise."""
-    return requirements_of(state, task).slashable or OPTIONS.contains(state, task)
+    return requirements_of(state, task_id).slashable or OPTIONS.contains(state, task_id)

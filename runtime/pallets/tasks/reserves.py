@@ -2,7 +2,7 @@
 
 The *stake* backs the worker's claims (`stakes`). The *reserve* covers the costs of its duties: the bond of a dispute
 that it must open, and the holders' pay for demanded states. It pays these if the worker lacks free tokens
-(`accounting.hold_of_bond`). It is never slashed.
+(`accounting.hold_from_bond`). It is never slashed.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import blobs, system, workers
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, Estimate, count_audited, replayed_gas
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec, segment_count, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec, compute_task_id, segment_count
 from solvent.runtime.pallets.tasks.storage import PALLET, InvalidSpec, Task, options_of
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import Map, State
@@ -106,14 +106,16 @@ def require_paying(estimate: Estimate, reserves: Reserves) -> None:
 
 def note_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: CheckedProgram) -> None:
     """Store the reserves of a new task. Raises `InvalidSpec` as `require_paying` does."""
-    reserves = compute_reserves(spec, estimate, program, system.parameters(state), options_of(state, task_id(spec)))
+    reserves = compute_reserves(
+        spec, estimate, program, system.parameters(state), options_of(state, compute_task_id(spec))
+    )
     require_paying(estimate, reserves)
-    RESERVES.put(state, task_id(spec), reserves)
+    RESERVES.put(state, compute_task_id(spec), reserves)
 
 
 def reserves_of(state: State, task: Task) -> Reserves:
     """Return the reserves that a task's workers lock for their duties."""
-    return RESERVES.get(state, task_id(task.spec)) or NO_RESERVES
+    return RESERVES.get(state, compute_task_id(task.spec)) or NO_RESERVES
 
 
 def compute_reservation(estimate: Estimate, reserves: Reserves, role: str) -> Reservation:

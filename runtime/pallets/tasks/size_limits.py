@@ -16,7 +16,7 @@ from solvent.runtime.pallets.tasks.storage import InvalidSpec
 from solvent.runtime.vm.check import CheckedProgram
 
 
-def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParameters) -> None:
+def require_storable(spec: TaskSpec, program: CheckedProgram, figures: BlobParameters) -> None:
     """Raise `InvalidSpec` if holders could not store a task's samples or one of its states, encrypted or not."""
     if not figures.receipts:
         return

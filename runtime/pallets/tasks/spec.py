@@ -102,7 +102,7 @@ class Options(Record):
 
     value: U63 = 0
     """What the submitter loses if the proof is refuted, such as the tasks that have started from it. The solver's stake
-    grows to cover it, and a slashed solver pays it (`accounting.end_refuted`). It comes from that stake alone, so a
+    grows to cover it, and a slashed solver pays it (`accounting.slash_worker`). It comes from that stake alone, so a
     solver and a submitter that collude only lose."""
     full_audit: bool = False
     """Whether every segment is replayed (`proofs.shares`)."""
@@ -141,7 +141,7 @@ def validate_options(spec: TaskSpec, options: Options) -> None:
         raise SpecError(f"a full audit cannot divide {segments} segments among {spec.verifiers} verifiers")
 
 
-def task_id(spec: TaskSpec) -> bytes:
+def compute_task_id(spec: TaskSpec) -> bytes:
     """Return a task's id: the hash of its canonical spec."""
     return hash_tagged(b"solvent:task", encode(spec))
 

@@ -257,14 +257,14 @@ SWEPT = 16
 """How many entries from runtime version 1 a sweep migrates in one block."""
 
 
-def options_of(state: State, task: bytes) -> Options:
+def options_of(state: State, task_id: bytes) -> Options:
     """Return a task's options."""
-    return OPTIONS.get(state, task) or NO_OPTIONS
+    return OPTIONS.get(state, task_id) or NO_OPTIONS
 
 
-def requirements_of(state: State, task: bytes) -> Requirements:
+def requirements_of(state: State, task_id: bytes) -> Requirements:
     """Return a task's requirements."""
-    return REQUIREMENTS.get(state, task) or NO_REQUIREMENTS
+    return REQUIREMENTS.get(state, task_id) or NO_REQUIREMENTS
 
 
 def kept_until(ended: int) -> int:

@@ -120,14 +120,14 @@ class Withdraw(Record):
     """``solver`` or ``verifier``."""
 
 
-def weigh_place(state: State, args: Register | BondMore) -> int:
+def weigh_joining(state: State, args: Register | BondMore) -> int:
     """Return the weight of joining the roster and, in a full role, of finding a worker to evict."""
     is_full = roster_size(state, args.role) >= parameters(state).maximum_workers
     eviction = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
     return roster_weight(state, args.role) + eviction
 
 
-@PALLET.call(weight=CALLS["workers.register"], load=weigh_place)
+@PALLET.call(weight=CALLS["workers.register"], load=weigh_joining)
 def register(ctx: Context, origin: AccountId, args: Register) -> None:
     """Start to work in a role."""
     market = parameters(ctx.state)
@@ -187,7 +187,7 @@ def set_limits(ctx: Context, origin: AccountId, args: SetLimits) -> None:
     put_worker(ctx.state, replace(worker, since=ctx.number))
 
 
-@PALLET.call(weight=CALLS["workers.bond_more"], load=weigh_place)
+@PALLET.call(weight=CALLS["workers.bond_more"], load=weigh_joining)
 def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
     """Raise the bond, hence the weight in draws and the jobs it can back."""
     worker = require_worker(ctx.state, origin, args.role)

@@ -31,7 +31,7 @@ from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks import Task, compute_task_id
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import check_program, decode_program
 from tests.scenarios.market import SUBMITTER, Market
@@ -95,7 +95,7 @@ def settle(market: Market, bundle: Bundle, start: Start, order: bytes = b"", see
 def test_a_file_in_parts_ends_in_the_state_of_one_task(market: Market, bundle: Bundle) -> None:
     client = cast(Client, market.chain)
     first = settle(market, bundle, Start(until=4))
-    base = task_id(first.spec)
+    base = compute_task_id(first.spec)
     second = settle(market, bundle, Start(continues=base), seed_of_weights=None)
     spec = second.spec
     assert (spec.base, spec.first_step, spec.steps, spec.seed) == (base, 4, 2, first.spec.seed)
@@ -104,7 +104,7 @@ def test_a_file_in_parts_ends_in_the_state_of_one_task(market: Market, bundle: B
         second.final_root == settle(market, bundle, Start(), first.spec.data.order_seed).final_root != first.final_root
     )
 
-    last = task_id(spec)
+    last = compute_task_id(spec)
     over = choose_part(client, bundle, Start(continues=last))
     assert over == (last, second.final_root, 0, 6, None), "the schedule is over: it begins anew"
 
@@ -119,11 +119,11 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     (tmp_path / "model.py").write_text(SOURCE.replace("nn.Linear(4, 3)", "nn.Linear(4, 5)"))
     other, client = capture(tmp_path / "model.py", tmp_path / "out"), cast(Client, market.chain)
     first = settle(market, bundle, Start(until=2))
-    base = task_id(first.spec)
+    base = compute_task_id(first.spec)
     with pytest.raises(IncompatibleStart, match=r"'mean.3.bias' is f32\[5\] here, and f32\[3\] there"):
         choose_start(client, other, Start(continues=base))
     tuned = settle(market, other, Start(fine_tunes=base))
-    proof = market.chain.read(proofs.PROOFS, task_id(tuned.spec))
+    proof = market.chain.read(proofs.PROOFS, compute_task_id(tuned.spec))
     begun = fetch_checkpoint(market, proof, tuned, 0)
     before = market.final_state(base)
     assert all((begun[f"model.0.{one}"] == before[f"model.0.{one}"]).all() for one in ("weight", "bias"))
@@ -131,7 +131,7 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     assert begun["model.3.weight"].any()
     assert before["mean.0.weight"].any()
     assert not begun["mean.0.weight"].any(), "the optimizer begins afresh"
-    (audit,) = market.chain.read(proofs.AUDITS, task_id(tuned.spec)).audits
+    (audit,) = market.chain.read(proofs.AUDITS, compute_task_id(tuned.spec)).audits
     assert audit.segments[0] == 0
     text = describe_part(choose_start(client, other, Start(fine_tunes=base)), tuned.spec)
     assert text.endswith("at random: 3.bias, 3.weight.")
@@ -141,7 +141,7 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
 def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    base = task_id(settle(market, bundle, Start(until=2)).spec)
+    base = compute_task_id(settle(market, bundle, Start(until=2)).spec)
     state = encode_tensors(market.final_state(base))
     monkeypatch.setattr(market.chain, "blobs", {})
     monkeypatch.setattr("solvent.cli.task.submit.Client", lambda url: TurnTakingClient(market.chain))
@@ -193,7 +193,7 @@ def test_a_local_run_starts_from_a_task_or_a_state_and_ends_where_the_next_task_
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("solvent.ml.submitter.inputs.local_start.Client", lambda url: nullcontext(market.chain))
-    base, state = task_id(settle(market, bundle, Start(until=4)).spec), tmp_path / "state"
+    base, state = compute_task_id(settle(market, bundle, Start(until=4)).spec), tmp_path / "state"
     state.write_bytes(encode_tensors(market.final_state(base)))
     order = hash_tagged(b"solvent:local", (5).to_bytes(8, "little"))  # of the samples, in a run with --seed 5
     tuned = settle(market, bundle, Start(fine_tunes=base), order)

@@ -13,7 +13,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.cli.task.test_continued_tasks import REQUEST, SOURCE
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account, seed
@@ -27,6 +27,6 @@ def test_a_copied_submission_is_sent_again_with_another_salt(tmp_path: Path) -> 
     spec = spec_of(client, bundle, REQUEST)
     market.chain.chain.submit("//Alice", tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ()))
     name = submit_bundle(client, seed(SUBMITTER), bundle, spec)
-    assert name != task_id(spec)
+    assert name != compute_task_id(spec)
     assert market.task(name).submitter == account(SUBMITTER)
-    assert market.task(task_id(spec)).submitter == account("//Alice")
+    assert market.task(compute_task_id(spec)).submitter == account("//Alice")

@@ -16,7 +16,7 @@ from solvent.ml.submitter.request import Request
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.cli.sent import count_sent
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.node import dev_process, solvent
@@ -35,7 +35,7 @@ def submit(url: str) -> str:
     with Client(url) as client:
         outcome = client.submit_and_wait(derive_seed("//Alice"), "tasks", call)
     assert outcome.ok, outcome.error
-    return "0x" + task_id(tiny.spec).hex()
+    return "0x" + compute_task_id(tiny.spec).hex()
 
 
 @pytest.mark.extended

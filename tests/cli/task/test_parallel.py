@@ -101,5 +101,5 @@ def test_resuming_without_the_options_keeps_readers_shards_and_budget(tmp_path: 
             train_together(me, file, Division(rounds=3), request=bare)
         trained = train_together(me, file, request=bare)
         assert [run.limit for run in list_runs().values()] == [50 * TOKEN]
-        assert [groups.is_closed(stage.state, name) for name, _ in find_tasks(me.client)] == [True] * 5
+        assert [groups.is_private(stage.state, name) for name, _ in find_tasks(me.client)] == [True] * 5
         assert trained.model()["0.weight"].shape == (8, 6), "the last merge has what stayed at home"

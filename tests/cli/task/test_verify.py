@@ -29,7 +29,7 @@ class Stage:
     def __init__(self, processes: ChildProcesses, client: Client, folder: Path) -> None:
         self.processes, self.client, self.folder = processes, client, folder
         tiny, seed = tiny_task(), derive_seed("//Submitter")
-        self.task = tasks.task_id(tiny.spec)
+        self.task = tasks.compute_task_id(tiny.spec)
         for blob in (tiny.data_blob, tiny.scalars_blob):
             client.put_blob(blob, seed)
         plain = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())

@@ -21,7 +21,7 @@ from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from tests.cli.task.test_continued_tasks import fetch_checkpoint, settle
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.web import serve_files, serving
@@ -69,7 +69,7 @@ def test_a_task_trains_from_uploaded_weights_and_others_continue_from_it(
 ) -> None:
     client = cast(Client, market.chain)
     first = settle(market, bundle, Start(until=4))
-    base = task_id(first.spec)
+    base = compute_task_id(first.spec)
     assert (first.spec.base, first.spec.start) == (b"", bundle.start_root)
     proof = market.chain.read(proofs.PROOFS, base)
     begun = fetch_checkpoint(market, proof, first, 0)
@@ -81,7 +81,7 @@ def test_a_task_trains_from_uploaded_weights_and_others_continue_from_it(
     rest = settle(market, bundle, Start(continues=base), seed_of_weights=None)
     assert (rest.spec.base, rest.spec.start, rest.spec.first_step) == (base, first.final_root, 4)
     tuned = settle(market, bundle, Start(fine_tunes=base))
-    taken = fetch_checkpoint(market, market.chain.read(proofs.PROOFS, task_id(tuned.spec)), tuned, 0)
+    taken = fetch_checkpoint(market, market.chain.read(proofs.PROOFS, compute_task_id(tuned.spec)), tuned, 0)
     assert (taken["model.0.weight"] == market.final_state(base)["model.0.weight"]).all(), "not the file's own"
 
     other = compiled(tmp_path / "wider", SOURCE.replace("10, 6, 30", "10, 6, 60"))

@@ -89,8 +89,8 @@ class ProxiedSolver:
             self.direct.put_blob(blob, ALICE)
         call = tasks.Submit(encode(spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
         assert self.direct.submit_and_wait(ALICE, "tasks", call).ok
-        self.until(lambda: self.status(tasks.task_id(spec)) == "assigned")
-        return tasks.task_id(spec)
+        self.until(lambda: self.status(tasks.compute_task_id(spec)) == "assigned")
+        return tasks.compute_task_id(spec)
 
     def status(self, task: bytes) -> str:
         return str(self.direct.read(tasks.TASKS, task).status)

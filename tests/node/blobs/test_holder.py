@@ -23,7 +23,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_count, chunk_leaf, tensor_root
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import blobs, system, tasks
-from solvent.runtime.pallets.tasks import task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.trees import verify_path
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.node import running_node
@@ -71,7 +71,7 @@ def place(client: Client, upload: bool = True, size: int | None = None, tiny: Ti
     wait(lambda: client.read(blobs.HOLDERS, public_key(HOLDER)) is not None)
     programs = program_bytes(tiny.program), program_bytes(tiny.init_program)
     assert client.submit_and_wait(SUBMITTER, "tasks", tasks.Submit(encode(tiny.spec), *programs, ())).ok
-    name = task_id(tiny.spec)
+    name = compute_task_id(tiny.spec)
     placing = tasks.PlaceData(name, size if size is not None else len(tiny.data_blob))
     assert client.submit_and_wait(SUBMITTER, "tasks", placing).ok
     return name

@@ -31,7 +31,7 @@ from tests.support.network import running_network
 from tests.support.node import running_node
 
 TINY = tiny_task()
-TASK = tasks.task_id(TINY.spec)
+TASK = tasks.compute_task_id(TINY.spec)
 SUBMITTER, SOLVER, VERIFIER, STRANGER = map(derive_seed, ("//Submitter", "//Solver", "//Verifier", "//Whistleblower"))
 STATE = sorted(TINY.program.state)
 TENSORS = [bytes([place + 1]) * tensor_bytes(kind.dtype, kind.shape) for place, (_, _, kind) in enumerate(STATE)]

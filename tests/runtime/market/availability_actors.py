@@ -59,7 +59,7 @@ def demands(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
 def answer(crowd: Crowd, key: disputes.DemandKey, who: str) -> Record:
     """What a solver places. Where nobody else can tell, only the honest ones place what they should."""
     tensors = (crowd.tensors(key.task)[key.segment - 1],)
-    if not groups.is_closed(crowd.state, key.task):
+    if not groups.is_private(crowd.state, key.task):
         return disputes.PlaceState(key.task, key.segment, tensors)
     sealed = crowd.seeded_random("sealed", key).randbytes(32) if who in HONEST else tensor_root(FORGED)
     return disputes.PlaceSealed(key.task, key.segment, tensors, (sealed,), public_key(SECRET))

@@ -131,7 +131,7 @@ class Market(CountedChain):
 
     def __init__(self, solvers: int = 2, verifiers: int = 3, spec: tasks.TaskSpec = SPEC, **changes: Any) -> None:
         self.spec = spec
-        self.task = tasks.task_id(spec)
+        self.task = tasks.compute_task_id(spec)
         parameters = {"market": {**SHORT, **changes}, **self.other_parameters()}
         super().__init__(balances=dict.fromkeys(PEOPLE, 1_000 * TOKEN), parameters=parameters)
         self.author(*[(suri, workers.Register("solver", BOND, 400_000, 8)) for suri in SOLVERS[:solvers]])

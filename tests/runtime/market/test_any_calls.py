@@ -16,7 +16,7 @@ from tests.support.chain import account
 
 FIRST = with_salt(0, training_blocks=20)
 SPECS = [FIRST, with_salt(1, FIRST, verifiers=1), with_salt(2, FIRST, audits=4)]
-IDS = [tasks.task_id(spec) for spec in SPECS]
+IDS = [tasks.compute_task_id(spec) for spec in SPECS]
 
 
 @pytest.fixture(autouse=True, scope="module")

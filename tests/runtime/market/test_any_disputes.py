@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
-from solvent.runtime.pallets.proofs.rewards import spoils_share
+from solvent.runtime.pallets.proofs.rewards import compute_winner_share
 from tests.runtime.market.market import NAMES, SALT, WHISTLEBLOWERS, Market
 from tests.support.chain import account
 
@@ -64,7 +64,7 @@ class TimeoutDisputeMarket(Market):
     def require_fair_shares(self) -> None:
         """Every proof that was voided in this block paid its winners by the rule."""
         for event in self.events(proofs.ProofVoided):
-            assert event.share == spoils_share(self.record.estimate.solver_lock, len(event.challengers))
+            assert event.share == compute_winner_share(self.record.estimate.solver_lock, len(event.challengers))
 
 
 @pytest.mark.extended

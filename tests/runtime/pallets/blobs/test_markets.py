@@ -20,7 +20,7 @@ from solvent.ml.workers.resources.limits import Limits
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.pallets import balances, blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.pallets.disputes.fees import compute_receipt_fees
-from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
+from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import draft_version
 
@@ -323,7 +323,7 @@ def test_a_verifier_defends_its_witness_after_the_solver_has_stopped_serving_the
 def test_a_placement_leaves_a_solver_the_time_that_the_slowest_link_needs(preset: str) -> None:
     with playing(preset) as market:
         seconds = blobs.transfer_time(market.state, [blobs.Item(bytes(32), 1_500 * 2**20)]) * 2
-        assert seconds >= 1_500 * 2**20 // LINE_SPEED
+        assert seconds >= 1_500 * 2**20 // NETWORK_BANDWIDTH
 
 
 def upgraded(market: PalletMarket) -> None:

@@ -15,7 +15,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, council, democracy, governance, staking, system, tasks, workers
 from solvent.runtime.pallets.blobs import holders
-from solvent.runtime.pallets.tasks.accounting import hold_of_bond
+from solvent.runtime.pallets.tasks.accounting import hold_from_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain, shorten_periods
@@ -132,9 +132,9 @@ def test_a_slash_or_a_duty_takes_no_token_that_votes() -> None:
     amount = idle + balances.spendable(market.state, task.solver) - TOKEN // 10
     market.submit(solver, council.Elect((WHO,), amount))
     assert balances.pledged(market.state, task.solver) == idle
-    in_block(market, lambda ctx: hold_of_bond(ctx, task, task.solver, b"duty", TOKEN))
+    in_block(market, lambda ctx: hold_from_bond(ctx, task, task.solver, b"duty", TOKEN))
     assert balances.held(market.state, task.solver, b"duty") == 0, "the job has no reserve"
-    in_block(market, lambda ctx: tasks.drop_solver(ctx, tasks.end_refuted(ctx, task, task.solver, [WHO])[0], ""))
+    in_block(market, lambda ctx: tasks.drop_solver(ctx, tasks.slash_worker(ctx, task, task.solver, [WHO])[0], ""))
     assert market.worker(solver).slashed == task.estimate.solver_lock
     assert council.support_of(market.state, WHO) == governance.backing(market.state, task.solver) == amount
 

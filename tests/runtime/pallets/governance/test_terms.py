@@ -45,7 +45,7 @@ def test_a_running_task_keeps_its_parameters_and_the_next_one_gets_the_new_ones(
     assert taken == parts_of(earned, share)
 
     market.spec = with_salt(9, market.spec)
-    market.task = tasks.task_id(market.spec)
+    market.task = tasks.compute_task_id(market.spec)
     market.to_settled()
     earned, taken = treasury_part(market)
     assert taken == parts_of(earned, SHARE)

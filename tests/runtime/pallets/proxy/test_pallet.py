@@ -173,7 +173,7 @@ def test_a_submitter_key_spends_its_cap_once_and_touches_only_its_own_tasks(mark
     calls = [
         tasks.Name(market.task, "the owner's"),
         batch(submission(first), submission(second)),
-        batch(submission(first), tasks.Name(tasks.task_id(first), "its own")),
+        batch(submission(first), tasks.Name(tasks.compute_task_id(first), "its own")),
         submission(second),
     ]
     receipts = market.author(*((KEY, carried(call, SUBMITTER)) for call in calls))

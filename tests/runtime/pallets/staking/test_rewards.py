@@ -35,7 +35,7 @@ class ValidatorPayMarket(Market, Network):
 
     def __init__(self) -> None:
         self.stakes, self.skip_slots, self.lag, self.seen = STAKES, 0, 1, list[Any]()
-        self.spec, self.task = SPEC, tasks.task_id(SPEC)
+        self.spec, self.task = SPEC, tasks.compute_task_id(SPEC)
         parameters = {"market": SHORT, "consensus": {"epoch_slots": EPOCH, "beacon_outputs": 1}}
         TestChain.__init__(self, dict.fromkeys(PEOPLE, 1_000 * TOKEN), parameters)
         self.author(

@@ -42,7 +42,7 @@ class ContinuedMarket(Market):
     def continue_(self, **changes: Any) -> ContinuedMarket:
         """Turn to a task that continues the one at hand, which has settled."""
         self.spec = continued_from(self.task, **changes)
-        self.task = tasks.task_id(self.spec)
+        self.task = tasks.compute_task_id(self.spec)
         return self
 
     def submission(self) -> tasks.Submit:

@@ -160,7 +160,9 @@ def test_only_a_settled_task_can_be_continued() -> None:
     assert "is auditing; only a settled one" in receipt.error.message
     market.until("settled")
     market.submit(SUBMITTER, market.successor())
-    market.reject(SUBMITTER, market.successor(base=tasks.task_id(continued_from(market.task)), number=2), "WrongBase")
+    market.reject(
+        SUBMITTER, market.successor(base=tasks.compute_task_id(continued_from(market.task)), number=2), "WrongBase"
+    )
 
 
 def to_second(market: Market | None = None, **changes: object) -> ContinuedMarket:

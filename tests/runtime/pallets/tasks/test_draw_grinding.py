@@ -11,7 +11,7 @@ from tests.runtime.market.market import BOND, SPEC, submission
 from tests.runtime.pallets.staking.network import Network
 
 LONG = replace(SPEC, training_blocks=100)
-TASK = tasks.task_id(LONG)
+TASK = tasks.compute_task_id(LONG)
 OUTPUTS = 4
 
 

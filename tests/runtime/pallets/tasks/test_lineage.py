@@ -42,7 +42,7 @@ def merging() -> Program:
 
 
 MERGED = replace(with_salt(9), init_program=checked(merging()).root, start=state_tree(START).root)
-MERGE = tasks.task_id(MERGED)
+MERGE = tasks.compute_task_id(MERGED)
 
 
 def trace(base: bytes, number: int, **changes: Any) -> proofs.TraceStart:
@@ -61,7 +61,7 @@ class MergeMarket(ContinuedMarket):
         self.to_window().until("settled")
         self.first = self.task
         self.spec = with_salt(1)
-        self.second = self.task = tasks.task_id(self.spec)
+        self.second = self.task = tasks.compute_task_id(self.spec)
         self.to_window()
         submission = tasks.Submit(encode(MERGED), encode(training_program()), encode(merging()), FINAL * 2)
         self.submit(SUBMITTER, submission)
@@ -159,7 +159,7 @@ class RoundsMarket(ContinuedMarket):
         self.first, self.base = self.spec, self.task
 
     def look_at(self, spec: tasks.TaskSpec) -> None:
-        self.spec, self.task = spec, tasks.task_id(spec)
+        self.spec, self.task = spec, tasks.compute_task_id(spec)
 
     def submission(self) -> Any:
         if self.spec.init_program == MERGED.init_program:
@@ -197,7 +197,7 @@ class RoundsMarket(ContinuedMarket):
 
 
 def cost_of(market: RoundsMarket, spec: tasks.TaskSpec) -> int:
-    task = tasks.require_task(market.state, tasks.task_id(spec))
+    task = tasks.require_task(market.state, tasks.compute_task_id(spec))
     assert task.status == "settled"
     return sum(one.amount for one in task.payments if one.role != "refund")
 

@@ -11,7 +11,7 @@ SAMPLES = tasks.Location(SPEC.data_blob, "https://example.org/data.safetensors")
 def test_a_submitter_sets_urls_and_can_change_them_until_the_task_is_over() -> None:
     market = Market(solvers=0)
     market.submit(SUBMITTER, submission(SPEC))
-    name = tasks.task_id(SPEC)
+    name = tasks.compute_task_id(SPEC)
     moved = tasks.Location(SPEC.scalars_blob, "ipfs://bafkqaaa/scalars.bin")
     for locations in ((SAMPLES,), (SAMPLES, moved)):
         market.submit(SUBMITTER, tasks.Locate(name, locations))
@@ -24,7 +24,7 @@ def test_a_submitter_sets_urls_and_can_change_them_until_the_task_is_over() -> N
 def test_an_invalid_data_url_is_refused() -> None:
     market = Market(solvers=0)
     market.submit(SUBMITTER, submission(SPEC))
-    name = tasks.task_id(SPEC)
+    name = tasks.compute_task_id(SPEC)
     market.reject("//Solver0", tasks.Locate(name, (SAMPLES,)), "NotTheSubmitter")
     market.reject(SUBMITTER, tasks.Locate(bytes(32), (SAMPLES,)), "UnknownTask")
     market.reject(SUBMITTER, tasks.Locate(name, (SAMPLES,) * 9), "BadLocation")

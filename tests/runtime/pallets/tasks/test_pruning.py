@@ -42,9 +42,9 @@ def test_tasks_that_are_submitted_and_cancelled_leave_nothing() -> None:
     for number in range(10):
         spec = with_salt(number + 1)
         market.submit(SUBMITTER, submission(spec))
-        market.submit(SUBMITTER, tasks.Cancel(tasks.task_id(spec)))
+        market.submit(SUBMITTER, tasks.Cancel(tasks.compute_task_id(spec)))
     assert {"tasks", "programs"} <= stored(market)
-    assert tasks.require_task(market.state, tasks.task_id(spec)).status == "cancelled", "people can read of it"
+    assert tasks.require_task(market.state, tasks.compute_task_id(spec)).status == "cancelled", "people can read of it"
     market.skip(30)
     assert not stored(market)
 
@@ -93,7 +93,7 @@ def test_open_tasks_are_listed_without_ended_ones() -> None:
     market = Market().to_settled()
     assert not list(tasks.list_open(market.state))
     market.submit(SUBMITTER, submission(with_salt(1)))
-    assert list(tasks.list_open(market.state)) == [tasks.task_id(with_salt(1))]
+    assert list(tasks.list_open(market.state)) == [tasks.compute_task_id(with_salt(1))]
 
 
 def test_a_settled_task_can_be_continued_when_the_rest_of_it_is_pruned() -> None:
@@ -111,7 +111,7 @@ def test_a_program_stays_as_long_as_an_unpruned_task_uses_it() -> None:
     market.submit(SUBMITTER, submission(other))
     assert set(dict(USES.items(market.state)).values()) == {2}
     market.skip(10)
-    market.submit(SUBMITTER, tasks.Cancel(tasks.task_id(other)))
+    market.submit(SUBMITTER, tasks.Cancel(tasks.compute_task_id(other)))
     market.skip(12)
     assert set(dict(USES.items(market.state)).values()) == {1}
     assert PROGRAMS.contains(market.state, SPEC.program)
@@ -180,7 +180,7 @@ def test_tasks_of_version_1_are_migrated_a_few_in_each_block(monkeypatch: pytest
     market = Market(solvers=0, verifiers=0)
     for number in range(5):
         market.submit(SUBMITTER, submission(with_salt(number + 1)))
-    market.submit(SUBMITTER, tasks.Cancel(tasks.task_id(with_salt(1))))
+    market.submit(SUBMITTER, tasks.Cancel(tasks.compute_task_id(with_salt(1))))
 
     def uncount(state: State) -> None:
         for root in list(USES.keys(state)):

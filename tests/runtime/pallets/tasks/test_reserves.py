@@ -66,7 +66,7 @@ def test_a_task_whose_states_could_cost_the_solver_more_than_it_pays_is_refused_
 def test_a_solver_is_paid_what_the_demands_of_its_verifiers_can_cost_it_however_little_solvers_ask() -> None:
     market = WithholdingMarket(solvers=8, price=TOKEN // 100)
     market.spec = replace(market.spec, price_limit=100_000_000)
-    market.task = tasks.task_id(market.spec)
+    market.task = tasks.compute_task_id(market.spec)
     market.to_placed().to_assigned()
     demands, task = reserves_of(market.state, market.record).demands, market.record
     assert demands == 4 * blobs.compute_pot(market.state, [blobs.Item(bytes(32), 16)])

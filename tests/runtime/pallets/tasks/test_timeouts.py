@@ -170,7 +170,7 @@ def test_a_block_handles_a_bounded_number_of_deadlines_and_the_rest_follow() -> 
     for _ in range(80):
         market.skip(1)
         assert len(market.events(tasks.Expired)) <= 2
-        found = [tasks.require_task(market.state, tasks.task_id(spec)).status for spec in specs]
+        found = [tasks.require_task(market.state, tasks.compute_task_id(spec)).status for spec in specs]
         statuses.append(found.count("expired"))
     assert statuses == sorted(statuses)
     assert statuses[-1] == 7
@@ -182,7 +182,7 @@ def test_hooks_stop_at_the_weight_limit_and_continue_in_the_next_block() -> None
     specs = [replace(SPEC, salt=bytes([number]) * 32) for number in range(4)]
     market.author(*[(SUBMITTER, submission(spec)) for spec in specs])
     market.skip(120)
-    found = [tasks.require_task(market.state, tasks.task_id(spec)).status for spec in specs]
+    found = [tasks.require_task(market.state, tasks.compute_task_id(spec)).status for spec in specs]
     assert found == ["expired"] * 4
 
 
@@ -192,7 +192,7 @@ def test_many_unwanted_tasks_do_not_delay_the_others() -> None:
     market.author(*[(SUBMITTER, submission(spec)) for spec in crowd])
     market.skip(10)
     market.to_settled()
-    assert {tasks.require_task(market.state, tasks.task_id(spec)).status for spec in crowd} == {"pooled"}
+    assert {tasks.require_task(market.state, tasks.compute_task_id(spec)).status for spec in crowd} == {"pooled"}
 
 
 def test_unwanted_tasks_do_not_delay_others_in_a_market_of_many_workers(

@@ -85,7 +85,7 @@ def test_no_job_stakes_more_than_its_worker_allows() -> None:
     ):
         market.author(*[(who, workers.SetTerms(role, stake - (k >= willing), False)) for k, who in enumerate(people)])
     market.spec = with_salt(1)
-    market.task = tasks.task_id(market.spec)
+    market.task = tasks.compute_task_id(market.spec)
     market.to_auditing()
     assert (market.solver, set(market.auditors())) == (SOLVERS[0], set(VERIFIERS[:2]))
 
@@ -137,7 +137,7 @@ def test_a_third_party_that_names_an_offline_solver_only_loses(rules: int) -> No
     victim, gang, drawn = market.owned(VICTIM), market.owned(SUBMITTER) + market.owned(PUPPET), 0
     for number in range(3):
         market.spec = with_salt(number, market.spec)
-        market.task = tasks.task_id(market.spec)
+        market.task = tasks.compute_task_id(market.spec)
         market.to_pooled().until("expired")
         drawn += account(VICTIM) in market.record.excluded
     assert drawn == (1 if rules == NOW else 3)
