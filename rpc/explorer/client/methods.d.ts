@@ -463,95 +463,61 @@ export interface CallTypes {
   "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string } };
   /** Submit a public or private task with `options`, which may all be left at their defaults, and `requirements`. */
   "tasks.submit_with_requirements": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
-  /**
-   * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
-   * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of
-   * their places, and after those of the bases that were shown before.
-   */
+  /** Prove that tensors of a task's start state come from the final state of another task. */
   "proofs.trace_start": { task: Bytes; base: Bytes; prefix: string; width: Integer; base_width: Integer; tensors: Array<{ name: string; dtype: string; shape: Array<Integer>; root: Bytes; place: Integer; path: Array<Bytes>; base_place: Integer; base_path: Array<Bytes> }> };
-  /**
-   * State roots after the initialisation and at every checkpoint, and the blob root of the artifacts' manifest. Where
-   * there is no initialisation, the first root is that of the task's start, which the chain knows. A tolerant proof
-   * also says how far each training segment moved the state (`solvent.runtime.vm.tolerance.magnitude_program`).
-   */
+  /** Register the proof-of-learning of a task that this account has trained. */
   "proofs.register": { task: Bytes; checkpoints: Array<Bytes>; magnitudes: Array<Integer>; manifest: Bytes };
-  /**
-   * Commit to the secret that will draw the segments, `draw_commitment` (secret, verifier, task), and to the one that
-   * will decide about a forced error, `forcing_commitment`.
-   */
+  /** Accept an audit, and commit to its two secrets. */
   "proofs.accept_audit": { task: Bytes; commitment: Bytes; forcing: Bytes };
   /** Decline an audit. */
   "proofs.decline": { task: Bytes };
-  /**
-   * Open the secret, and name the drawn segments whose replay ended elsewhere (ascending). A pass, which names none,
-   * comes with two seals in ascending order: of the true witness and of a false one. A fail has none. Of a tolerant
-   * task only the initialisation can fail here; reports (`solvent.runtime.pallets.reports`) speak of the other
-   * segments.
-   */
+  /** Pass or fail the segments of an audit. */
   "proofs.submit_verdict": { task: Bytes; secret: Bytes; failed: Array<Integer>; seals: Array<Bytes> };
   /** Open one of the seals: the false one if `is_forced`, else the true one. */
   "proofs.open_witness": { task: Bytes; witness: Bytes; salt: Bytes };
-  /**
-   * Open one of a full audit's seals, the false one if `is_forced`: the `root` of its tree, and the witness of each of
-   * `checked_segments`.
-   */
+  /** Open one of a full audit's seals: the false one if `is_forced`, else the true one. */
   "proofs.open_sample": { task: Bytes; root: Bytes; salt: Bytes; witnesses: Array<{ leaves: Array<Bytes>; path: Array<Bytes> }> };
-  /**
-   * Replay a share for which no verifier was found, besides the one that this verifier has passed. `forcing` is a new
-   * `forcing_commitment`.
-   */
+  /** Replay a share for which no verifier was found, besides the one that this verifier has passed. */
   "proofs.take_share": { task: Bytes; forcing: Bytes };
-  /** One move in a dispute. `number` counts the moves before it, so that no move is ever taken for a later one. */
+  /** Play one move in a dispute. */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
-  /** Commit to a challenge of the proof of `task`, with `commitment_of` the segment, a salt and this account. */
+  /** Commit to a challenge of a task's proof, or of a report on it. */
   "disputes.commit": { task: Bytes; commitment: Bytes };
-  /** Open the dispute that commitment `number` of this account hides. */
+  /** Open the dispute that a commitment of this account hides. */
   "disputes.reveal": { number: Integer; segment: Integer; salt: Bytes };
   /** Dispute a segment that this account's own verdict failed. */
   "disputes.open": { task: Bytes; segment: Integer };
-  /**
-   * Demand the state that `segment` starts from; one past the last segment is the final state. A verifier that drew
-   * the segment reveals its `secret`; anybody else leaves it empty.
-   */
+  /** Demand a state of a task's solver. */
   "disputes.demand_state": { task: Bytes; segment: Integer; secret: Bytes };
-  /** The solver's answer: the tensor roots of the state, sorted by the tensors' names. */
+  /** Answer a demand for a state of a public task. */
   "disputes.place_state": { task: Bytes; segment: Integer; tensors: Array<Bytes> };
-  /** The solver's answer to a demand in a private task. */
+  /** Answer a demand for a state of a private task. */
   "disputes.place_sealed": { task: Bytes; segment: Integer; tensors: Array<Bytes>; sealed: Array<Bytes>; public: Bytes };
-  /**
-   * Show that `part` of the `item`-th tensor is not what the one above it names: both of them, or the last part alone,
-   * which the tensor's root names.
-   */
+  /** Prove that a part of an encrypted state does not decrypt to what its parent's hash commits to. */
   "disputes.reject_state": { task: Bytes; segment: Integer; item: Integer; part: Integer; parts: Array<{ data: Bytes; path: Array<Bytes>; proof: Bytes }> };
-  /** Report on a segment that the verifier drew with `secret`. */
+  /** Report on one segment of a tolerant task. Each state is given as its tensors' roots, sorted by name. */
   "reports.submit": { task: Bytes; secret: Bytes; segment: Integer; start: Array<Bytes>; claimed: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
-  /** Dispute claim `part` of a report that accuses this account. */
+  /** Dispute a claim of a report that accuses this account. */
   "reports.contest": { task: Bytes; verifier: AccountId; segment: Integer; part: Integer };
-  /** Reveal the caller's commitment `number`, to dispute claim `part` of a report. */
+  /** Reveal a commitment of this account, to dispute a claim of a report. */
   "reports.reveal": { number: Integer; verifier: AccountId; segment: Integer; part: Integer; salt: Bytes };
-  /**
-   * Reveal the caller's commitment `number`, to dispute a segment's magnitude. `start` and `end` are the tensor roots,
-   * sorted by name, of the segment's start and end states.
-   */
+  /** Reveal a commitment of this account, to dispute a segment's magnitude. */
   "magnitudes.reveal": { number: Integer; segment: Integer; salt: Bytes; start: Array<Bytes>; end: Array<Bytes> };
   /** Accept a profiling job. Its noise is seeded by the next beacon. */
   "profiles.accept": { task: Bytes };
   /** Decline a profiling job. */
   "profiles.decline": { task: Bytes };
-  /** Submit the noise profile of a task's first segment. */
+  /** Submit the noise profile of a task's first segment. Each state is given as its tensors' roots, sorted by name. */
   "profiles.submit": { task: Bytes; start: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
-  /** Commit to a challenge of a task's profile. `commitment` is the hash that `challenge_of` returns. */
+  /** Commit to a challenge of a task's profile. */
   "profiles.commit": { task: Bytes; commitment: Bytes };
-  /** Reveal the caller's commitment `number`, to dispute claim `part` of a profile. */
+  /** Reveal a commitment of this account, to dispute a claim of a profile. */
   "profiles.reveal": { number: Integer; verifier: AccountId; part: Integer; salt: Bytes };
-  /** Bet on a verifier's witness: commit (`commitment_of`) to the witness found by replaying its segments. */
+  /** Bet that a replay of a verifier's segments gives another witness than it has shown. */
   "jackpot.commit": { task: Bytes; verifier: AccountId; commitment: Bytes };
-  /**
-   * A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by. In a
-   * full audit, the other witness is that of the sample in the other tree, and the salt is ignored.
-   */
+  /** Answer the bets on this account's witness. */
   "jackpot.expose": { task: Bytes; secret: Bytes; witness: Bytes; salt: Bytes; roots: Array<Bytes> };
-  /** Reveal a bet. `leaf` is the first leaf in which the witnesses differ, if they do. */
+  /** Reveal a bet. */
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
   /** Dispute a verifier's pass of a segment about which this account has an open dispute with the solver. */
   "jackpot.contest_pass": { task: Bytes; verifier: AccountId; segment: Integer };
@@ -602,12 +568,7 @@ export interface Action { hash: string; pallet: string; call: string; ok: boolea
 /** A settled task whose final state another task continues from. `firstStep` is the first step of its schedule. */
 export interface Ancestor { task: string; mode: string; firstStep: number; steps: number; finalRoot: string }
 
-/**
- * A task's assurance. `level` is `sampled` or `full`. `detection` is the chance, in parts per billion, that honest
- * verifiers catch a single false segment. The solver then loses its fee and its stake, `loss`. Tampering that is worth
- * up to `deterred` loses on average if no verifier colludes; that is 0 in tolerant mode. `text` says this in one
- * sentence.
- */
+/** What a task's audits and its solver's stake promise about a single false segment. */
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
 
 /**
@@ -753,7 +714,10 @@ export interface Error { pallet: string; code: string; message: string }
 
 export interface ErrorDocs { name: string; docs: string }
 
-/** The price of a task at its limit, part by part, in units; gas in thousands of scalar operations. */
+/**
+ * A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
+ * operations.
+ */
 export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string }; audit: { pool: { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<{ reason: string; verifiers: string; stake: string }>; sampled: boolean }; bonds: Array<string>; floor: string; wait_blocks: string; undeclared: string } | null }
 
 /**
@@ -1160,10 +1124,7 @@ export interface Seat { holder: string; signed: boolean }
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
-/**
- * A proof's pool has been too small, and its draws wait at most `until` that clock height. At the last look, `stake`
- * counted towards the `wanted` stake, and `is_waiting` says whether the wait went on.
- */
+/** A proof's wait for a pool with enough stake. */
 export interface Shortage { attempt: string; until: string; stake: string; wanted: string; is_waiting: boolean }
 
 /** A block, with its own encoded justification if one is stored. */
@@ -1223,7 +1184,7 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  */
 export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary> }
 
-/** One training task. Its canonical bytes are hashed into the task id; `salt` tells equal tasks apart. */
+/** The description of one training task. The hash of its canonical bytes is the task's id. */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 
 /**
