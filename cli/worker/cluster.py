@@ -36,7 +36,7 @@ def require_cluster_options(options: dict[str, Any]) -> None:
         raise click.UsageError("--cluster needs Dask: run `pip install '.[cluster]'` in a clone")
 
 
-def open_cluster(options: dict[str, Any], name: str, journal: EventLog) -> Cluster | None:
+def open_cluster(options: dict[str, Any], name: str, log: EventLog) -> Cluster | None:
     """Return the options' cluster, not yet connected. ``name`` is the worker's folder in the shared storage."""
     if not options.get("cluster"):
         return None
@@ -45,7 +45,7 @@ def open_cluster(options: dict[str, Any], name: str, journal: EventLog) -> Clust
 
     location = options["cluster_storage"]
     storage = Storage(location if "://" in location else str(expand_home(location))) / name
-    return Cluster(options["cluster"], storage, journal, options["device"], options["threads"])
+    return Cluster(options["cluster"], storage, log, options["device"], options["threads"])
 
 
 def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
@@ -53,9 +53,9 @@ def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     from solvent.ml.workers.cluster.storage import StorageFailed
     from solvent.ml.workers.telemetry.event_log import EventLog
 
-    journal = EventLog("check", stream=io.StringIO())
+    log = EventLog("check", stream=io.StringIO())
     try:
-        cluster = open_cluster(options, name, journal)
+        cluster = open_cluster(options, name, log)
     except SolventError as error:
         yield Check(
             "cluster", str(error), "correct --cluster-storage" if isinstance(error, StorageFailed) else SCHEDULER
@@ -65,7 +65,7 @@ def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     with cluster.running():
         supply, remedy = cluster.supply, MACHINES if cluster.is_connected else SCHEDULER
         remedy = STORAGE if cluster.is_storage_failing else remedy
-    for fields in (fields for event, fields in journal.recent if event == "machine_unusable"):
+    for fields in (fields for event, fields in log.recent if event == "machine_unusable"):
         yield Check("machine", f"{fields['machine']}: {fields['reason']}", "repair it, or stop its Dask worker")
     if supply.pause:
         yield Check("cluster", supply.pause, remedy)

@@ -463,18 +463,18 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
 
     require_cluster_options(options)
     stopped = _heed_signals()
-    journal = EventLog(role, options["log_format"] == "json", get_log_stream(sys.stdout))
+    log = EventLog(role, options["log_format"] == "json", get_log_stream(sys.stdout))
     try:
         seed = read_secret(options["suri"], options["password_file"])
         account = to_ss58(account_of(seed))
         folder = (options["work_dir"] or default_work_dir()) / role / account
         _test_devices(options, folder)
         folder.mkdir(parents=True, exist_ok=True)
-        threads, waking = options["threads"], WakeTimer()
-        jobs = ThreadedJobs(_count_jobs(options), journal, waking)
+        threads, wake_timer = options["threads"], WakeTimer()
+        jobs = ThreadedJobs(_count_jobs(options), log, wake_timer)
         limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
-        cluster = open_cluster(options, f"{role}/{account}", journal)
+        cluster = open_cluster(options, f"{role}/{account}", log)
         with claim_folder(folder), cluster.running() if cluster else nullcontext():
             client = CachingClient(Client(options["url"]))
             reach = take_url_policy(options)
@@ -482,43 +482,43 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 client,
                 seed,
                 folder,
-                journal,
+                log,
                 jobs,
                 threads,
                 options["device"],
                 stopped,
                 limits,
                 reach=None if options["no_urls"] else reach,
-                waking=waking,
-                news=Notifications(client, jobs.ring),
+                wake_timer=wake_timer,
+                notifications=Notifications(client, jobs.wake),
                 cluster=cluster,
             )
-            journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
+            log.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
-                journal.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")
+                log.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")
             for excess in _list_excesses(options):
-                journal.warn("overcommitted", reason=excess)
+                log.warn("overcommitted", reason=excess)
             worker = build(with_silence(session, role, options["strategy"], options["silent_at"] or ""))
             monitor = Monitor(session, role, client, jobs)
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics
 
                 port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
-                journal.event("metrics_served", port=port)
+                log.event("metrics_served", port=port)
             with monitor.running():
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(worker, options["patience"], on_stop=partial(_leave_draw, worker))
     except (SolventError, OSError) as error:
-        journal.warn("failed", error=format_error(error))
+        log.warn("failed", error=format_error(error))
         sys.exit(1)
-    journal.event("stopped")
+    log.event("stopped")
 
 
 def _leave_draw(worker: Worker) -> None:
     try:
         worker.leave()
     except SolventError as error:  # the node is away, or the proxy key was revoked
-        worker.session.journal.warn("left_unannounced", error=str(error))
+        worker.session.log.warn("left_unannounced", error=str(error))
 
 
 def _list_excesses(options: dict[str, Any]) -> Iterator[str]:

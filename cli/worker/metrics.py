@@ -29,49 +29,49 @@ class WorkerCollector:
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric with its current value. The account and role are labels of ``solvent_worker_info``."""
-        session, figures = self._session, self._session.figures
+        session, metrics = self._session, self._session.metrics
         info = GaugeMetricFamily(PREFIX + "info", "The worker's role and account", labels=["role", "account"])
         info.add_metric([self._role, session.address], 1)
         yield info
-        yield _gauge("node_is_away", "1 if the node is unreachable", figures.node_is_away)
+        yield _gauge("node_is_away", "1 if the node is unreachable", metrics.node_is_away)
         if self._monitor is not None:
             yield from _troubles(self._monitor)
         yield from self._money()
         yield from self._tasks()
-        room = session.room
-        yield _gauge("disk_bytes", "Disk space used by data and checkpoints", room.used_disk())
-        yield _gauge("disk_limit_bytes", "The limit of --max-disk", room.limits.disk)
-        yield _gauge("memory_reserved_bytes", "Memory reserved for open tasks", room.reserved_memory())
-        yield _gauge("memory_limit_bytes", "The limit of --max-memory", room.limits.memory)
+        reservations = session.reservations
+        yield _gauge("disk_bytes", "Disk space used by data and checkpoints", reservations.used_disk())
+        yield _gauge("disk_limit_bytes", "The limit of --max-disk", reservations.limits.disk)
+        yield _gauge("memory_reserved_bytes", "Memory reserved for open tasks", reservations.reserved_memory())
+        yield _gauge("memory_limit_bytes", "The limit of --max-memory", reservations.limits.memory)
 
     def _money(self) -> Iterator[Metric]:
-        figures = self._session.figures
-        yield CounterMetricFamily(PREFIX + "earned_units", "Earnings from ended tasks, in units", figures.earned)
-        yield CounterMetricFamily(PREFIX + "penalty_units", "Penalties from ended tasks, in units", figures.slashed)
-        yield CounterMetricFamily(PREFIX + "fee_units", "Transaction fees of awaited calls, in units", figures.fees)
-        if figures.record is not None:
-            yield _gauge("bond_units", "The bond, in units", figures.record.bond)
-            yield _gauge("locked_units", "The part of the bond locked by tasks, in units", figures.record.locked)
-            yield _gauge("slashed_units", "Total slashed from the bond, in units", figures.record.slashed)
+        metrics = self._session.metrics
+        yield CounterMetricFamily(PREFIX + "earned_units", "Earnings from ended tasks, in units", metrics.earned)
+        yield CounterMetricFamily(PREFIX + "penalty_units", "Penalties from ended tasks, in units", metrics.slashed)
+        yield CounterMetricFamily(PREFIX + "fee_units", "Transaction fees of awaited calls, in units", metrics.fees)
+        if metrics.record is not None:
+            yield _gauge("bond_units", "The bond, in units", metrics.record.bond)
+            yield _gauge("locked_units", "The part of the bond locked by tasks, in units", metrics.record.locked)
+            yield _gauge("slashed_units", "Total slashed from the bond, in units", metrics.record.slashed)
 
     def _tasks(self) -> Iterator[Metric]:
-        figures = self._session.figures
-        job_count = len(figures.record.jobs) if figures.record else 0
+        metrics = self._session.metrics
+        job_count = len(metrics.record.jobs) if metrics.record else 0
         yield _gauge("tasks", "Open tasks", job_count)
         yield _gauge("jobs_running", "Running trainings and replays", self._session.jobs.heavy)
         ended = CounterMetricFamily(PREFIX + "tasks_ended", "Ended tasks", labels=["status"])
-        for status, count in sorted(figures.ended.items()):
+        for status, count in sorted(metrics.ended.items()):
             ended.add_metric([status], count)
         yield ended
         calls = CounterMetricFamily(PREFIX + "calls", "Calls that reached a block", labels=["call", "ok"])
-        for (call, ok), count in sorted(figures.calls.items()):
+        for (call, ok), count in sorted(metrics.calls.items()):
             calls.add_metric([call, str(ok).lower()], count)
         yield calls
         steps = GaugeMetricFamily(
             PREFIX + "task_steps", "Training steps of a task, completed (done) and total (all)", labels=["task", "is"]
         )
         loss = GaugeMetricFamily(PREFIX + "task_loss", "Latest training loss of a task", labels=["task"])
-        for task, progress in sorted(figures.progress.items()):
+        for task, progress in sorted(metrics.progress.items()):
             steps.add_metric([task.hex(), "done"], progress.step)
             steps.add_metric([task.hex(), "all"], progress.steps)
             loss.add_metric([task.hex()], progress.loss)

@@ -104,12 +104,12 @@ class FalseStart(SolverStrategy):
 # --- other inputs
 
 Mislead = Callable[[TaskInputs], TaskInputs]
-"""The materials that a solver uses instead."""
+"""The task inputs that a solver uses instead."""
 
 
 @dataclass(frozen=True)
 class Misled(SolverStrategy):
-    """Trains on other materials than the task's. In a dispute it must still open the task's own."""
+    """Trains on other inputs than the task's. In a dispute it must still open the task's own."""
 
     mislead: Mislead
 
@@ -136,7 +136,7 @@ class MisreadingTracer(ExecutorTracer):
 
 
 def reorder(task_inputs: TaskInputs) -> TaskInputs:
-    """Return the materials with the samples in another order."""
+    """Return the task inputs with the samples in another order."""
     data = replace(task_inputs.spec.data, order_seed=hash_tagged(b"solvent:cheat", task_inputs.task))
     return dataclasses.replace(task_inputs, spec=replace(task_inputs.spec, data=data))
 

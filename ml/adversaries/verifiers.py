@@ -137,7 +137,7 @@ class InventingProfiler(Profiler):
 
     def build_profile(self, task_id: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
         """Make up a profile in which all replays ended in the same state."""
-        task_inputs = self.replayer.materials_of(task_id, spec)
+        task_inputs = self.replayer.inputs_of(task_id, spec)
         tensors, replays = len(task_inputs.program.state), task_inputs.replays
         made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + task_id),) * tensors
         figures = bytes(4 * (tensors + 1) * (2 + replays))

@@ -63,7 +63,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     supply = session.compute.supply
     offer = _fit_to_cluster(session, supply, offer)
     terms = _build_terms(session, role, offer)
-    session.figures.terms = terms
+    session.metrics.terms = terms
 
     # A capacity of 0 means "leave" only if the owner has set it, and not the chain or this program.
     is_paused_by_chain = _is_paused_by_chain(session, record)
@@ -88,7 +88,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
         if not has_changed:
             return record
         if is_paused_by_chain and offer.capacity:
-            session.journal.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
+            session.log.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
 
     updated: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if updated is None:
@@ -106,16 +106,16 @@ def _build_terms(session: Session, role: str, offer: Offer) -> workers.SetTerms:
 def _pause_without_hardware(session: Session, supply: Supply, record: Worker | None, offer: Offer) -> Offer:
     """Return the offer, with a capacity of 0 while the worker cannot compute. Log when that begins and ends."""
     if supply.pause:
-        if session.figures.paused is None:
-            session.journal.warn("ask_paused", reason=supply.pause)
+        if session.metrics.paused is None:
+            session.log.warn("ask_paused", reason=supply.pause)
             if record is None or not record.bond:
-                session.figures.paused = offer.bond
+                session.metrics.paused = offer.bond
             else:
-                session.figures.paused = record.bond + record.slashed
+                session.metrics.paused = record.bond + record.slashed
         return replace(offer, capacity=0)
-    if session.figures.paused is not None and record is not None and record.capacity:
-        session.figures.paused = None
-        session.journal.event("ask_resumed", reason="the worker can compute again")
+    if session.metrics.paused is not None and record is not None and record.capacity:
+        session.metrics.paused = None
+        session.log.event("ask_resumed", reason="the worker can compute again")
     return offer
 
 
@@ -124,15 +124,15 @@ def _register(session: Session, role: str, offer: Offer, limits: Sequence[worker
     require_registrable(session.chain, role, offer)
     register = workers.Register(role, offer.bond, offer.price, offer.capacity)
     session.call_all("workers", (register, *limits))
-    session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
+    session.log.event("registered", account=session.address, bond=offer.bond, price=offer.price)
 
 
 def _fit_to_cluster(session: Session, supply: Supply, offer: Offer) -> Offer:
     """Fit the worker's limits and job slots to its cluster, and return the offer for all machines."""
     if not supply.slots:
         return offer
-    session.room.limits = replace(session.room.limits, memory=supply.largest_memory)
-    session.room.pooled_memory = supply.total_memory
+    session.reservations.limits = replace(session.reservations.limits, memory=supply.largest_memory)
+    session.reservations.pooled_memory = supply.total_memory
     if isinstance(session.jobs, ThreadedJobs):
         session.jobs.limit = supply.slots
     maximum_capacity = session.chain.read(system.PARAMETERS).market.maximum_capacity
@@ -147,23 +147,23 @@ def _renew(session: Session, record: Worker, offer: Offer, limits: Sequence[work
     pause that lasted to the next turn would be taken for the operator's wish."""
     if limits:
         session.call_all("workers", limits)
-        session.journal.event("limits_stated", memory=limits[0].memory, disk=limits[0].disk)
+        session.log.event("limits_stated", memory=limits[0].memory, disk=limits[0].disk)
     wants_more = record.bond < offer.bond and record.slashed == 0 and offer.capacity > 0
     is_raised = wants_more and _can_raise(session, record, offer)
     if is_raised:
         session.call("workers", workers.BondMore(record.role, offer.bond - record.bond))
-        session.journal.event("bonded", bond=offer.bond)
+        session.log.event("bonded", bond=offer.bond)
     has_new_ask = record.price != offer.price or record.capacity != offer.capacity
     if has_new_ask:
         _require_capacity(session.chain, offer)
         session.call("workers", workers.SetAsk(record.role, offer.price, offer.capacity))
-        session.journal.event("ask_set", price=offer.price, capacity=offer.capacity)
+        session.log.event("ask_set", price=offer.price, capacity=offer.capacity)
     return bool(limits) or is_raised or has_new_ask
 
 
 def _is_ended_by_owner(session: Session, record: Worker | None) -> bool:
     """Return whether an ask that nobody has paused was ended after this program made it."""
-    last_seen = session.figures.record
+    last_seen = session.metrics.record
     if record is None or last_seen is None:
         return False
     return not record.capacity and record.since >= last_seen.since
@@ -178,7 +178,7 @@ def _is_paused_by_chain(session: Session, record: Worker | None) -> bool:
 
 def _is_paused_by_worker(session: Session, record: Worker | None) -> bool:
     """Return whether this program has paused the ask, and the worker's owner has not unbonded since."""
-    bonded = session.figures.paused
+    bonded = session.metrics.paused
     return record is not None and bonded is not None and record.bond + record.slashed >= bonded
 
 
@@ -197,7 +197,7 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     session.call("workers", terms)
     max_stake = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
     gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
-    session.journal.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
+    session.log.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
 
 
 def declare_rules(session: Session, role: str) -> None:
@@ -207,14 +207,14 @@ def declare_rules(session: Session, role: str) -> None:
     version = worker_version(in_force)
     if in_force > system.FIRST_RULES and (declared is None or declared.rules != version):
         session.call("workers", workers.Declare(role, version))
-        session.journal.event("rules_declared", version=version)
+        session.log.event("rules_declared", version=version)
 
 
 def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:
     """Return the call that declares this worker's memory and disk limits, unless the chain has them. Runtime version 1
     has no such call."""
     stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
-    own = session.room.limits if session.cluster else session.limits
+    own = session.reservations.limits if session.cluster else session.limits
     limits = workers.Limits(min(own.memory, MAXIMUM_AMOUNT), min(own.disk, MAXIMUM_AMOUNT))
     if stated == limits or (stated is None and own is UNLIKELY_REACHED):
         return ()
@@ -243,9 +243,9 @@ def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
     try:
         _require_bond(session, offer.bond, offer.bond - record.bond)
     except (InsufficientBalance, BondNotPossible) as error:
-        last_seen = session.figures.record
+        last_seen = session.metrics.record
         if last_seen is None or last_seen.bond != record.bond:
-            session.journal.warn("bond_not_raised", bond=record.bond, reason=str(error))
+            session.log.warn("bond_not_raised", bond=record.bond, reason=str(error))
         return False
     return True
 
@@ -279,11 +279,11 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
     their earnings."""
     _watch_cap(session)
     record = _register_or_continue(session, role, offer)
-    session.figures.record = record
+    session.metrics.record = record
     session.prefetch(tasks.TASKS, record.jobs)
     session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in record.jobs))
     session.hold(record.jobs)
-    for task_id in session.figures.note_jobs(record.jobs):
+    for task_id in session.metrics.note_jobs(record.jobs):
         report_end(session, task_id)
     return record.jobs
 
@@ -297,13 +297,13 @@ def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
         current: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
         if current is None or not current.jobs:
             raise
-        if not session.figures.is_offer_outdated:
-            session.journal.warn("offer_not_updated", reason=str(error))
-        session.figures.is_offer_outdated = True
-        if not current.capacity and session.figures.paused is None:  # or it would take the pause for its owner's wish
-            session.figures.paused = current.bond + current.slashed
+        if not session.metrics.is_offer_outdated:
+            session.log.warn("offer_not_updated", reason=str(error))
+        session.metrics.is_offer_outdated = True
+        if not current.capacity and session.metrics.paused is None:  # or it would take the pause for its owner's wish
+            session.metrics.paused = current.bond + current.slashed
         return current
-    session.figures.is_offer_outdated = False
+    session.metrics.is_offer_outdated = False
     return record
 
 
@@ -311,10 +311,10 @@ def _watch_cap(session: Session) -> None:
     """Warn once when a proxy has spent most of its cap. Raises `BadArgument` if it was revoked."""
     proxy = find_proxy(session.chain, session.seed)
     is_near = proxy is not None and 4 * proxy.lost > 3 * proxy.cap
-    if proxy is not None and is_near and not session.figures.cap_is_near:
+    if proxy is not None and is_near and not session.metrics.cap_is_near:
         advice = "the chain draws this worker only for jobs that fit the rest; raise it with `solvent proxy add`"
-        session.journal.warn("cap_near", spent=format_amount(proxy.lost), cap=format_amount(proxy.cap), advice=advice)
-    session.figures.cap_is_near = is_near
+        session.log.warn("cap_near", spent=format_amount(proxy.lost), cap=format_amount(proxy.cap), advice=advice)
+    session.metrics.cap_is_near = is_near
 
 
 def report_end(session: Session, task_id: bytes) -> None:
@@ -322,18 +322,18 @@ def report_end(session: Session, task_id: bytes) -> None:
     task: Task | None = session.chain.read(tasks.TASKS, task_id)
     if task is None:
         return
-    earned_before, slashed_before = session.figures.told.get(task_id, (0, 0))
+    earned_before, slashed_before = session.metrics.reported_totals.get(task_id, (0, 0))
     total_earned = sum(payment.amount for payment in task.payments if payment.account == session.account)
     total_slashed = sum(slash.amount for slash in task.slashes if slash.account == session.account)
-    session.figures.told[task_id] = (total_earned, total_slashed)
+    session.metrics.reported_totals[task_id] = (total_earned, total_slashed)
     earned = total_earned - earned_before
     slashed = total_slashed - slashed_before
-    session.figures.earned += max(earned, 0)  # another fork may have paid less: counters never fall
-    session.figures.slashed += max(slashed, 0)
-    session.figures.ended[task.status] += 1
-    duty = session.figures.duties.pop(task_id, "")
+    session.metrics.earned += max(earned, 0)  # another fork may have paid less: counters never fall
+    session.metrics.slashed += max(slashed, 0)
+    session.metrics.ended[task.status] += 1
+    duty = session.metrics.duties.pop(task_id, "")
     fine = {"missed": duty} if duty and slashed > 0 else {}
-    session.journal.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
+    session.log.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
 
 
 def pause(session: Session, role: str) -> None:
@@ -341,4 +341,4 @@ def pause(session: Session, role: str) -> None:
     record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if record is not None and record.bond and record.capacity:
         session.call("workers", workers.SetAsk(role, record.price, 0))
-        session.journal.event("paused")
+        session.log.event("paused")

@@ -78,15 +78,15 @@ TRAINED_EXACTLY = "exactly"
 
 
 class Solver(HasStrategy):
-    """One solver. Mutable: it keeps the materials of its tasks, and its players, which can all be rebuilt."""
+    """One solver. Mutable: it keeps the inputs of its tasks, and its players, which can all be rebuilt."""
 
     def __init__(self, session: Session, offer: Offer, strategy: Strategy | None = None, states_url: str = "") -> None:
         """Create a solver. ``states_url`` is where the session's folder is served, if it is."""
         self.session = session
         self.states_url = states_url.rstrip("/")
         self.offer = offer
-        self.shelf = LazyUploader(session, self._find_frozen)
-        self._materials: dict[bytes, TaskInputs] = {}
+        self.uploader = LazyUploader(session, self._find_frozen)
+        self._task_inputs: dict[bytes, TaskInputs] = {}
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
         self._published: set[bytes] = set()
@@ -100,7 +100,7 @@ class Solver(HasStrategy):
         task_ids = refresh_registration(self.session, ROLE, self.offer)
         self._forget(task_ids)
         own_tasks = self._read_own_tasks(task_ids)
-        self.session.figures.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
+        self.session.metrics.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
 
         proved = {task_id: task for task_id, task in own_tasks.items() if task.status in CHECKED}
         self._serve_states(list(proved))
@@ -134,13 +134,13 @@ class Solver(HasStrategy):
     def turn_offline(self) -> None:
         """Start the training of accepted tasks while no node answers."""
         for task_id, task in list(self._untrained.items()):
-            if task_id in self._materials:
+            if task_id in self._task_inputs:
                 with due_at(task.deadline):
                     self.session.jobs.run(task_id, partial(self._train, task_id, task), True)
 
     def _serve_states(self, task_ids: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
-        self.shelf.bring(task_ids)
+        self.uploader.upload_requested(task_ids)
 
     def _work(self, task_id: bytes, status: str) -> bool:
         """Do what a task asks of its solver, unless the job before this one just did it."""
@@ -154,9 +154,9 @@ class Solver(HasStrategy):
         """Take no new tasks. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
-    def materials(self, task_id: bytes, task: Task) -> TaskInputs:
+    def inputs_of(self, task_id: bytes, task: Task) -> TaskInputs:
         """Return the task's programs and data, fetched once."""
-        if task_id not in self._materials:
+        if task_id not in self._task_inputs:
             is_taken = task.status != ASSIGNED
             is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
             if is_served and find_readers(self.session, task_id) is not None:
@@ -166,13 +166,13 @@ class Solver(HasStrategy):
                 )
             task_inputs = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
             # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
-            may_be_lean = task_inputs.may_be_lean or self.shelf.takes(task_inputs)
-            task_inputs = replace(task_inputs, may_be_lean=may_be_lean)
+            may_be_partial = task_inputs.may_be_partial or self.uploader.takes(task_inputs)
+            task_inputs = replace(task_inputs, may_be_partial=may_be_partial)
             if not is_taken:
                 self._take_own_start(task_inputs)
-            self._materials[task_id] = task_inputs
-            self.auditor.adopt(self._materials[task_id])
-        return self._materials[task_id]
+            self._task_inputs[task_id] = task_inputs
+            self.auditor.adopt(self._task_inputs[task_id])
+        return self._task_inputs[task_id]
 
     def _take_own_start(self, task_inputs: TaskInputs) -> None:
         """Begin with this solver's own file of the start state, if it has one. Raises if something is unavailable."""
@@ -186,11 +186,11 @@ class Solver(HasStrategy):
             task_inputs.start()
 
     def _find_frozen(self, task_id: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
-        return self.materials(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
+        return self.inputs_of(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:
-            task_inputs = self.materials(task_id, task)
+            task_inputs = self.inputs_of(task_id, task)
             require_playable(self.session, task_inputs)
             task_inputs.reserve()
 
@@ -198,14 +198,14 @@ class Solver(HasStrategy):
             return True
         self.session.call("tasks", tasks.Accept(task_id))
         samples = task.spec.data.sample_count
-        self.session.journal.event("accepted", task=task_id.hex(), steps=task.spec.steps, samples=samples)
+        self.session.log.event("accepted", task=task_id.hex(), steps=task.spec.steps, samples=samples)
         return True
 
     def _train(self, task_id: bytes, task: Task) -> bool:
         """Train a task and register its proof. Only other threads talk to the node until the last step is done."""
         self._untrained.pop(task_id, None)
         session = self.session
-        task_inputs = self.materials(task_id, task)
+        task_inputs = self.inputs_of(task_id, task)
         step_runner = self._training_runner(task_inputs)
         store = task_inputs.store
         checkpoints = checkpoint_steps(task_inputs.spec)
@@ -226,8 +226,8 @@ class Solver(HasStrategy):
 
             def heartbeat(step: int, bits: int) -> None:
                 loss = float(np.uint32(bits).view(np.float32))
-                session.figures.progress[task_id] = TaskProgress(step, task.spec.steps, loss)
-                session.journal.event("progress", task=task_id.hex(), step=step, steps=task.spec.steps, loss=loss)
+                session.metrics.progress[task_id] = TaskProgress(step, task.spec.steps, loss)
+                session.log.event("progress", task=task_id.hex(), step=step, steps=task.spec.steps, loss=loss)
                 if heartbeats:
                     heartbeats.add(step, bits)
                 else:
@@ -235,14 +235,14 @@ class Solver(HasStrategy):
 
             with last_known():
                 blobs = self._shared(task_id)
-                publisher = Publisher(blobs, session.seed, session.journal, stays_local, naming_of(session, task_id))
+                publisher = Publisher(blobs, session.seed, session.log, stays_local, naming_of(session, task_id))
                 stack.callback(publisher.stop)
                 for step, root in store.roots().items():  # from before a restart
                     publisher.add(step, store.path(step, root))
                 runner = task_inputs.allocation.wrap(step_runner, checkpoints)
-                trainer = Trainer(task_inputs, runner, session.journal, heartbeat, session.stopped, publisher.add)
+                trainer = Trainer(task_inputs, runner, session.log, heartbeat, session.stopped, publisher.add)
                 if step_runner is task_inputs.trainer:
-                    is_trained = task_inputs.allocation.retry(partial(self._train_cautiously, trainer, task))
+                    is_trained = task_inputs.allocation.retry(partial(self._train_tolerantly, trainer, task))
                 else:  # a strategy has replaced the runner
                     is_trained = task_inputs.allocation.retry(trainer.train)
             if is_trained:
@@ -271,7 +271,7 @@ class Solver(HasStrategy):
                 return True
             if session.is_rate_limited:
                 return False
-            fees = next(optional_count) * session.figures.last_fees.get(HEARTBEAT, 0)
+            fees = next(optional_count) * session.metrics.last_fees.get(HEARTBEAT, 0)
             return fees <= allowance
 
         def send(step: int, bits: int) -> None:
@@ -284,7 +284,7 @@ class Solver(HasStrategy):
                 is_failing = False
             except ClientError as error:
                 if not is_failing:
-                    session.journal.warn("heartbeat_lost", error=str(error))
+                    session.log.warn("heartbeat_lost", error=str(error))
                 is_failing = True
 
         return send
@@ -295,34 +295,34 @@ class Solver(HasStrategy):
 
     def _keeps(self, task_id: bytes, task_inputs: TaskInputs) -> bool:
         """Return whether the states of a task stay here until somebody needs them."""
-        return self._serves(task_id) or self.shelf.takes(task_inputs)
+        return self._serves(task_id) or self.uploader.takes(task_inputs)
 
     def _serves(self, task_id: bytes) -> bool:
         """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
         return bool(self.states_url) and find_readers(self.session, task_id) is None
 
-    def _train_cautiously(self, trainer: Trainer, task: Task) -> bool:
+    def _train_tolerantly(self, trainer: Trainer, task: Task) -> bool:
         """Train with PyTorch's kernels while the task allows them and that is safe, and otherwise exactly."""
-        task_inputs = trainer.materials
-        results = self.auditor.notebook
+        task_inputs = trainer.task_inputs
+        results = self.auditor.result_cache
         task_id = task_inputs.task
         spec = task_inputs.spec
         if spec.mode != tasks.TOLERANT or results.read(task_id, TRAINED_EXACTLY) is not None:
             return trainer.train()
         reason = explain_risk(task, self.session.chain.read(system.PARAMETERS).market)
         if reason:
-            self.session.journal.warn("training_exactly", task=task_id.hex(), reason=reason)
+            self.session.log.warn("training_exactly", task=task_id.hex(), reason=reason)
             return trainer.train()
         meter = self.auditor.reporter.meter(task_id, spec)
         try:
-            torch_runner = task_inputs.allocation.wrap(task_inputs.learner, checkpoint_steps(spec))
-            learner = SelfCheckingRunner(torch_runner, meter, spec, self.session.journal, task_inputs.allocation)
-            return replace(trainer, runner=learner).train()
+            torch_runner = task_inputs.allocation.wrap(task_inputs.tolerant_runner, checkpoint_steps(spec))
+            checking_runner = SelfCheckingRunner(torch_runner, meter, spec, self.session.log, task_inputs.allocation)
+            return replace(trainer, runner=checking_runner).train()
         except DeviceMissing as error:
-            self.session.journal.warn("training_exactly", task=task_id.hex(), reason=str(error))
+            self.session.log.warn("training_exactly", task=task_id.hex(), reason=str(error))
             return trainer.train()
         except TooCoarse as error:
-            self.session.journal.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
+            self.session.log.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
             task_inputs.store.forget_after(error.step)
             results.write(task_id, TRAINED_EXACTLY, b"")
             return False  # the next turn resumes from that step
@@ -340,14 +340,14 @@ class Solver(HasStrategy):
         if spec.mode == tasks.TOLERANT:
             magnitudes = self._measure(task_inputs)
             moved = [f"{to_float(magnitude):.4g}" for magnitude in magnitudes]
-            session.journal.event("magnitudes", task=task_id.hex(), moved=moved)
+            session.log.event("magnitudes", task=task_id.hex(), moved=moved)
         self._attach_losses(task_inputs)
         session.call("proofs", proofs.RegisterProof(task_id, roots, magnitudes, blob))
-        session.journal.event("proof_registered", task=task_id.hex(), checkpoints=len(roots), manifest=blob.hex())
+        session.log.event("proof_registered", task=task_id.hex(), checkpoints=len(roots), manifest=blob.hex())
 
     def _republish(self, task_id: bytes, task: Task) -> bool:
         """Upload a proof that an earlier process registered, since the node that had it may be gone."""
-        task_inputs = self.materials(task_id, task)
+        task_inputs = self.inputs_of(task_id, task)
         self._publish(task_id, task_inputs, {}, self._keeps(task_id, task_inputs))
         return True
 
@@ -386,13 +386,13 @@ class Solver(HasStrategy):
                 blob = session.chain.put_blob(path, session.seed)
                 session.post("tasks", tasks.AttachLosses(task_inputs.task, blob))
         except ClientError as error:
-            session.journal.warn("losses_lost", task=task_inputs.task.hex(), error=str(error))
+            session.log.warn("losses_lost", task=task_inputs.task.hex(), error=str(error))
 
     def _share_start(self, task_inputs: TaskInputs) -> None:
         if task_inputs.start_state is not None:
             task_inputs.start_state.share(task_inputs.left_out)
 
-    def _list_whole(self, task_inputs: TaskInputs, lean: Manifest, root: bytes) -> bytes:
+    def _list_whole(self, task_inputs: TaskInputs, partial_manifest: Manifest, root: bytes) -> bytes:
         """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
 
         If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
@@ -400,15 +400,15 @@ class Solver(HasStrategy):
         """
         shared = self._shared(task_inputs.task)
         seed = self.session.seed
-        whole = list_whole(lean, root, task_inputs.folder, task_inputs.find)
-        if whole.states == lean.states:
+        whole = list_whole(partial_manifest, root, task_inputs.folder, task_inputs.find)
+        if whole.states == partial_manifest.states:
             return root
         last = whole.states[-1]
         needed = self.session.chain.read(tasks.NEEDS, task_inputs.task) or system.FIRST_RULES
         may_be_old_submitter = needed <= RULES_OF_0_2_0 and not task_inputs.spec.salt.startswith(
             (INTERIM, READS_PARTIAL)
         )
-        if last != lean.states[-1] and may_be_old_submitter:
+        if last != partial_manifest.states[-1] and may_be_old_submitter:
             put_whole(shared, seed, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
         return upload_manifest(shared, seed, whole)
 
@@ -424,7 +424,7 @@ class Solver(HasStrategy):
         """Dispute what verifiers falsely report of a tolerant task."""
         if task.spec.mode != tasks.TOLERANT:
             return False
-        self.materials(task_id, task)
+        self.inputs_of(task_id, task)
         return answer_reports(self.auditor, task_id, task)
 
     def _defend(self, task_id: bytes, task: Task) -> bool:
@@ -439,7 +439,7 @@ class Solver(HasStrategy):
         return self._answer(task_id, task)
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
-        return deliver(self.session, self._shared(task_id), task_id, task, self.materials(task_id, task).store)
+        return deliver(self.session, self._shared(task_id), task_id, task, self.inputs_of(task_id, task).store)
 
     def _shared(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
@@ -455,7 +455,7 @@ class Solver(HasStrategy):
         return self.auditor.players.activate(task_id, (dispute.attempt, dispute.segment), build)
 
     def _build_defender(self, task_id: bytes, task: Task, proof: Proof, dispute: Dispute, game: Game) -> Defender:
-        task_inputs = self.materials(task_id, task)
+        task_inputs = self.inputs_of(task_id, task)
         segment = dispute.segment
         if dispute.kind == disputes.MAGNITUDE:
             return self._measurer(task_inputs, proof, segment, game.claim.job)
@@ -466,7 +466,7 @@ class Solver(HasStrategy):
     def _measurer(self, task_inputs: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
         steps = checkpoint_steps(task_inputs.spec)
-        magnitude_meter = self.auditor.surveyor.meter(task_inputs.task, task_inputs.spec)
+        magnitude_meter = self.auditor.magnitude_checker.meter(task_inputs.task, task_inputs.spec)
         start = task_inputs.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
         end = task_inputs.store.load(steps[segment], proof.checkpoints[segment])
         claimed = proof.magnitudes[segment - 1]
@@ -483,8 +483,8 @@ class Solver(HasStrategy):
         return ExecutorTracer(magnitude_meter.runner, job, state)
 
     def _forget(self, current_ids: tuple[bytes, ...]) -> None:
-        for task_id in set(self._materials) - set(current_ids):
-            del self._materials[task_id]
+        for task_id in set(self._task_inputs) - set(current_ids):
+            del self._task_inputs[task_id]
         self._published.intersection_update(current_ids)
         self.auditor.forget(set(current_ids))
 

@@ -80,13 +80,13 @@ class SelfCheckingRunner:
     """Trains with PyTorch's kernels, and checks some of its own segments. Mutable. `advance` raises `TooCoarse`."""
 
     def __init__(
-        self, learner: Runner, meter: Meter, spec: TaskSpec, journal: EventLog, allocation: Allocation | None = None
+        self, runner: Runner, meter: Meter, spec: TaskSpec, log: EventLog, allocation: Allocation | None = None
     ) -> None:
         self._allocation = allocation or Allocation()
-        self.learner = learner
+        self.runner = runner
         self.meter = meter
         self.spec = spec
-        self.journal = journal
+        self.log = log
         self._ends = frozenset(checkpoint_steps(spec))
         self._start: Tensors | None = None
         """The start state of the current segment, if that will be checked."""
@@ -97,7 +97,7 @@ class SelfCheckingRunner:
 
     def load(self, state: State) -> None:
         """Load the state of a checkpoint. The segment after it is always checked."""
-        self.learner.load(state)
+        self.runner.load(state)
         self._start = dict(state)
         self._first = -1
         self._sure = -1
@@ -108,7 +108,7 @@ class SelfCheckingRunner:
             self._first = number
         if self._sure < 0:
             self._sure = number
-        metrics = self.learner.advance(number)
+        metrics = self.runner.advance(number)
         if number + 1 in self._ends:
             is_near = self._start is not None and self._judge(self._start, self._first, number + 1)
             checks_next = is_near or secrets.randbelow(ONE_IN) == 0
@@ -118,7 +118,7 @@ class SelfCheckingRunner:
 
     def state(self, room: Tensors | None = None) -> Tensors:
         """Return a copy of the resident state."""
-        return self.learner.state(room)
+        return self.runner.state(room)
 
     def _judge(self, start: Tensors, first: int, end: int) -> bool:
         """Measure the segment that ends at step ``end`` with local noise. Return whether it is near the tolerance."""
@@ -130,7 +130,7 @@ class SelfCheckingRunner:
         distance = judgement.distance / PARTS
         threshold = judgement.threshold / PARTS
         allowed = threshold / MARGIN * min(1, SHORT / job.steps)
-        self.journal.event("compared_with_exact", step=end, distance=distance, most=allowed)
+        self.log.event("compared_with_exact", step=end, distance=distance, most=allowed)
         if distance > allowed:
             raise TooCoarse(self._sure)
         self._sure = end

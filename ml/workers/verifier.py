@@ -51,7 +51,7 @@ DUTIES = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "op
 
 
 class Verifier(HasStrategy):
-    """One verifier. Mutable: its auditor keeps materials and players."""
+    """One verifier. Mutable: its auditor keeps task inputs and players."""
 
     def __init__(self, session: Session, offer: Offer, strategy: Strategy | None = None) -> None:
         self.session = session
@@ -63,7 +63,7 @@ class Verifier(HasStrategy):
         self.profiling = Auditor(session)
         """Measures tolerant tasks before they are trained."""
         self.strategy = strategy
-        session.room.unload = self._unload
+        session.reservations.unload = self._unload
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
@@ -98,7 +98,7 @@ class Verifier(HasStrategy):
                 return True
         if audit is None:
             return False
-        self.session.figures.duties[task_id] = DUTIES.get(audit.status, "")
+        self.session.metrics.duties[task_id] = DUTIES.get(audit.status, "")
         if audit.status not in DUE:
             return False
         heavy = audit.status == OPENED and self._may_queue(task_id, audit)
@@ -114,7 +114,7 @@ class Verifier(HasStrategy):
         return self.session.may_queue(job.deadline, task.estimate.verdict_blocks)
 
     def _profile(self, task_id: bytes, stage: str) -> bool:
-        with self.session.room.working(task_id):
+        with self.session.reservations.working(task_id):
             return continue_profile(self.profiling, task_id, stage)
 
     def _unload(self, task_id: bytes) -> bool:
@@ -123,17 +123,15 @@ class Verifier(HasStrategy):
         if any(auditor.is_playing(task_id) for auditor in auditors):
             return False
         for auditor in auditors:
-            auditor.forget(self.session.room.held - {task_id})
-        self.session.journal.event(
-            "spilled", task=task_id.hex(), reason="an audit with a larger stake needs its memory"
-        )
+            auditor.forget(self.session.reservations.held - {task_id})
+        self.session.log.event("spilled", task=task_id.hex(), reason="an audit with a larger stake needs its memory")
         return True
 
     def _work(self, task_id: bytes, status: str) -> bool:
         """Do what an audit asks of its verifier, unless the job before this one just did it."""
         task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
         audit = self._audit(task_id)
-        with self.session.room.working(task_id):
+        with self.session.reservations.working(task_id):
             if task is None or audit is None or audit.status != status:
                 return False
             return self._act(task_id, task, audit)
@@ -192,10 +190,10 @@ class Verifier(HasStrategy):
         forcing = forcing_secret(self.session, task_id, task.attempt)
         forcing_commitment = proofs.forcing_commitment(forcing, self.session.account, task_id)
         self.session.call("proofs", proofs.AcceptAudit(task_id, commitment, forcing_commitment))
-        self.session.journal.event("audit_accepted", task=task_id.hex(), commitment=commitment.hex())
+        self.session.log.event("audit_accepted", task=task_id.hex(), commitment=commitment.hex())
 
     def _prepare(self, task_id: bytes, task: Task) -> None:
-        task_inputs = self.auditor.materials_of(task_id, task.spec)
+        task_inputs = self.auditor.inputs_of(task_id, task.spec)
         require_playable(self.session, task_inputs)
         self.auditor.reserve_states(task_id, task.spec)
         task_inputs.reserve()
@@ -211,7 +209,7 @@ class Verifier(HasStrategy):
         is_new = self._drawn.get(task_id) != task.attempt
         if is_new:
             if not audit.reported:
-                self.session.journal.event("audit_drawn", task=task_id.hex(), segments=list(segments))
+                self.session.log.event("audit_drawn", task=task_id.hex(), segments=list(segments))
             self.auditor.reserve_states(task_id, task.spec, True, len(audit.required))  # a restart forgets reservations
         self._drawn[task_id] = task.attempt
         self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(task_id, segment) for segment in segments))
@@ -225,11 +223,11 @@ class Verifier(HasStrategy):
         except StateMissing as missing:
             if is_new:
                 ask_for_all(self.session, task_id, task.spec, proof, segments)
-            return self.demander.see_to(task_id, task.attempt, secret, missing, audit.deadline)
+            return self.demander.request_state(task_id, task.attempt, secret, missing, audit.deadline)
         seals = () if failed else self._witness(task_id, task, proof, segments).seals()
         self.session.call("proofs", proofs.SubmitVerdict(task_id, secret, failed, seals))
         verdict = "fail" if failed else "pass"
-        self.session.journal.event("verdict", task=task_id.hex(), verdict=verdict, failed=list(failed))
+        self.session.log.event("verdict", task=task_id.hex(), verdict=verdict, failed=list(failed))
         return True
 
     def _find_failure(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
@@ -256,7 +254,7 @@ class Verifier(HasStrategy):
             return False
         segment = unreported[0]
         self.session.call("reports", self._build_report(task_id, task, proof, audit, segment, secret))
-        self.session.journal.event("reported", task=task_id.hex(), segment=segment)
+        self.session.log.event("reported", task=task_id.hex(), segment=segment)
         return True
 
     def _build_report(
@@ -304,7 +302,7 @@ class Verifier(HasStrategy):
         forcing = forcing_secret(self.session, task_id, task.attempt, segment_count)
         self.session.call("proofs", proofs.TakeShare(task_id, proofs.forcing_commitment(forcing, account, task_id)))
         self._drawn.pop(task_id, None)
-        self.session.journal.event("share_taken", task=task_id.hex(), segments=list(shares[0]))
+        self.session.log.event("share_taken", task=task_id.hex(), segments=list(shares[0]))
         return True
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
@@ -315,18 +313,18 @@ class Verifier(HasStrategy):
         witness = self._witness(task_id, task, proof, audit.segments)
         shown = self._choose_witness(witness, audit)
         self.session.call("proofs", witness.open(shown, self._checked(task_id, task, audit)))
-        self.session.journal.event("witness_opened", task=task_id.hex(), witness=shown.hex())
+        self.session.log.event("witness_opened", task=task_id.hex(), witness=shown.hex())
         return True
 
     def _object(self, task_id: bytes, task: Task) -> bool:
         """Challenge a segment's magnitude that this verifier has found to be wrong."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        misstated = self.auditor.surveyor.find(task_id, task.attempt)
+        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
         if misstated is None or board is None:
             return False
-        if board.phase == WINDOW and self.auditor.notebook.read(task_id, f"objected-{task.attempt}") is None:
+        if board.phase == WINDOW and self.auditor.result_cache.read(task_id, f"objected-{task.attempt}") is None:
             commit_challenge(self.session, task_id, task.attempt, misstated.segment)
-            self.auditor.notebook.write(task_id, f"objected-{task.attempt}", b"")
+            self.auditor.result_cache.write(task_id, f"objected-{task.attempt}", b"")
             return True
         return board.commitments > 0 and reveal_challenges(self.session, task_id, task, board, misstated)
 
@@ -345,5 +343,5 @@ class Verifier(HasStrategy):
         exposed = witness.expose(audit, self._checked(task_id, task, audit))
         self.session.call("jackpot", exposed)
         is_forced = audit.witness != proofs.witness_root(audit.verifier, exposed.roots)
-        self.session.journal.event("witness_exposed", task=task_id.hex(), forced=is_forced)
+        self.session.log.event("witness_exposed", task=task_id.hex(), forced=is_forced)
         return True

@@ -65,7 +65,7 @@ class Whistleblower(HasStrategy):
         self._history = History(session.chain)
         self.auditor = Auditor(session)
         self.demander = Demander(session)
-        self.notebook = ResultCache(session.folder)
+        self.result_cache = ResultCache(session.folder)
         self.bettor = Bettor(session, self.auditor)
         self.strategy = strategy
 
@@ -90,7 +90,7 @@ class Whistleblower(HasStrategy):
                 return True
         self.auditor.forget(live)
         self.session.hold(live)
-        for task_id in self.session.figures.note_jobs(proved):
+        for task_id in self.session.metrics.note_jobs(proved):
             report_end(self.session, task_id)
         return False
 
@@ -131,15 +131,15 @@ class Whistleblower(HasStrategy):
         """Tell a development node on the same disk that this worker needs no more of a challenge window."""
         note = finished_note(task)
         is_development_chain = self.session.chain.read(system.PARAMETERS).block.instant_finality
-        if is_development_chain and self.notebook.read(task_id, note) is None:
-            self.notebook.write(task_id, note, b"")
+        if is_development_chain and self.result_cache.read(task_id, note) is None:
+            self.result_cache.write(task_id, note, b"")
 
     def _is_due(self, task_id: bytes, task: Task, board: Board) -> bool:
         """Return whether to check a proof now: in its challenge window, if that is worth it."""
         return board.phase == WINDOW and self._is_worth_it(task_id, task, board)
 
     def _reveal(self, task_id: bytes, task: Task, board: Board) -> bool:
-        misstated = self.auditor.surveyor.find(task_id, task.attempt)
+        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
         return reveal_challenges(self.session, task_id, task, board, misstated)
 
     def _may_check(self, task_id: bytes, task: Task) -> bool:
@@ -154,7 +154,7 @@ class Whistleblower(HasStrategy):
         return self.private or task.submitter == self.session.account or find_readers(self.session, task_id) is None
 
     def _has_checked(self, task_id: bytes, task: Task) -> bool:
-        return self.notebook.read(task_id, f"checked-{task.attempt}") is not None
+        return self.result_cache.read(task_id, f"checked-{task.attempt}") is not None
 
     def _check(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
         """Replay the audited segments of a proof and random others, and challenge the first that differs. Demand the
@@ -182,7 +182,7 @@ class Whistleblower(HasStrategy):
         is_waiting = False
         for state in missing:
             if not has_free_demands or state.segment in free_segments or isinstance(state, StateForged):
-                if self.demander.see_to(task_id, task.attempt, b"", state, board.window):
+                if self.demander.request_state(task_id, task.attempt, b"", state, board.window):
                     has_sent_call = True
                 is_waiting = True
             elif self.demander.may_come(task_id, task.attempt, state, board.window):
@@ -190,16 +190,14 @@ class Whistleblower(HasStrategy):
         if is_waiting:
             return has_sent_call
         if missing:
-            self.session.journal.warn(
-                "states_skipped", task=task_id.hex(), segments=[state.segment for state in missing]
-            )
-        self.notebook.write(task_id, f"checked-{task.attempt}", b"")
+            self.session.log.warn("states_skipped", task=task_id.hex(), segments=[state.segment for state in missing])
+        self.result_cache.write(task_id, f"checked-{task.attempt}", b"")
         return True
 
     def _check_segments(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
         """Replay segments of an exact task. Challenge the first that differs, or else return the missing states."""
         audited, segments = self._choose(task_id, task, board)
-        self.session.journal.event("recheck", task=task_id.hex(), audited=audited, segments=segments)
+        self.session.log.event("recheck", task=task_id.hex(), audited=audited, segments=segments)
         wrong: list[int] = []
 
         def replay(segment: int) -> None:
@@ -208,9 +206,7 @@ class Whistleblower(HasStrategy):
 
         missing = _collect_missing(replay, segments)
         if wrong or not missing:
-            self.session.journal.event(
-                "finding", task=task_id.hex(), segments=segments, wrong=wrong, confirmed=not wrong
-            )
+            self.session.log.event("finding", task=task_id.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
         if wrong:
             commit_challenge(self.session, task_id, task.attempt, wrong[0])
             return []
@@ -225,13 +221,13 @@ class Whistleblower(HasStrategy):
         missing = []
         try:
             false_claim = self.auditor.reporter.find_false_report(task_id, task.spec, board, proof)
-            self.session.journal.event("finding", task=task_id.hex(), confirmed=false_claim is None)
+            self.session.log.event("finding", task=task_id.hex(), confirmed=false_claim is None)
             if false_claim is not None:
                 commit_report_challenge(self.session, task_id, task.attempt, *false_claim)
-            self.auditor.surveyor.survey(task_id, task.spec, proof)
+            self.auditor.magnitude_checker.survey(task_id, task.spec, proof)
         except StateMissing as error:
             missing.append(error)
-        misstated = self.auditor.surveyor.find(task_id, task.attempt)
+        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
         if misstated is not None:
             commit_challenge(self.session, task_id, task.attempt, misstated.segment)
         return missing
@@ -245,7 +241,7 @@ class Whistleblower(HasStrategy):
         income = estimate_income(task, segments, record, self.price, jackpots)
         if income.pays is not self._last_check_paid:
             self._last_check_paid = income.pays
-            self.session.journal.event(
+            self.session.log.event(
                 "joined" if income.pays else "left",
                 task=task_id.hex(),
                 mode=task.spec.mode,

@@ -43,7 +43,7 @@ def test_a_solver_in_a_long_training_still_answers_disputes_about_its_other_task
         return False
 
     monkeypatch.setattr(Trainer, "train", train_for_long)
-    runner = ThreadedJobs(1, solver.session.journal)
+    runner = ThreadedJobs(1, solver.session.log)
     object.__setattr__(solver.session, "jobs", runner)
     solver.turn()
     assert training.wait(SECONDS)

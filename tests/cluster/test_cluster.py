@@ -48,7 +48,7 @@ def join(market: Market, machines: Dask, tmp_path: Path) -> Iterator[Join]:
 
     def join(name: str, kind: type[Solver | Verifier], url: str = str(tmp_path / "shared")) -> Solver | Verifier:
         session = market.session(name, kind.__name__.lower())
-        cluster = Cluster(machines.address, Storage(url) / name.strip("/"), session.journal)
+        cluster = Cluster(machines.address, Storage(url) / name.strip("/"), session.log)
         stack.enter_context(cluster.running())
         return market._join(name, kind(replace(session, cluster=cluster), Offer(10, BOND, 2)))
 
@@ -82,7 +82,7 @@ def test_the_proof_is_that_of_a_solver_without_a_cluster_and_goes_through_s3(
         found.append((one.chain.read(proofs.PROOFS, name).checkpoints, losses))
     assert found[0] == found[1]
     assert solver.session.cluster.storage.list_tasks() == {name}
-    assert "computing_locally" not in solver.session.journal.names()
+    assert "computing_locally" not in solver.session.log.names()
 
 
 def test_a_verifier_on_the_cluster_catches_a_cheat(market: Market, machines: Dask, join: Join) -> None:
@@ -113,12 +113,12 @@ def test_a_private_task_shows_the_cluster_its_samples_but_no_key(
 
 
 def test_a_machine_of_another_release_gets_no_work(market: Market, machines: Dask, tmp_path: Path) -> None:
-    journal = market.session("//Solver1", "solver").journal
-    cluster = Cluster(machines.address, Storage(str(tmp_path)), journal)
+    log = market.session("//Solver1", "solver").log
+    cluster = Cluster(machines.address, Storage(str(tmp_path)), log)
     cluster.setup = cluster.setup._replace(release="0.0.1")
     with cluster.running():
         assert "has no usable machine" in cluster.supply.pause
-    reasons = [fields["reason"] for event, fields in journal.recent if event == "machine_unusable"]
+    reasons = [fields["reason"] for event, fields in log.recent if event == "machine_unusable"]
     assert len(reasons) == 3
     assert "and the worker 0.0.1: install the same" in reasons[0]
 
@@ -190,7 +190,7 @@ def test_one_solver_settles_six_tasks_and_wins_a_dispute_while_machines_are_kill
     assert len(machines.alive) == 1
     assert len({pid for pid, event in events if event == "defend CHUNK"}) == 2
     assert len([event for _, event in events if event.startswith("step")]) < 12 + 2 * 8, "one replay for each machine"
-    assert "computing_locally" not in solver.session.journal.names()
+    assert "computing_locally" not in solver.session.log.names()
     solver.turn()
     until(lambda: not solver.session.cluster.storage.list_tasks())
 
@@ -209,7 +209,7 @@ def test_an_empty_cluster_pauses_the_ask_and_the_open_task_is_finished_locally(
     follow(solver, 0)
     assert stated(market)[0] == 0
     assert not market.run_until(name, "settled").slashes
-    assert {"ask_paused", "computing_locally"} <= set(solver.session.journal.names())
+    assert {"ask_paused", "computing_locally"} <= set(solver.session.log.names())
     machines.scale(1)
     follow(solver, 1)
     assert stated(market)[0] == 2
@@ -220,6 +220,6 @@ def test_a_tolerant_task_is_profiled_trained_and_measured_on_the_cluster(market:
     joined = join("//Solver1", Solver), join("//Verifier1", Verifier)
     name = market.submit(tolerant_task("bf16", 100_000_000))
     assert not market.run_until(name, "settled").slashes
-    logged = {event for worker in joined for event in worker.session.journal.names()}
+    logged = {event for worker in joined for event in worker.session.log.names()}
     assert {"task_measured", "compared_with_exact", "segment_measured"} <= logged
     assert not {"computing_locally", "training_exactly"} & logged

@@ -69,7 +69,7 @@ def build_runner(samples: int) -> StepRunner:
 
 
 def list_local_reasons(cluster: Cluster) -> list[str]:
-    return [str(fields["reason"]) for event, fields in cluster.journal.recent if event == "computing_locally"]
+    return [str(fields["reason"]) for event, fields in cluster.log.recent if event == "computing_locally"]
 
 
 def test_a_dataset_larger_than_a_machines_memory_is_trained_and_disputed_there(cluster: Cluster) -> None:

@@ -128,7 +128,7 @@ def test_a_computation_that_fails_on_a_machine_is_done_locally(machines: Dask, t
 
     with cluster.running():
         assert cluster.allocate(bytes(32)).run(import_torch, Path) == "done"
-    assert "No module named 'torch'" in cluster.journal.recent[-1][1]["reason"]
+    assert "No module named 'torch'" in cluster.log.recent[-1][1]["reason"]
 
 
 @pytest.mark.thorough
@@ -153,4 +153,4 @@ def test_a_dead_scheduler_pauses_the_ask_at_once_and_open_tasks_wait_for_the_gra
     assert cluster.allocate(bytes(32)).run(lambda _: os.getpid(), Path) == os.getpid()
     cluster.client.close()
     assert [bool(pause) for pause in waits] == [False, True]
-    assert "the connection was lost" in cluster.journal.recent[-1][1]["reason"]
+    assert "the connection was lost" in cluster.log.recent[-1][1]["reason"]

@@ -252,9 +252,9 @@ def read_metrics() -> Iterator[Fact]:
     node.ledger.state.return_value = state.State(state.MemoryBackend())
     gate.answered = {("method", False): 1}
     session.address = "5"
-    session.figures.ended = {"settled": 1}
-    session.figures.calls = {("call", True): 1}
-    session.figures.progress = {b"": MagicMock()}
+    session.metrics.ended = {"settled": 1}
+    session.metrics.calls = {("call", True): 1}
+    session.metrics.progress = {b"": MagicMock()}
     collectors = (
         import_module("rpc.metrics").NodeCollector(node, gate),
         import_module("cli.worker_metrics").WorkerCollector(session, "solver"),

@@ -55,7 +55,7 @@ def capacity(market: Market) -> int:
 
 
 def logged(worker: Solver, event: str) -> list[dict[str, Any]]:
-    return [fields for name, fields in worker.session.journal.recent if name == event]
+    return [fields for name, fields in worker.session.log.recent if name == event]
 
 
 def assert_no_loss(market: Market) -> None:

@@ -52,7 +52,7 @@ def test_a_pickle_in_place_of_a_tasks_data_is_declined_and_not_loaded(tmp_path: 
         spec = replace(tiny.spec, data_blob=line.put_blob(data, seed(SUBMITTER)))
         programs = encode(tiny.program.program), encode(tiny.init_program.program)
         assert market.step([(SUBMITTER, tasks.Submit(encode(spec), *programs, ()))])[0].ok
-        market.run(lambda: "declined" in market.workers[SOLVER].session.journal.names())
+        market.run(lambda: "declined" in market.workers[SOLVER].session.log.names())
         assert "ArtifactError" in market.log()
         assert not trace.exists()
     pickle.loads(data)

@@ -114,7 +114,7 @@ def play(market: Market, name: bytes, *statuses: str, also: Any = tuple) -> task
             try:
                 worker.turn()
             except SolventError as error:
-                worker.session.journal.warn("failed", error=str(error))
+                worker.session.log.warn("failed", error=str(error))
         list(also())
         market.chain.skip(1)
     raise AssertionError(market.log())
@@ -160,7 +160,7 @@ def test_a_verifier_falls_back_on_the_solver(bundle: Bundle, hub: Hub, market: M
     market.run_until(name, "training")
     hub.status = 500
     assert not market.run_until(name, "settled").slashes
-    assert {"base_not_fetched", "audit_accepted"} <= set(market.workers["//Verifier1"].session.journal.names())
+    assert {"base_not_fetched", "audit_accepted"} <= set(market.workers["//Verifier1"].session.log.names())
 
 
 @pytest.mark.thorough(except_cases=["0"])
@@ -174,7 +174,7 @@ def test_a_hub_that_fails_costs_the_solver_nothing(
     market.run_until(name, "assigned")
     market.chain.skip(market.task(name).deadline - market.number - 8)
     assert not play(market, name, "pooled", "failed").slashes
-    assert "declined" in market.workers["//Solver1"].session.journal.names()
+    assert "declined" in market.workers["//Solver1"].session.log.names()
     assert market.chain.read(workers.WORKERS, (account("//Solver1"), "solver")).bond == bond
 
 
@@ -306,7 +306,7 @@ def test_a_hubs_file_takes_no_disk_while_it_is_searched(
 
     def measure(*given: Any) -> None:
         take(*given)
-        sizes.append(market.workers["//Solver1"].session.room.used_disk())
+        sizes.append(market.workers["//Solver1"].session.reservations.used_disk())
 
     monkeypatch.setattr(Search, "take", measure)
     market.run_until(submit(market.chain, bundle, ask(hub)), "training")

@@ -38,7 +38,7 @@ def test_one_wrong_multiplication_costs_the_solver_its_stake_and_the_task_is_tra
     task = market.run_until(name, "settled")
 
     dispute, verdict = market.dispute(), market.chain.read(disputes.VERDICTS, 0)
-    fault = mallory.strategy.training_runner(mallory.materials(name, task)).faulty_step
+    fault = mallory.strategy.training_runner(mallory.inputs_of(name, task)).faulty_step
     assert dispute.status == CHALLENGER_WON
     assert dispute.defender == MALLORY
     assert verdict.reason == "wrong_result"

@@ -218,7 +218,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_despite_lying_server
         assert roots[0] in market.chain.blobs, "the solver left copies with its node"
         market.run_until(name, "proved")
         manifest = decode_manifest(market.chain.blobs[market.chain.read(proofs.PROOFS, name).manifest])
-        solver.shelf.bring = lambda names: None  # as a solver that uploads nothing on request
+        solver.uploader.upload_requested = lambda names: None  # as a solver that uploads nothing on request
         for root in (*roots, manifest.states[0].blob):
             market.chain.blobs.pop(root, None)
         task = market.run_until(name, "settled", "failed", "expired")

@@ -182,7 +182,7 @@ def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged
     write_atomically(download, download.read_bytes()[:-1] + b"?")
 
     assert not market.run_until(name, "settled").slashes
-    assert "state_placed" in solver.session.journal.names()
+    assert "state_placed" in solver.session.log.names()
 
 
 @pytest.mark.extended
@@ -190,7 +190,7 @@ def test_encrypted_states_stay_with_their_solver_until_they_are_needed_also_when
     bundle: Bundle, market: Market
 ) -> None:
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
-    solver.shelf.at_once = 0
+    solver.uploader.at_once = 0
     market.verifier("//Verifier1").demander.grace = 60.0
     name = submit(market, bundle, FOR_SOME, audits=1)
     market.run_until(name, "proved")
@@ -201,7 +201,7 @@ def test_encrypted_states_stay_with_their_solver_until_they_are_needed_also_when
     task = market.run_until(name, "settled")
 
     assert sum(one.blob in market.chain.blobs for one in listed.states) == 2, "the model, and where the audit began"
-    store = solver.materials(name, task).store
+    store = solver.inputs_of(name, task).store
     stranger = NodeOperator(market)
     assert len(store.roots()) == len(listed.states)
     for step, root in store.roots().items():
@@ -227,7 +227,7 @@ def test_a_solver_resumes_from_full_checkpoints(bundle: Bundle, market: Market) 
     solver = market.solver("//Solver1")
     name = submit(market, bundle)
     task = market.run_until(name, "training")
-    materials = solver.materials(name, task)
+    materials = solver.inputs_of(name, task)
     assert [one.name for one in materials.left_out] == [FROZEN]
     first = materials.store.save(0, initial_state(materials))
 
@@ -250,11 +250,11 @@ def test_a_reader_of_full_checkpoints_only_gets_every_state_of_a_continued_task_
     market.verifier("//Verifier1").demander.grace = 60.0
     first = submit(market, bundle)
     market.run_until(first, "settled")
-    solver.shelf.at_once = at_once
+    solver.uploader.at_once = at_once
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
     spec = codec.replace(offer.spec, salt=bytes(32))  # as that release submits it
     name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
-    materials = solver.materials(name, market.run_until(name, "proved"))
+    materials = solver.inputs_of(name, market.run_until(name, "proved"))
     assert (client.read(tasks.NEEDS, name), bool(materials.left_out)) == (None, at_once == 0)
 
     *others, last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states
@@ -279,7 +279,7 @@ def test_a_result_with_uploaded_frozen_weights_is_whole_if_an_early_release_subm
     offer, _, state = prepare(client, bundle, REQUEST)
     spec = codec.replace(offer.spec, salt=bytes(32)) if is_released else offer.spec
     name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
-    layout = solver.materials(name, market.run_until(name, "proved")).layout
+    layout = solver.inputs_of(name, market.run_until(name, "proved")).layout
     task = market.run_until(name, "settled")
 
     last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states[-1]
@@ -293,7 +293,7 @@ def test_a_continued_task_leaves_no_whole_file_on_the_node(bundle: Bundle, marke
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
     market.verifier("//Verifier1").demander.grace = 60.0
     market.run_until(first := submit(market, bundle), "settled")
-    solver.shelf.at_once = 0
+    solver.uploader.at_once = 0
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
     market.run_until(submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state), "proved")
     assert sum(len(blob) >= FROZEN_BYTES for blob in market.chain.blobs.values()) == 1
@@ -304,7 +304,7 @@ def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundl
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
     closed, other = submit(market, bundle, FOR_SOME), market.chain.put_blob(bytes(FROZEN_BYTES), b"")
-    materials = solver.materials(closed, market.run_until(closed, "training"))
+    materials = solver.inputs_of(closed, market.run_until(closed, "training"))
     (frozen,) = materials.left_out
     with pytest.raises(ArtifactError, match="not in the task's start state"):
         materials.find([codec.replace(frozen, root=other, blob=other, key=b"")])
@@ -338,7 +338,7 @@ def test_a_solver_serves_the_pack_that_it_has_read_where_a_start_names_two(bundl
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
     name = submit(market, bundle, FOR_SOME)
-    materials = solver.materials(name, market.run_until(name, "training"))
+    materials = solver.inputs_of(name, market.run_until(name, "training"))
     (frozen,) = materials.left_out
     assert materials.start_state is not None
     del market.chain.blobs[frozen.blob]
@@ -351,7 +351,7 @@ def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bund
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
     market.verifier("//Verifier1")
     name, other = submit(market, bundle, FOR_SOME), b"o" * 32
-    materials = solver.materials(name, market.run_until(name, "assigned", "training"))
+    materials = solver.inputs_of(name, market.run_until(name, "assigned", "training"))
     vars(materials)["left_out"] = [codec.replace(one, blob=other, size=2**40) for one in materials.left_out]
     market.run_until(name, "settled")
     with pytest.raises(ArtifactError, match="does not belong to the task"):
@@ -374,7 +374,7 @@ def test_a_solver_cannot_delay_the_demand_for_a_state_by_calling_it_large(
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
     name = submit(market, bundle)
-    materials = solver.materials(name, market.run_until(name, "proved"))
+    materials = solver.inputs_of(name, market.run_until(name, "proved"))
     with pytest.raises(StateMissing) as missing:
         fetch_start(solver.session, materials, market.chain.read(proofs.PROOFS, name), 2)
     assert missing.value.size == file_limit(materials.layout)
@@ -387,7 +387,9 @@ def test_a_partial_checkpoint_can_be_read_with_as_many_and_as_long_names_as_a_pr
     tensors = [(name, value, None) for value, name in enumerate(state)]
     places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
     program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
-    given: Any = SimpleNamespace(start_state=start, may_be_lean=True, layout=layout, program=program, init_program=None)
+    given: Any = SimpleNamespace(
+        start_state=start, may_be_partial=True, layout=layout, program=program, init_program=None
+    )
     picture = saving.FileImage(layout, state, TaskInputs.left_out.func(given))
     picture.take(state)
     data = bytes(picture.content)

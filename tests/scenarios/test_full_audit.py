@@ -150,7 +150,7 @@ def test_a_whistleblower_finds_forced_errors_by_replaying_only_the_samples() -> 
         assert joined(replays(market, task)) == EVERY_SEGMENT
         jackpots = sum(one.jackpot for one in audits(market, task))
         assert 0 < jackpots - TOKEN < market.wealth(WATCHER) - before <= jackpots
-        assert watcher.session.journal.names().count("segment_replayed") == 1 + 3, "the initialisation, and the samples"
+        assert watcher.session.log.names().count("segment_replayed") == 1 + 3, "the initialisation, and the samples"
         assert not market.task(task).slashes
 
 

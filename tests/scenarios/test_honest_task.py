@@ -38,10 +38,8 @@ def test_an_honest_task_is_trained_audited_rechecked_and_paid(market: Market) ->
         == task.estimate.escrow
     )
     assert not task.slashes
-    assert "proof_registered" in solver.session.journal.names()
-    assert ("finding", True) in [
-        (event, fields.get("confirmed")) for event, fields in whistleblower.session.journal.recent
-    ]
+    assert "proof_registered" in solver.session.log.names()
+    assert ("finding", True) in [(event, fields.get("confirmed")) for event, fields in whistleblower.session.log.recent]
 
 
 def test_the_final_state_can_be_fetched_and_has_the_root_on_chain(market: Market) -> None:
@@ -53,7 +51,7 @@ def test_the_final_state_can_be_fetched_and_has_the_root_on_chain(market: Market
     proof = market.chain.read(proofs.PROOFS, name)
 
     manifest = fetch_manifest(market.chain, proof.manifest, name, task.spec, proof.checkpoints)
-    state = fetch_state(market.chain, manifest.states[-1], solver.materials(name, task).layout)
+    state = fetch_state(market.chain, manifest.states[-1], solver.inputs_of(name, task).layout)
 
     assert manifest.states[-1].root == task.final_root
     assert set(state) == {"m1", "m2", "w1", "w2"}
@@ -86,11 +84,11 @@ def test_a_killed_solver_resumes_from_its_last_checkpoint(market: Market, monkey
             market.run_until(name, "settled")
     monkeypatch.undo()
     again = market.solver("//Solver1")
-    assert ("resumed", INTERVAL) in [(event, fields.get("step")) for event, fields in again.session.journal.recent]
+    assert ("resumed", INTERVAL) in [(event, fields.get("step")) for event, fields in again.session.log.recent]
 
     market.run_until(name, "settled")
 
-    steps = [fields["step"] for event, fields in again.session.journal.recent if event == "checkpoint"]
+    steps = [fields["step"] for event, fields in again.session.log.recent if event == "checkpoint"]
     assert steps == list(range(2 * INTERVAL, STEPS + 1, INTERVAL))
 
 

@@ -100,7 +100,7 @@ def test_a_solver_serves_its_checkpoints_itself_and_uploads_the_model_alone(tmp_
 def test_a_solver_uploads_a_state_on_request(tmp_path: Path) -> None:
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
-    solver.shelf.at_once = 0
+    solver.uploader.at_once = 0
     verifier = market.verifier("//Verifier1")
     verifier.demander.grace = 60.0
     name = market.submit(SPARSE)
@@ -108,9 +108,9 @@ def test_a_solver_uploads_a_state_on_request(tmp_path: Path) -> None:
     stored = len(market.chain.blobs)
     assert stored == 5, "samples, scalars, the losses, the manifest and the last state"
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
-    brought = solver.session.journal.names().count("state_brought")
+    brought = solver.session.log.names().count("state_brought")
     assert brought == len(market.chain.blobs) - stored == 1, "the start of the segment that was drawn"
-    assert "audit_drawn" in verifier.session.journal.names()
+    assert "audit_drawn" in verifier.session.log.names()
     assert solver.turn() is False, "nothing else is wanted"
 
 
@@ -118,10 +118,10 @@ def test_a_solver_uploads_a_state_on_request(tmp_path: Path) -> None:
 def test_all_states_that_a_verifier_has_drawn_are_asked_for_at_once(tmp_path: Path) -> None:
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
-    solver.shelf.at_once = 0
+    solver.uploader.at_once = 0
     market.verifier("//Verifier1").demander.grace = 60.0
     name = market.submit(replace(SPARSE, spec=changed(SPARSE.spec, audits=3)))
-    market.run(lambda: "state_brought" in solver.session.journal.names())
+    market.run(lambda: "state_brought" in solver.session.log.names())
     assert len(market.chain.missed) == 3
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
 
@@ -129,10 +129,10 @@ def test_all_states_that_a_verifier_has_drawn_are_asked_for_at_once(tmp_path: Pa
 @pytest.mark.extended
 def test_a_solver_knows_after_a_restart_what_it_keeps(tmp_path: Path) -> None:
     market = Market(tmp_path)
-    market.solver("//Solver1").shelf.at_once = 0
+    market.solver("//Solver1").uploader.at_once = 0
     market.verifier("//Verifier1").demander.grace = 60.0
     name = market.submit(SPARSE)
     market.run_until(name, "proved")
     again = market.solver("//Solver1")
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
-    assert "state_brought" in again.session.journal.names()
+    assert "state_brought" in again.session.log.names()

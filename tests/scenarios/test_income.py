@@ -64,10 +64,10 @@ def test_a_whistleblower_stops_if_nobody_cheats_and_resumes_after_a_fraud(tmp_pa
     whistle = market.whistleblower("//Whistle", extra_segments=0, price=EXPENSIVE)
     first = market.submit(tiny_task(1))
     market.run_until(first, "settled")
-    logged = [(event, fields) for event, fields in whistle.session.journal.recent if event in ("joined", "left")]
+    logged = [(event, fields) for event, fields in whistle.session.log.recent if event in ("joined", "left")]
     assert [event for event, _ in logged] == ["left"]
     assert logged[0][1]["expected"] < logged[0][1]["cost"]  # type: ignore[operator]
-    assert "recheck" not in whistle.session.journal.names()
+    assert "recheck" not in whistle.session.log.names()
 
     market.leave("//Solver1")
     market.solver("//Mallory", "corrupt")
@@ -77,7 +77,7 @@ def test_a_whistleblower_stops_if_nobody_cheats_and_resumes_after_a_fraud(tmp_pa
     market.verifier("//Verifier2")
     market.solver("//Solver2")
     market.run_until(third, "settled")
-    events = [event for event in whistle.session.journal.names() if event in ("joined", "left", "recheck")]
+    events = [event for event in whistle.session.log.names() if event in ("joined", "left", "recheck")]
     assert events[:3] == ["left", "joined", "recheck"]
 
 

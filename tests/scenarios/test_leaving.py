@@ -43,7 +43,7 @@ def test_a_leaving_worker_finishes_its_task_and_exits(tmp_path: Path) -> None:
         with pytest.raises(HasLeft, match="no open task as a solver"):
             one.turn()
     run(solver)
-    assert [name for name in solver.session.journal.names() if name != "files_deleted"][-1] == "left_the_market"
+    assert [name for name in solver.session.log.names() if name != "files_deleted"][-1] == "left_the_market"
 
     took, remains = run_leave(market)
     assert took == "unbonded the solver's bond"

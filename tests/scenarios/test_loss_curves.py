@@ -41,7 +41,7 @@ def test_the_curve_is_complete_after_a_restart(tmp_path: Path, monkeypatch: pyte
         patch.setattr(StepRunner, "advance", die_in_step)
         market.run_until(name, "settled")
     solver = market.solver("//Solver1")
-    materials = solver.materials(name, market.run_until(name, "proved", "auditing"))
+    materials = solver.inputs_of(name, market.run_until(name, "proved", "auditing"))
     materials.trainer.load(initial_state(materials))
     expected = {step + 1: materials.trainer.advance(step)["loss"].item() for step in range(STEPS)}
     assert fetch_losses(market.chain, name) == expected

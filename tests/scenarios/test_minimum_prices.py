@@ -28,12 +28,12 @@ def with_fair_limit(market: Market, tiny: TinyTask) -> TinyTask:
 def test_solver_and_verifier_of_a_tiny_task_earn_more_than_their_calls_cost(tmp_path: Path) -> None:
     market = Market(tmp_path)
     people = {"//Verifier1": market.verifier("//Verifier1"), "//Solver1": market.solver("//Solver1")}
-    before = {suri: worker.session.figures.fees for suri, worker in people.items()}
+    before = {suri: worker.session.metrics.fees for suri, worker in people.items()}
     name = market.submit(with_fair_limit(market, tiny_task(audits=1)))
     task = market.run_until(name, "settled")
     for suri, worker in people.items():
         earned = sum(one.amount for one in task.payments if one.account == account(suri))
-        paid = worker.session.figures.fees - before[suri]
+        paid = worker.session.metrics.fees - before[suri]
         assert 0 < paid < earned, (suri, paid, earned)
     spent = task.estimate.escrow - sum(one.amount for one in task.payments if one.account == account(SUBMITTER))
     assert spent < TOKEN // 15, "some hundredths of a token in all"

@@ -45,14 +45,14 @@ def test_a_task_for_a_newer_runtime_skips_a_released_worker(market: Market, monk
     assert (task.solver, task.attempt, task.slashes) == (account("//Solver1"), 1, ())
     assert market.bond(RELEASED, "solver") == market.bond("//Verifier2", "verifier") == 5 * BOND
     for worker in (solver, verifier):
-        assert worker.session.journal.names().count("rules_declared") == 1
+        assert worker.session.log.names().count("rules_declared") == 1
 
 
 def test_on_runtime_version_1_a_worker_declares_no_version(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend(market, monkeypatch, system.RUNTIME_VERSION, system.FIRST_RULES)
     solver = market.solver("//Solver1")
     solver.turn()
-    assert solver.session.journal.names() == ["registered"]
+    assert solver.session.log.names() == ["registered"]
     monkeypatch.undo()  # the chain has changed to the next ones
     solver.turn()
     known = workers.KNOWLEDGE.get(market.chain.chain.state, (account("//Solver1"), "solver"))

@@ -99,7 +99,7 @@ def test_allowlisted_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a
     state = fetch_final_state(cast(Client, market.chain), name)
     assert compute_state_root(state) == task.final_root
     for worker in (strange, watching):
-        assert not {"refused", "accepted", "recheck"} & {*worker.session.journal.names()}
+        assert not {"refused", "accepted", "recheck"} & {*worker.session.log.names()}
     stranger = NodeOperator(market)
     assert stranger.finds(tiny.inputs.fields["pixels"]) == []
     assert stranger.finds_weights(state) == []
@@ -231,10 +231,10 @@ def test_a_solver_whose_folder_everybody_can_read_trains_no_private_task(market:
     name = submit_for(market, tiny_task())
     task = market.run_until(name, "training")
     solver.leave()
-    solver._materials.clear()
+    solver._task_inputs.clear()
     solver.states_url = "https://example.org/states"
     with pytest.raises(TaskRefused, match="omit --states-url"):
-        solver.materials(name, task)
+        solver.inputs_of(name, task)
 
 
 @pytest.mark.extended
@@ -313,14 +313,14 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
     task = market.run_until(name, "settled")
 
     assert not task.slashes
-    assert "state_demanded" in market.workers["//Verifier1"].session.journal.names()
-    assert "state_placed" in solver.session.journal.names(), "also if it was left out: what it began it ends"
+    assert "state_demanded" in market.workers["//Verifier1"].session.log.names()
+    assert "state_placed" in solver.session.log.names(), "also if it was left out: what it began it ends"
     (public,) = {sealed.public for _, sealed in market.chain.items(disputes.SEALED)}
     assert public == public_keys(kept_keys(name))[key]
     if leaver != "//Solver1":
         with pytest.raises(ArtifactError, match="a newer key"):
             seed_behind(old, public)
-    state = solver.materials(name, task).store
+    state = solver.inputs_of(name, task).store
     stranger = NodeOperator(market)
     assert stranger.finds(tiny.inputs.fields["pixels"]) == []
     assert [stranger.finds_weights(state.load(step, root)) for step, root in state.roots().items()] == [[]] * 4
@@ -341,4 +341,4 @@ def test_a_solver_that_gives_holders_other_bytes_is_caught_by_a_reader(
     monkeypatch.setattr(withheld_checkpoints, "seal_tensor", forge)
     market.run(lambda: market.task(name).status == "pooled")
     assert market.slashes(name).keys() == {account("//Mallory")}
-    assert "state_rejected" in market.workers["//Verifier1"].session.journal.names()
+    assert "state_rejected" in market.workers["//Verifier1"].session.log.names()

@@ -41,7 +41,7 @@ def test_a_task_whose_noise_no_solver_could_avoid_ends_before_anybody_trains_it(
     assert not found.fit
     assert found.worst.distance > found.worst.threshold
     assert [role for _, role in market.payments(name)] == ["verifier", "treasury", "refund"]
-    assert "accepted" not in solver.session.journal.names()
+    assert "accepted" not in solver.session.log.names()
 
 
 @pytest.mark.extended

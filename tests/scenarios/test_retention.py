@@ -150,10 +150,10 @@ def test_files_stay_until_the_settlement_is_final_even_if_the_disk_is_full(tmp_p
 
     sweeper = Sweeper(solver.session)
     sweeper.turn()
-    room = solver.session.room
-    room.limits = Limits(memory=1, disk=room.used_disk())
+    reservations = solver.session.reservations
+    reservations.limits = Limits(memory=1, disk=reservations.used_disk())
     with pytest.raises(NoRoom):
-        room.admit(bytes(32), Need(memory=0, disk=1))
+        reservations.admit(bytes(32), Need(memory=0, disk=1))
     assert (checkpoints(solver), downloads(solver)) == before
 
     market.chain.is_paused = False
@@ -182,7 +182,7 @@ def test_a_folder_of_an_earlier_release_keeps_all_that_may_be_open(tmp_path: Pat
     downloaded = downloads(solver)
 
     restarted = market.solver("//Solver1")
-    object.__setattr__(restarted.session, "stopped", lambda: "files_deleted" in restarted.session.journal.names())
+    object.__setattr__(restarted.session, "stopped", lambda: "files_deleted" in restarted.session.log.names())
     run(restarted)
     assert checkpoints(solver, settled) == [final_state(market, settled)]
     assert (len(checkpoints(solver, still_open)), len(checkpoints(solver, of_another_chain))) == (4, 1)
@@ -207,7 +207,7 @@ def test_files_stay_while_a_checkpoint_is_uploaded_or_a_dispute_is_open(
     with monkeypatch.context() as patch:
         patch.setattr(market.chain, "read", read_with_dispute)
         sweep(solver)
-    jobs = ThreadedJobs(1, solver.session.journal)
+    jobs = ThreadedJobs(1, solver.session.log)
     object.__setattr__(solver.session, "jobs", jobs)
     is_uploaded = threading.Event()
     jobs.run(task_id + bytes(32), lambda: is_uploaded.wait(30))

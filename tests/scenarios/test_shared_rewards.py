@@ -56,8 +56,8 @@ def test_accomplices_on_the_same_segment_and_on_another_leave_the_whistleblower_
     assert market.slashes(name)[ACCOMPLICE] == task.estimate.verifier_lock
     loss = market.chain.read(proofs.LOSSES, proofs.LossKey(name, 1, MALLORY))
     assert proofs.share_of(loss, WHISTLE) == stake // 8
-    market.run(lambda: "task_over" in whistle.session.journal.names())
-    logged = dict(whistle.session.journal.recent)
+    market.run(lambda: "task_over" in whistle.session.log.names())
+    logged = dict(whistle.session.log.recent)
     assert logged["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 8
 
 

@@ -23,18 +23,18 @@ HOLDERS = ("//Holder0", "//Holder1", "//Holder2")
 
 
 def fill(folder: Path, disk: int = 1000, unloads: bool = True) -> Reservations:
-    room = Reservations(folder, Limits(100, disk), unload=lambda task: unloads)
-    room.admit(DUST, Need(100, 10, stake=5))
-    return room
+    reservations = Reservations(folder, Limits(100, disk), unload=lambda task: unloads)
+    reservations.admit(DUST, Need(100, 10, stake=5))
+    return reservations
 
 
 def test_a_spilled_task_computes_on_disk_also_after_a_restart(tmp_path: Path) -> None:
-    room = fill(tmp_path)
-    room.admit(REAL, Need(80, 10, stake=6))
-    restarted = Reservations(tmp_path, room.limits)
+    reservations = fill(tmp_path)
+    reservations.admit(REAL, Need(80, 10, stake=6))
+    restarted = Reservations(tmp_path, reservations.limits)
     restarted.admit(REAL, Need(80, 10, stake=6))
     restarted.admit(DUST, Need(100, 10, stake=5))
-    assert room.reserved_memory() == restarted.reserved_memory() == 80
+    assert reservations.reserved_memory() == restarted.reserved_memory() == 80
     with restarted.working(DUST):
         spilled = allocate(4096)
     with restarted.working(REAL):
@@ -49,8 +49,8 @@ def test_a_task_keeps_its_memory_if_it_stakes_as_much_is_at_work_or_has_no_disk(
         fill(tmp_path).admit(REAL, Need(80, 10, stake=5))
     with pytest.raises(NoRoom, match="memory"):
         fill(tmp_path, unloads=False).admit(REAL, Need(80, 10, stake=6))
-    with (room := fill(tmp_path)).working(DUST), pytest.raises(NoRoom, match="memory"):
-        room.admit(REAL, Need(80, 10, stake=6))
+    with (reservations := fill(tmp_path)).working(DUST), pytest.raises(NoRoom, match="memory"):
+        reservations.admit(REAL, Need(80, 10, stake=6))
     with pytest.raises(NoRoom, match="disk"):
         fill(tmp_path, disk=119).admit(REAL, Need(80, 10, stake=6))
     assert not list(tmp_path.iterdir())
@@ -77,4 +77,4 @@ def test_a_verifier_that_a_cheap_task_fills_still_catches_a_cheat() -> None:
         market.solver("//Cheat", "corrupt", price=20_000, step=1)
         real = market.submit("//Submitter", TaskPlan(audits=10, fee=1_000 * TOKEN))
         market.run(lambda: (task := tasks.TASKS.get(market.state, real)) is not None and bool(task.slashes))
-        assert [name for name in verifier.session.journal.names() if name in ("spilled", "declined")] == ["spilled"]
+        assert [name for name in verifier.session.log.names() if name in ("spilled", "declined")] == ["spilled"]

@@ -248,7 +248,7 @@ def test_a_solver_continues_from_its_own_file_and_omits_no_small_tensors(
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1").demander.grace = 60.0
-    solver.shelf.at_once = 0
+    solver.uploader.at_once = 0
     first = submit(market, bundle)
     market.run_until(first, "settled")
     own_file = max((solver.session.folder / first.hex()).glob("step-*"))
@@ -257,12 +257,12 @@ def test_a_solver_continues_from_its_own_file_and_omits_no_small_tensors(
     downloads_before = set((solver.session.folder / "blobs").iterdir())
 
     second = submit_continuation(market, bundle, first)
-    task_inputs = solver.materials(second, market.run_until(second, "proved"))
+    task_inputs = solver.inputs_of(second, market.run_until(second, "proved"))
     assert not task_inputs.left_out
     downloads = set((solver.session.folder / "blobs").iterdir()) - downloads_before
     assert bool(downloads) == is_damaged
     assert min(task_inputs.folder.glob("step-*")).samefile(own_file) != is_damaged
-    assert "resumed" not in solver.session.journal.names()
+    assert "resumed" not in solver.session.log.names()
     assert market.run_until(second, "settled").attempt == market.task(first).attempt
 
 

@@ -50,7 +50,7 @@ def test_a_worker_that_is_back_resumes_its_paused_ask(market: Market) -> None:
     assert "paused its ask" in standing.obstacle()
     solver.turn()
     solver.turn()
-    assert solver.session.journal.names().count("ask_resumed") == 1
+    assert solver.session.log.names().count("ask_resumed") == 1
     (standing,) = read_eligibilities(cast(Client, market.chain), account(WHO))
     assert (standing.obstacle(), standing.worker.capacity) == ("", 4)
 
@@ -66,7 +66,7 @@ def test_a_paused_worker_whose_owner_has_left_does_not_resume(market: Market) ->
 
 def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Market) -> None:
     solver = join(market, Offer(10, BOND, max_stake=5))
-    assert solver.session.journal.names().count("terms_stated") == 1
+    assert solver.session.log.names().count("terms_stated") == 1
     name = market.submit(tiny_task())
     market.chain.chain.skip(4)
     (standing,) = list_eligibilities(market.chain.chain.state, account(WHO))
@@ -95,5 +95,5 @@ def test_where_the_chain_does_not_know_its_terms_a_worker_declines(
     solver = join(market, Offer(10, BOND, max_stake=5))
     name = market.submit(tiny_task())
     market.run(lambda: account(WHO) in market.task(name).excluded)
-    assert "--max-stake is" in str(dict(solver.session.journal.recent)["declined"]["reason"])
+    assert "--max-stake is" in str(dict(solver.session.log.recent)["declined"]["reason"])
     assert not market.task(name).slashes

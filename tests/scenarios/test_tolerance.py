@@ -53,7 +53,7 @@ def test_a_model_trained_with_ordinary_kernels_is_paid_though_no_replay_ends_in_
     assert not task.slashes
     assert not market.chain.items(disputes.DISPUTES)
     assert (SOLVER1, "solver") in market.payments(name)
-    assert ("finding", True) in [(event, one.get("confirmed")) for event, one in whistleblower.session.journal.recent]
+    assert ("finding", True) in [(event, one.get("confirmed")) for event, one in whistleblower.session.log.recent]
 
 
 @pytest.mark.extended
@@ -64,7 +64,7 @@ def test_a_solver_whose_kernels_would_be_mistaken_for_a_cheats_trains_exactly(tm
     solver = market.solver("//Solver1")
     name = market.submit(tolerant_task("bf16", tau_max=1))
     assert not market.run_until(name, "settled").slashes
-    assert solver.session.journal.names().count("training_exactly") == 1
+    assert solver.session.log.names().count("training_exactly") == 1
 
 
 @pytest.mark.extended
@@ -74,12 +74,12 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
     def missing(materials: TaskInputs) -> Runner:
         raise DeviceMissing("Tesla T4 does not support tf32")
 
-    monkeypatch.setattr(TaskInputs, "learner", property(missing))
+    monkeypatch.setattr(TaskInputs, "tolerant_runner", property(missing))
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     name = market.submit(tolerant_task("tf32", TENTH))
     assert not market.run_until(name, "settled").slashes
-    logged = [fields for event, fields in solver.session.journal.recent if event == "training_exactly"]
+    logged = [fields for event, fields in solver.session.log.recent if event == "training_exactly"]
     assert [one["reason"] for one in logged] == ["Tesla T4 does not support tf32"]
     report = market.chain.read(reports.REPORTS, reports.ReportKey(name, 1, VERIFIER1, 1))
     assert report.replayed == market.chain.read(proofs.PROOFS, name).checkpoints[1]

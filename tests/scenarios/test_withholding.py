@@ -81,8 +81,8 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_p
         del market.chain.blobs[root]
     task = market.run_until(name, "settled")
     assert not task.slashes
-    assert "state_demanded" in market.workers["//Verifier1"].session.journal.names()
-    assert "state_placed" in solver.session.journal.names()
+    assert "state_demanded" in market.workers["//Verifier1"].session.log.names()
+    assert "state_placed" in solver.session.log.names()
     assert not list(blobs.PLACEMENTS.items(market.chain.chain.state)), "released with the task"
     assert not list(PLACED_STATES.items(market.chain.chain.state))
     assert all(holder.seats == 0 for _, holder in blobs.HOLDERS.items(market.chain.chain.state))

@@ -86,15 +86,15 @@ class Market(Books):
         self, name: str, role: str, limits: Limits = UNLIKELY_REACHED, strategy: str = "", silent_at: str = ""
     ) -> Session:
         """Return a session for an account. An adversary's stops responding at the stage that its ``strategy`` sets."""
-        journal = self._journal(name, role)
-        folder, jobs = self.folder / name.strip("/"), self._jobs(name, journal)
-        session = Session(self.connection(name), seed(name), folder, journal, jobs, limits=limits, reach=self.reach)
+        log = self._log(name, role)
+        folder, jobs = self.folder / name.strip("/"), self._jobs(name, log)
+        session = Session(self.connection(name), seed(name), folder, log, jobs, limits=limits, reach=self.reach)
         return with_silence(session, role, strategy, silent_at)
 
-    def _journal(self, name: str, role: str) -> EventLog:
+    def _log(self, name: str, role: str) -> EventLog:
         return EventLog(role, stream=io.StringIO())
 
-    def _jobs(self, name: str, journal: EventLog) -> Jobs:
+    def _jobs(self, name: str, log: EventLog) -> Jobs:
         return InlineJobs()
 
     def solver(
@@ -212,6 +212,6 @@ class Market(Books):
         return self.task(task)
 
     def log(self) -> str:
-        """Return every worker's journal."""
-        streams = {name: worker.session.journal.stream for name, worker in self.workers.items()}
+        """Return every worker's log."""
+        streams = {name: worker.session.log.stream for name, worker in self.workers.items()}
         return "\n".join(f"--- {name}\n{s.getvalue()}" for name, s in streams.items() if isinstance(s, io.StringIO))

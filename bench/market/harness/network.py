@@ -124,8 +124,8 @@ class NetworkMarket(SimulatedWorld, Market):
         """Return a connection to one of the nodes: workers are spread over them in turn."""
         return NodeConnection(self, self.machines[len(self.workers) % VALIDATORS])
 
-    def _jobs(self, name: str, journal: EventLog) -> Jobs:
-        return Turns(self, journal)
+    def _jobs(self, name: str, log: EventLog) -> Jobs:
+        return Turns(self, log)
 
     # --- time
 
@@ -146,7 +146,7 @@ class NetworkMarket(SimulatedWorld, Market):
         try:
             return worker.turn()
         except SolventError as error:
-            worker.session.journal.warn("refused", error=str(error))
+            worker.session.log.warn("refused", error=str(error))
             return False
 
     def dawn(self) -> NetworkSnapshot:
@@ -197,7 +197,7 @@ class Turns(InlineJobs):
     """
 
     market: NetworkMarket
-    journal: EventLog
+    log: EventLog
     _pauses: dict[bytes, tuple[float, float]] = field(default_factory=dict)
     """Task -> (seconds, until when)."""
 
@@ -209,7 +209,7 @@ class Turns(InlineJobs):
         try:
             done = work()
         except SolventError as error:
-            self.journal.warn("refused", task=task.hex(), error=format_error(error))
+            self.log.warn("refused", task=task.hex(), error=format_error(error))
             pause = min(2 * pause, LONGEST_PAUSE)
             self._pauses[task] = pause, self.market.now + pause
             return False

@@ -149,10 +149,10 @@ class PalletMarket(Market):
         key = self.chain.proxy_keys.get(name)
         return session if key is None else replace(session, seed=ProxySeed(seed(key), account(name)))
 
-    def _journal(self, name: str, role: str) -> EventLog:
+    def _log(self, name: str, role: str) -> EventLog:
         return NotifyingEventLog(self.players[name])
 
-    def _jobs(self, name: str, journal: EventLog) -> Jobs:
+    def _jobs(self, name: str, log: EventLog) -> Jobs:
         return self.players[name]
 
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:

@@ -221,13 +221,13 @@ class Player(InlineJobs):
 
     def turn(self) -> None:
         """Let the worker act in the open block."""
-        line, waking = self.line, self.worker.session.waking
+        line, wake_timer = self.line, self.worker.session.wake_timer
         line.recorder.read.clear()
         line.has_tried = self.is_busy = self.retries = False
-        waking.begin()
+        wake_timer.begin()
         self.run(b"", self.worker.turn)
         line.rewind()
-        self.retries |= line.has_tried or waking.follows_blocks or waking.due < inf
+        self.retries |= line.has_tried or wake_timer.follows_blocks or wake_timer.due < inf
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
@@ -241,7 +241,7 @@ class Player(InlineJobs):
             pass
         except (SolventError, OSError) as error:
             self.retries = True
-            self.worker.session.journal.warn("refused", task=task.hex(), error=format_error(error))
+            self.worker.session.log.warn("refused", task=task.hex(), error=format_error(error))
         self.is_busy |= len(self.line.chain.sent) > calls
         return False
 

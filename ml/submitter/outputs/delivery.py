@@ -255,8 +255,8 @@ class Delivery:
         try:
             if obstacle or board.phase not in DEMAND_PHASES:
                 self._demander.may_come(task_id, task.attempt, missing, deadline)
-            elif self._demander.see_to(task_id, task.attempt, b"", missing, deadline):
-                event = self._session.journal.names()[-1]
+            elif self._demander.request_state(task_id, task.attempt, b"", missing, deadline):
+                event = self._session.log.names()[-1]
                 yield Waiting(SENT[event].format(task=_label(task_id)) + self._describe_cost(task_id, event))
         except SolventError as error:
             if is_transient(error):

@@ -72,7 +72,7 @@ class SegmentReplays:
 
     def _find_stored_start(self, spec: TaskSpec, proof: Proof, latest: int) -> int:
         """Return the last segment up to ``latest`` whose start state is on disk; 0 if there is none."""
-        stored_roots = self._auditor.materials_of(self._task_id, spec).store.roots()
+        stored_roots = self._auditor.inputs_of(self._task_id, spec).store.roots()
         steps = checkpoint_steps(spec)
         for segment in range(latest, 0, -1):
             if stored_roots.get(steps[segment - 1]) == proof.checkpoints[segment - 1]:
@@ -83,7 +83,7 @@ class SegmentReplays:
         """Replay a segment, and keep what a dispute or the next segment starts from. Raises `StateMissing`."""
         task_id = self._task_id
         auditor = self._auditor
-        inputs = auditor.materials_of(task_id, spec)
+        inputs = auditor.inputs_of(task_id, spec)
         if segment == first_segment(spec):
             start = inputs.start()
         else:

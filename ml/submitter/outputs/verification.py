@@ -91,7 +91,7 @@ class Verification(Whistleblower):
         """Whether it is too late to challenge the proof."""
         self._client: Client = session.chain  # type: ignore[assignment]
         self._delivery = Delivery(self._client, session.seed)
-        self._replays = SegmentReplays(task_id, self.auditor, self.notebook)
+        self._replays = SegmentReplays(task_id, self.auditor, self.result_cache)
         self._attempt = NO_ATTEMPT
         self._solver = b""
         self._missing: list[StateMissing] = []
@@ -136,7 +136,7 @@ class Verification(Whistleblower):
     def _choose_proof(self, task: Task, board: Board | None, proof: Proof | None) -> bool:
         """Choose the proof to check, or the one of an interrupted check; return whether there is one."""
         if self._attempt == NO_ATTEMPT:
-            stored = self.notebook.read(self.task_id, ATTEMPT)
+            stored = self.result_cache.read(self.task_id, ATTEMPT)
             if stored:
                 self._attempt = int.from_bytes(stored[:4])
                 self._solver = stored[4:]
@@ -154,7 +154,7 @@ class Verification(Whistleblower):
         self._attempt = proof.attempt
         self._solver = proof.solver
         # Stored, so that a repeated call reports how this proof ended, even if another solver has the task by then.
-        self.notebook.write(self.task_id, ATTEMPT, proof.attempt.to_bytes(4) + proof.solver)
+        self.result_cache.write(self.task_id, ATTEMPT, proof.attempt.to_bytes(4) + proof.solver)
         return True
 
     def _reveal_or_move(self, task: Task, board: Board, proof: Proof) -> bool:
@@ -173,10 +173,10 @@ class Verification(Whistleblower):
         return f"{CHALLENGED}-{self._attempt}-{self.session.account.hex()}"
 
     def _has_challenged(self) -> bool:
-        return self.notebook.read(self.task_id, self._challenge_key) is not None
+        return self.result_cache.read(self.task_id, self._challenge_key) is not None
 
     def _record_challenge(self) -> None:
-        self.notebook.write(self.task_id, self._challenge_key, b"")
+        self.result_cache.write(self.task_id, self._challenge_key, b"")
 
     def _notify_once(self, text: str) -> Iterator[Waiting]:
         if text not in self._notices:
@@ -300,7 +300,7 @@ class Verification(Whistleblower):
             if not can_demand:
                 return all(self.demander.may_come(self.task_id, self._attempt, missing, 0) for missing in self._missing)
             for missing in self._missing:
-                self.demander.see_to(self.task_id, self._attempt, b"", missing, deadline)
+                self.demander.request_state(self.task_id, self._attempt, b"", missing, deadline)
             return True
         return False
 

@@ -47,7 +47,7 @@ def downloading_before(session: Session, deadline: int) -> AbstractContextManage
 
 def _require_terms(session: Session, task_id: bytes) -> None:
     """Raise `NotAgreed` if the job stakes more than the worker allows, or is private against its wish."""
-    terms = session.figures.terms
+    terms = session.metrics.terms
     if terms is None:
         return
     if not terms.private and session.chain.read(groups.READERS, task_id) is not None:
@@ -86,6 +86,6 @@ def prepare_or_decline(
         if should_retry or not can_decline:
             raise
         session.call(pallet, decline)
-        session.journal.event("declined", task=decline.task.hex(), reason=format_error(error))
+        session.log.event("declined", task=decline.task.hex(), reason=format_error(error))
         return False
     return True

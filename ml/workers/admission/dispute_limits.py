@@ -35,7 +35,7 @@ class TooSlow(TaskRefused):
 def require_playable(session: Session, task_inputs: TaskInputs) -> None:
     """Check that a task's disputes fit the chain's clocks, and reserve their memory. Raises `TooSlow` or `NoRoom`."""
     _require_time(session, task_inputs)
-    session.room.reserve_overhead(task_inputs.task, compute_overhead(task_inputs.workloads))
+    session.reservations.reserve_overhead(task_inputs.task, compute_overhead(task_inputs.workloads))
 
 
 def _require_time(session: Session, task_inputs: TaskInputs) -> None:
@@ -60,7 +60,7 @@ def require_no_backlog(session: Session) -> None:
     """Raise `Backlogged` while this worker owes long replays or deliveries. Their deadlines count the jobs that it had
     when they were set, so a further job would take time that they need."""
     network = session.chain.read(system.PARAMETERS)
-    record = session.figures.record
+    record = session.metrics.record
     if record is None or network.block.instant_finality:
         return
     delivered = session.chain.read(DELIVERIES, session.account) or 0

@@ -34,27 +34,27 @@ class Auditor(Replayer):
 
     def __init__(self, session: Session, runner_of: RunnerOf = honest_runner) -> None:
         super().__init__(session, runner_of)
-        self.surveyor = MagnitudeChecker(self)
-        self.reporter = Reporter(self, self.surveyor)
+        self.magnitude_checker = MagnitudeChecker(self)
+        self.reporter = Reporter(self, self.magnitude_checker)
         self.profiler = Profiler(self, self.reporter)
         self.players = Players(session)
 
     def can_challenge(self, task_id: bytes, spec: TaskSpec) -> bool:
         """Return whether a task's disputes would fit their clocks, and log once if not. Raises `NoRoom`."""
-        if self.notebook.read(task_id, TOO_SLOW) is not None:
+        if self.result_cache.read(task_id, TOO_SLOW) is not None:
             return False
         try:
-            require_playable(self.session, self.materials_of(task_id, spec))
+            require_playable(self.session, self.inputs_of(task_id, spec))
         except TooSlow as error:
-            self.session.journal.warn("task_skipped", task=task_id.hex(), reason=str(error))
-            self.notebook.write(task_id, TOO_SLOW, b"")
+            self.session.log.warn("task_skipped", task=task_id.hex(), reason=str(error))
+            self.result_cache.write(task_id, TOO_SLOW, b"")
             return False
         return True
 
     def open_dispute(self, task_id: bytes, segment: int) -> None:
         """Open the dispute that follows this verifier's failing verdict."""
         self.session.call("disputes", disputes.Open(task_id, segment))
-        self.session.journal.event("dispute_opened", task=task_id.hex(), segment=segment)
+        self.session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
 
     def play(self, task_id: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
         """Make this account's moves in a task's disputes, and return whether anything was done.
@@ -62,7 +62,7 @@ class Auditor(Replayer):
         They are about the proof and its witnesses, or about the profile before there is a proof. A dispute with the
         solver is first extended to the verifiers that passed its segment.
         """
-        if proof is not None and contest_passes(self.session, self.notebook, task_id, spec):
+        if proof is not None and contest_passes(self.session, self.result_cache, task_id, spec):
             return True
         return play_disputes(self.session, task_id, partial(self.player, task_id, spec, proof))
 
@@ -75,7 +75,7 @@ class Auditor(Replayer):
         super().forget(task_ids)
         self.players.forget(task_ids)
         self.reporter.forget(task_ids)
-        self.surveyor.forget(task_ids)
+        self.magnitude_checker.forget(task_ids)
 
     def player(
         self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, game: Game
@@ -95,6 +95,6 @@ class Auditor(Replayer):
         if dispute.kind == disputes.REPORT:
             return self.reporter.tracer(task_id, spec, proof, dispute, job)
         if dispute.kind == disputes.MAGNITUDE:
-            return self.surveyor.tracer(task_id, spec, proof, dispute.segment, job)
+            return self.magnitude_checker.tracer(task_id, spec, proof, dispute.segment, job)
         start = self.state_before(task_id, spec, proof, dispute.segment)
         return ExecutorTracer(self.runner(task_id, spec, dispute.segment), job, start)

@@ -57,7 +57,7 @@ def commit_challenge(session: Session, task_id: bytes, attempt: int, segment: in
         return
     require_bond(session, task_id)
     session.call("disputes", disputes.Commit(task_id, commitment))
-    session.journal.event("challenge_committed", task=task_id.hex(), segment=segment)
+    session.log.event("challenge_committed", task=task_id.hex(), segment=segment)
 
 
 def commit_report_challenge(
@@ -71,9 +71,7 @@ def commit_report_challenge(
         return
     require_bond(session, task_id)
     session.call("disputes", disputes.Commit(task_id, commitment))
-    session.journal.event(
-        "challenge_committed", task=task_id.hex(), segment=segment, verifier=verifier.hex(), claim=part
-    )
+    session.log.event("challenge_committed", task=task_id.hex(), segment=segment, verifier=verifier.hex(), claim=part)
 
 
 def _find_report(
@@ -105,18 +103,18 @@ def reveal_challenges(
                     session.call("magnitudes", misstated.reveal(number, salt))
                 else:
                     session.call("disputes", disputes.Reveal(number, segment, salt))
-                session.journal.event("dispute_opened", task=task_id.hex(), segment=segment)
+                session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
                 return True
         reveal = _find_report(session, task_id, number, entry.commitment, salt)
         if reveal is not None:
             session.call("reports", reveal)
-            session.journal.event("dispute_opened", task=task_id.hex(), segment=reveal.segment, claim=reveal.part)
+            session.log.event("dispute_opened", task=task_id.hex(), segment=reveal.segment, claim=reveal.part)
             return True
         raise CallFailed(f"commitment {number} of this account about task {task_id.hex()} was made with another key")
     return False
 
 
-def contest_passes(session: Session, notebook: ResultCache, task_id: bytes, spec: TaskSpec) -> bool:
+def contest_passes(session: Session, result_cache: ResultCache, task_id: bytes, spec: TaskSpec) -> bool:
     """Dispute each verifier, once, that has passed a segment which this account disputes with the solver. Returns
     whether one was. A challenger that cannot afford another bond leaves it out."""
     board: Board | None = session.chain.read(proofs.AUDITS, task_id)
@@ -127,7 +125,7 @@ def contest_passes(session: Session, notebook: ResultCache, task_id: bytes, spec
             continue
         note = f"contested-{board.attempt}-{audit.verifier.hex()}"
         disputed = _find_own_dispute(session, task_id, spec, audit)
-        if disputed is None or notebook.read(task_id, note) is not None:
+        if disputed is None or result_cache.read(task_id, note) is not None:
             continue
         fields: dict[str, str | int] = {
             "task": task_id.hex(),
@@ -137,10 +135,10 @@ def contest_passes(session: Session, notebook: ResultCache, task_id: bytes, spec
         try:
             require_bond(session, task_id)
             session.call("jackpot", jackpot.ContestPass(task_id, audit.verifier, disputed.segment))
-            session.journal.event("pass_contested", **fields)
+            session.log.event("pass_contested", **fields)
         except (CallFailed, InsufficientBalance) as error:
-            session.journal.event("pass_not_contested", **fields, reason=str(error))
-        notebook.write(task_id, note, b"")
+            session.log.event("pass_not_contested", **fields, reason=str(error))
+        result_cache.write(task_id, note, b"")
         return True
     return False
 
@@ -163,7 +161,7 @@ def commit_profile_challenge(session: Session, key: ProfileKey, part: int) -> No
         return
     require_bond(session, key.task)
     session.call("profiles", profiles.Commit(key.task, commitment))
-    session.journal.event("challenge_committed", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
+    session.log.event("challenge_committed", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
 
 
 def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile) -> bool:
@@ -174,7 +172,7 @@ def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile
     for (number, entry), part in product(_own_commitments(session, key.task), range(MAX_CLAIMS + 2)):
         if profiles.challenge_of(key.task, key.verifier, part, salt, session.account) == entry.commitment:
             session.call("profiles", profiles.Reveal(number, key.verifier, part, salt))
-            session.journal.event("dispute_opened", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
+            session.log.event("dispute_opened", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
             return True
     return False
 

@@ -38,7 +38,7 @@ def find_next_accusation(auditor: Auditor, task_id: bytes, task: Task) -> Accusa
         report: Report | None = chain.read(reports.REPORTS, key)
         if report is None or auditor.session.clock() >= report.until:
             continue
-        if auditor.notebook.read(task_id, note) is None and not _has_contested(auditor, key):
+        if auditor.result_cache.read(task_id, note) is None and not _has_contested(auditor, key):
             unanswered.append(Accusation(proof, audit, report, note))
     return min(unanswered, key=lambda accusation: accusation.report.until, default=None)
 
@@ -66,9 +66,9 @@ def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
     part = auditor.reporter.find_false_claim(task_id, task.spec, proof, audit, segment, report)
     if part is not None:
         auditor.session.call("reports", reports.Contest(task_id, audit.verifier, segment, part))
-    auditor.notebook.write(task_id, note, b"")
+    auditor.result_cache.write(task_id, note, b"")
     finding = "nothing false" if part is None else f"claim {part} is false"
-    auditor.session.journal.event(
+    auditor.session.log.event(
         "accused", task=task_id.hex(), segment=segment, verifier=audit.verifier.hex(), found=finding
     )
     return True

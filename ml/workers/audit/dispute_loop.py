@@ -122,4 +122,4 @@ def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) ->
         kind = type(move).__name__
         level = str(turn.game.cursor.level)
         size = len(encode(move))
-        session.journal.event("move", dispute=turn.number, number=turn.dispute.moves, kind=kind, tree=level, bytes=size)
+        session.log.event("move", dispute=turn.number, number=turn.dispute.moves, kind=kind, tree=level, bytes=size)

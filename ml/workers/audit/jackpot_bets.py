@@ -62,7 +62,7 @@ class Bettor:
         salt = self._salt(task_id, proof.attempt, audit)
         commitment = jackpot.commitment_of(task_id, audit.verifier, witness, salt, self.session.account)
         self.session.call("jackpot", jackpot.Commit(task_id, audit.verifier, commitment))
-        self.session.journal.event("witness_committed", task=task_id.hex(), verifier=audit.verifier.hex())
+        self.session.log.event("witness_committed", task=task_id.hex(), verifier=audit.verifier.hex())
         return True
 
     def _pays(self, task: Task, audit: Audit, jackpot_round: Round | None) -> bool:
@@ -81,7 +81,7 @@ class Bettor:
         reveal = jackpot.Reveal(task_id, audit.verifier, witness, salt, first_difference(roots, jackpot_round.roots))
         self.session.call("jackpot", reveal)
         agrees = witness == jackpot_round.claim
-        self.session.journal.event("witness_revealed", task=task_id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
+        self.session.log.event("witness_revealed", task=task_id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
 
     def _salt(self, task_id: bytes, attempt: int, audit: Audit) -> bytes:
         return secret_of(self.session, task_id, attempt, b"bet" + audit.verifier)

@@ -37,7 +37,7 @@ class Misstated(Record):
 
 
 class MagnitudeChecker:
-    """Checks magnitudes by replays. Mutable: it keeps the rulers of its tasks, which can be rebuilt."""
+    """Checks magnitudes by replays. Mutable: it keeps the meters of its tasks, which can be rebuilt."""
 
     def __init__(self, replayer: Replayer) -> None:
         self.replayer = replayer
@@ -51,7 +51,7 @@ class MagnitudeChecker:
 
     def find(self, task_id: bytes, attempt: int) -> Misstated | None:
         """Return the segment of a proof that was found to be misstated."""
-        data = self.replayer.notebook.read(task_id, f"misstated-{attempt}")
+        data = self.replayer.result_cache.read(task_id, f"misstated-{attempt}")
         return None if data is None else decode(data, Misstated)
 
     def check(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
@@ -63,8 +63,8 @@ class MagnitudeChecker:
         self.replayer.keep_state(task_id, spec, proof, segment, dict(start), is_disputed=True)
         self.replayer.keep_state(task_id, spec, proof, segment + 1, dict(end), is_disputed=True)
         misstated = Misstated(segment, list_roots(start), list_roots(end))
-        self.replayer.notebook.write(task_id, f"misstated-{proof.attempt}", encode(misstated))
-        self.replayer.session.journal.event(
+        self.replayer.result_cache.write(task_id, f"misstated-{proof.attempt}", encode(misstated))
+        self.replayer.session.log.event(
             "magnitude_misstated", task=task_id.hex(), segment=segment, said=to_float(claimed), found=to_float(measured)
         )
 
@@ -81,7 +81,7 @@ class MagnitudeChecker:
             start = end
             end = self.replayer.state_before(task_id, spec, proof, segment + 1)
             self.check(task_id, spec, proof, segment, start, end)
-        self.replayer.session.journal.event("surveyed", task=task_id.hex(), first=first, segments=length)
+        self.replayer.session.log.event("surveyed", task=task_id.hex(), first=first, segments=length)
 
     def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""

@@ -38,9 +38,9 @@ class Profiler:
 
     def measure(self, task_id: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile) -> Measurement:
         """Measure a task with the noise of a verifier's profile, once."""
-        notebook = self.replayer.notebook
+        result_cache = self.replayer.result_cache
         note = f"profiled-{key.verifier.hex()}"
-        data = notebook.read(task_id, note)
+        data = result_cache.read(task_id, note)
         if data is None:
             meter = self.reporter.meter(task_id, spec)
             job = _job(spec)
@@ -49,10 +49,10 @@ class Profiler:
             claimed = self.replayer.run(task_id, meter.replay_noisily, job, start, first)
             measurement = self.replayer.run(task_id, meter.measure, job, start, claimed, others)
             data = encode(Noted(measurement.tensors, measurement.inner, measurement.figures))
-            notebook.write(task_id, note, data)
+            result_cache.write(task_id, note, data)
             worst = judge_noise(measurement.figures, len(start), len(others), spec.tau_max)
             fields = {"distance": worst.distance / PARTS, "threshold": worst.threshold / PARTS}
-            self.replayer.session.journal.event("task_measured", task=task_id.hex(), **fields)
+            self.replayer.session.log.event("task_measured", task=task_id.hex(), **fields)
         noted: Noted = decode(data, Noted)
         return Measurement(noted.tensors, noted.inner, noted.figures)
 
@@ -74,7 +74,7 @@ class Profiler:
 
     def _start(self, task_id: bytes, spec: TaskSpec) -> Tensors:
         """Return the state that training starts from."""
-        start = self.replayer.materials_of(task_id, spec).start()
+        start = self.replayer.inputs_of(task_id, spec).start()
         if not spec.init_program:
             return start
         return self.replayer.run(
@@ -85,7 +85,7 @@ class Profiler:
         """Return the tracer for a dispute about a claim of a profile."""
         if dispute.segment == 0:
             initializer = self.replayer.runner(task_id, spec, 0)
-            return ExecutorTracer(initializer, job, self.replayer.materials_of(task_id, spec).start())
+            return ExecutorTracer(initializer, job, self.replayer.inputs_of(task_id, spec).start())
         meter = self.reporter.meter(task_id, spec)
         start = self._start(task_id, spec)
         if job.program == meter.exact.checked.root:

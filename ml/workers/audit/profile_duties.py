@@ -35,7 +35,7 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
-            task_inputs = auditor.materials_of(task_id, task.spec)
+            task_inputs = auditor.inputs_of(task_id, task.spec)
             require_playable(session, task_inputs)
             task_inputs.reserve()
             task_inputs.start()  # do not accept a task whose start state is unavailable
@@ -44,12 +44,12 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
         if not prepare_or_decline(session, ACCEPT_AUDIT, profile.deadline, fetch, "profiles", decline):
             return True
         session.call("profiles", profiles.Accept(task_id))
-        session.journal.event("profile_accepted", task=task_id.hex())
+        session.log.event("profile_accepted", task=task_id.hex())
         return True
     auditor.prepare(task_id, task.spec)
     session.call("profiles", auditor.profiler.build_profile(task_id, task.spec, profile))
     finding: Finding = session.chain.read(profiles.FINDINGS, key)
-    session.journal.event("task_profiled", task=task_id.hex(), fit=finding.fit)
+    session.log.event("task_profiled", task=task_id.hex(), fit=finding.fit)
     return True
 
 
@@ -71,14 +71,19 @@ def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
         return True
     note = f"questioned-{key.verifier.hex()}"
     is_over = profile.heard or session.clock() >= profile.deadline
-    if is_over or not may_check or not can_read(session, task_id) or auditor.notebook.read(task_id, note) is not None:
+    if (
+        is_over
+        or not may_check
+        or not can_read(session, task_id)
+        or auditor.result_cache.read(task_id, note) is not None
+    ):
         return False
     if not auditor.can_challenge(task_id, task.spec):
         return False
     finding: Finding = session.chain.read(profiles.FINDINGS, key)
     part = auditor.profiler.find_false_claim(task_id, task.spec, key, profile, finding)
-    session.journal.event("finding", task=task_id.hex(), verifier=key.verifier.hex(), confirmed=part is None)
+    session.log.event("finding", task=task_id.hex(), verifier=key.verifier.hex(), confirmed=part is None)
     if part is not None:
         commit_profile_challenge(session, key, part)
-    auditor.notebook.write(task_id, note, b"")
+    auditor.result_cache.write(task_id, note, b"")
     return True

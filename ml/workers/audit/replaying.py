@@ -32,18 +32,18 @@ def honest_runner(task_inputs: TaskInputs, segment: int) -> StepRunner:
 
 
 class Replayer:
-    """Replays segments, each once. Mutable: it keeps materials and runners, which can be rebuilt."""
+    """Replays segments, each once. Mutable: it keeps task inputs and runners, which can be rebuilt."""
 
     def __init__(self, session: Session, runner_of: RunnerOf = honest_runner) -> None:
         self.session = session
         self.runner_of = runner_of
-        self.notebook = ResultCache(session.folder)
-        self._materials: dict[bytes, TaskInputs] = {}
+        self.result_cache = ResultCache(session.folder)
+        self._task_inputs: dict[bytes, TaskInputs] = {}
         self._runners: dict[tuple[bytes, int], StepRunner] = {}
 
     def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
-        self.materials_of(task_id, spec)
+        self.inputs_of(task_id, spec)
 
     def run(self, task_id: bytes, function: Callable[..., T], *arguments: Any) -> T:
         """Compute something for a task on its allocation (`Allocation.run`)."""
@@ -62,7 +62,7 @@ class Replayer:
 
     def _replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
         """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
-        packed_roots = self.notebook.read(task_id, _note_of(proof, segment))
+        packed_roots = self.result_cache.read(task_id, _note_of(proof, segment))
         if packed_roots is None:
             job = claim_of(spec, proof.checkpoints, segment).job
             start = self.state_before(task_id, spec, proof, segment)
@@ -74,7 +74,7 @@ class Replayer:
             packed_roots = self.note_roots(task_id, proof, segment, (*inner, end))
             same = end == proof.checkpoints[segment]
             self.keep_state(task_id, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
-            self.session.journal.event(
+            self.session.log.event(
                 "segment_replayed", task=task_id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
@@ -92,13 +92,13 @@ class Replayer:
         :param least: a lower bound on the audit's number of segments.
         :raises TaskRefused: if they do not fit, unless the audit ``is_taken``.
         """
-        task_inputs = self.materials_of(task_id, spec)
+        task_inputs = self.inputs_of(task_id, spec)
         market = self.session.chain.read(system.PARAMETERS).market
         audited = max(count_audited(spec, market, read_options(self.session, task_id)), least)
         count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
         frozen = {tensor.name for tensor in task_inputs.left_out}
         size = sum(tensor_bytes(*kind) for key, kind in task_inputs.layout.items() if key not in frozen)
-        self.session.room.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
+        self.session.reservations.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
 
     def keep_state(
         self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
@@ -110,7 +110,7 @@ class Replayer:
         """
         if not segment:
             return
-        task_inputs = self.materials_of(task_id, spec)
+        task_inputs = self.inputs_of(task_id, spec)
         step = checkpoint_steps(spec)[segment - 1]
         root = proof.checkpoints[segment - 1]
         if task_inputs.store.path(step, root).exists():
@@ -119,39 +119,39 @@ class Replayer:
         frozen = {tensor.name: tensor for tensor in task_inputs.left_out if roots[tensor.name] == tensor.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        self.session.room.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed)
+        self.session.reservations.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed)
         task_inputs.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
         """Cache the state roots of an exact replay, at the inner steps and at the end."""
         packed_roots = b"".join(roots)
-        self.notebook.write(task_id, _note_of(proof, segment), packed_roots)
+        self.result_cache.write(task_id, _note_of(proof, segment), packed_roots)
         return packed_roots
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        for task_id in [task_id for task_id in self._materials if task_id not in task_ids]:
-            del self._materials[task_id]
+        for task_id in [task_id for task_id in self._task_inputs if task_id not in task_ids]:
+            del self._task_inputs[task_id]
         for key in [key for key in self._runners if key[0] not in task_ids]:
             del self._runners[key]
 
     def adopt(self, task_inputs: TaskInputs) -> None:
-        """Use materials that the worker has already fetched, instead of fetching them again."""
-        self._materials[task_inputs.task] = task_inputs
+        """Use task inputs that the worker has already fetched, instead of fetching them again."""
+        self._task_inputs[task_inputs.task] = task_inputs
 
-    def materials_of(self, task_id: bytes, spec: TaskSpec) -> TaskInputs:
+    def inputs_of(self, task_id: bytes, spec: TaskSpec) -> TaskInputs:
         """Return a task's programs and data, fetched once."""
-        if task_id not in self._materials:
-            self._materials[task_id] = fetch_task_inputs(self.session, task_id, spec)
-            bytes_before_restart = _kept_bytes(self._materials[task_id])
-            self.session.room.keep(task_id, bytes_before_restart, is_taken=True)
-        return self._materials[task_id]
+        if task_id not in self._task_inputs:
+            self._task_inputs[task_id] = fetch_task_inputs(self.session, task_id, spec)
+            bytes_before_restart = _kept_bytes(self._task_inputs[task_id])
+            self.session.reservations.keep(task_id, bytes_before_restart, is_taken=True)
+        return self._task_inputs[task_id]
 
     def runner(self, task_id: bytes, spec: TaskSpec, segment: int) -> StepRunner:
         """Return the runner that replays a segment exactly."""
         key = (task_id, min(segment, 1))  # all training segments share a runner
         if key not in self._runners:
-            self._runners[key] = self.runner_of(self.materials_of(task_id, spec), segment)
+            self._runners[key] = self.runner_of(self.inputs_of(task_id, spec), segment)
         return self._runners[key]
 
     def state_before(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Tensors:
@@ -159,7 +159,7 @@ class Replayer:
 
         One past the last segment gives the final state. Raises `StateMissing`.
         """
-        task_inputs = self.materials_of(task_id, spec)
+        task_inputs = self.inputs_of(task_id, spec)
         if segment == 0:
             return task_inputs.start()
         root = proof.checkpoints[segment - 1]

@@ -43,9 +43,9 @@ class Noted(Record):
 class Reporter:
     """Measures segments for an auditor. Mutable: it keeps the meters of its tasks, which can be rebuilt."""
 
-    def __init__(self, replayer: Replayer, surveyor: MagnitudeChecker) -> None:
+    def __init__(self, replayer: Replayer, magnitude_checker: MagnitudeChecker) -> None:
         self.replayer = replayer
-        self.surveyor = surveyor
+        self.magnitude_checker = magnitude_checker
         self._meters: dict[bytes, Meter] = {}
         self._executors: dict[tuple[bytes, bytes], Executor] = {}
         """By task and program. All disputes of a task share them, however many claims there are."""
@@ -99,9 +99,9 @@ class Reporter:
 
     def measure(self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int) -> Measurement:
         """Measure a segment with the noise of a verifier's audit, once. Raises `StateMissing`."""
-        notebook = self.replayer.notebook
+        result_cache = self.replayer.result_cache
         note = f"measured-{proof.attempt}-{segment}-{audit.verifier.hex()}"
-        data = notebook.read(task_id, note)
+        data = result_cache.read(task_id, note)
         if data is None:
             meter = self.meter(task_id, spec)
             job = segment_job(spec, proof.checkpoints, segment)
@@ -110,16 +110,16 @@ class Reporter:
             self.replayer.keep_state(task_id, spec, proof, segment, start)
             self.replayer.keep_state(task_id, spec, proof, segment + 1, claimed)
             noises = reports.noises(audit.beacon, audit.verifier, segment, len(meter.states) - 3)
-            self.surveyor.check(task_id, spec, proof, segment, start, claimed)
+            self.magnitude_checker.check(task_id, spec, proof, segment, start, claimed)
             measurement = self.replayer.run(
                 task_id, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps)
             )
             data = encode(Noted(measurement.tensors, measurement.inner, measurement.figures))
-            notebook.write(task_id, note, data)
+            result_cache.write(task_id, note, data)
             exact_end = self._root_of(task_id, spec, measurement.tensors[2])
             self.replayer.note_roots(task_id, proof, segment, (*measurement.inner, exact_end))
             judgement = judge_figures(measurement.figures, len(start), len(noises), spec.tau_max)
-            self.replayer.session.journal.event(
+            self.replayer.session.log.event(
                 "segment_measured",
                 task=task_id.hex(),
                 segment=segment,
@@ -167,7 +167,7 @@ class Reporter:
         """Return the meter that measures a task's segments."""
         if task_id not in self._meters:
             exact = self.replayer.runner(task_id, spec, 1)
-            replays = self.replayer.materials_of(task_id, spec).replays
+            replays = self.replayer.inputs_of(task_id, spec).replays
             self._meters[task_id] = Meter(exact, spec.precision, replays)
         return self._meters[task_id]
 

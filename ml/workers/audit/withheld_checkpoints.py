@@ -162,7 +162,7 @@ def _fetch_served(session: Session, url: str, stored: StoredState, task_inputs: 
     try:
         return read_checked(file_url, file_limit(task_inputs.layout), session.reach, check)
     except FetchFailed as error:
-        session.journal.event("not_served", url=file_url, reason=str(error))
+        session.log.event("not_served", url=file_url, reason=str(error))
         return None
 
 
@@ -235,7 +235,7 @@ class Demander:
         """Return whether it is too early to try again to replay a task."""
         seconds_left = self._again.get(task_id, 0.0) - time.monotonic()
         if seconds_left > 0:
-            self.session.waking.within(seconds_left)
+            self.session.wake_timer.within(seconds_left)
         return seconds_left > 0
 
     def may_come(self, task_id: bytes, attempt: int, missing: StateMissing, deadline: int) -> bool:
@@ -246,7 +246,7 @@ class Demander:
         """Schedule the next try, and return whether a state's grace period still runs."""
         pause = min(AGAIN_SECONDS, self.grace)
         self._again[task_id] = time.monotonic() + pause
-        self.session.waking.within(pause)
+        self.session.wake_timer.within(pause)
         key = (task_id, attempt, missing.segment, missing.placement)
         since = self._since.setdefault(key, time.monotonic() - missing.waited)
         grace = self.grace * (1 + missing.size / GRACE_BYTES)
@@ -256,7 +256,9 @@ class Demander:
         """Return whether clock height ``deadline`` is too near to wait any longer. 0 means no deadline."""
         return 0 < deadline <= self.session.clock() + LAST_BLOCKS
 
-    def see_to(self, task_id: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
+    def request_state(
+        self, task_id: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0
+    ) -> bool:
         """Take the next step to get a state that is needed before clock height ``deadline``; return whether a call was
         sent. A state that cannot be demanded is waited for, and ``missing`` is raised after the grace period.
 
@@ -288,7 +290,7 @@ class Demander:
         if self._is_doomed(task_id, attempt):
             return False
         self.session.call("disputes", disputes.DemandState(task_id, missing.segment, secret))
-        self.session.journal.warn("state_demanded", task=task_id.hex(), segment=missing.segment, reason=str(missing))
+        self.session.log.warn("state_demanded", task=task_id.hex(), segment=missing.segment, reason=str(missing))
         return True
 
     def _allows_demands(self, task_id: bytes, segment: int) -> bool:
@@ -308,7 +310,7 @@ class Demander:
             return False
         self._awaited.add(demand.placement)
         self.session.call("disputes", disputes.DemandState(task_id, segment, secret))
-        self.session.journal.event("state_awaited", task=task_id.hex(), segment=segment)
+        self.session.log.event("state_awaited", task=task_id.hex(), segment=segment)
         return True
 
     def _reject(self, task_id: bytes, attempt: int, missing: StateForged) -> bool:
@@ -316,7 +318,7 @@ class Demander:
         if self._is_doomed(task_id, attempt):
             return False
         self.session.call("disputes", missing.shown)
-        self.session.journal.warn("state_rejected", task=task_id.hex(), segment=missing.segment, reason=str(missing))
+        self.session.log.warn("state_rejected", task=task_id.hex(), segment=missing.segment, reason=str(missing))
         return True
 
     def _is_doomed(self, task_id: bytes, attempt: int) -> bool:
@@ -346,7 +348,7 @@ class Demander:
                 continue
             except (CallFailed, SubmissionRefused):  # the holder's accomplices can cause that; the appeal must continue
                 continue
-            self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
+            self.session.log.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
             self._challenged[seat_key] = key
             has_challenged = True
         return has_challenged
@@ -359,7 +361,7 @@ def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: 
     must be answered soon never waits.
     """
     own_tasks = {task_id}
-    record = session.figures.record
+    record = session.metrics.record
     if record is not None:
         own_tasks.update(record.jobs)
     demands = {
@@ -384,7 +386,7 @@ def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: 
         contents = (tensor_content(state[tensor]) for tensor in sorted(state))
         roots = list_roots(state)
         session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
-        session.journal.event("state_placed", task=task_id.hex(), segment=key.segment, tensors=len(roots))
+        session.log.event("state_placed", task=task_id.hex(), segment=key.segment, tensors=len(roots))
         has_placed = True
     return has_placed
 

@@ -65,12 +65,12 @@ class Cluster(Compute):
     ``storage`` is for this worker alone. Raises `ClusterFailed` if the address or Dask's TLS settings are unusable.
     """
 
-    def __init__(self, address: str, storage: Storage, journal: EventLog, device: str = CPU, threads: int = 1) -> None:
+    def __init__(self, address: str, storage: Storage, log: EventLog, device: str = CPU, threads: int = 1) -> None:
         super().__init__(device)
         read_settings(address)
         self.address = address
         self.storage = storage
-        self.journal = journal
+        self.log = log
         self.setup = Setup(version("solvent"), device, threads)
         self.mark = f"solvent-tested-{uuid4().hex[:12]}"
         """The Dask resource of the machines that have passed this worker's test."""
@@ -151,7 +151,7 @@ class Cluster(Compute):
         if (machines, trouble) != (self.machines, self._trouble):
             if machines != self.machines:
                 self.changed_at = time.monotonic()
-                self.journal.event("cluster_changed", machines=len(machines))
+                self.log.event("cluster_changed", machines=len(machines))
             self.machines = machines
             self._trouble = trouble
             self.changed()
@@ -211,7 +211,7 @@ class Cluster(Compute):
             reason = describe(result).replace(probe.root.hex(), "...")
             last_reason, _ = self._unfit.get(address, ("", 0.0))
             if reason != last_reason:
-                self.journal.warn("machine_unusable", machine=address, reason=reason)
+                self.log.warn("machine_unusable", machine=address, reason=reason)
             self._unfit[address] = reason, time.monotonic()
 
     def _clean(self) -> None:
@@ -268,12 +268,12 @@ class RemoteAllocation(Allocation):
             self._residents.clear()
             self._storage = self._cluster.storage / self._task.hex()  # what it remembers may be gone
             if self._complaint != describe(error):
-                self._cluster.journal.warn("computing_locally", task=self._task.hex(), reason=describe(error))
+                self._cluster.log.warn("computing_locally", task=self._task.hex(), reason=describe(error))
             self._complaint = describe(error)
             return super().run(function, *arguments)
         if failure and not self.failure:
             self.failure = failure
-            self._cluster.journal.warn("gpu_failed", task=self._task.hex(), error=failure)
+            self._cluster.log.warn("gpu_failed", task=self._task.hex(), error=failure)
         self._complaint = ""
         return result
 

@@ -38,7 +38,7 @@ class BaseModel:
     def __init__(self, session: Session, task_id: bytes, url: str, places: Sequence[Elsewhere]) -> None:
         self._session = session
         self._task = task_id
-        self._places = places
+        self._tensors = places
         self._url = url
         self._folder = session.folder / BLOBS
 
@@ -52,7 +52,7 @@ class BaseModel:
         searched = self._session.folder / self._task.hex() / SEARCHED
         if session.reach is None or searched.exists():
             return False
-        least = sum(tensor.size for tensor in self._places) // 2 if if_mostly_missing else 0
+        least = sum(tensor.size for tensor in self._tensors) // 2 if if_mostly_missing else 0
         with _DOWNLOADS_LOCK:
             lock = _DOWNLOADS.setdefault((self._folder, self._url), threading.Lock())
         with limit_downloads(seconds_left() / 2):  # the other half is for the node
@@ -63,15 +63,15 @@ class BaseModel:
                     return False
                 size = self._download(session.reach)
                 write_atomically(searched, b"")
-                session.journal.event("base_fetched", task=self._task.hex(), url=self._url, bytes=size)
+                session.log.event("base_fetched", task=self._task.hex(), url=self._url, bytes=size)
             except (FetchFailed, UrlRefused, ArtifactError, OSError) as error:
-                session.journal.warn("base_not_fetched", task=self._task.hex(), error=str(error))
+                session.log.warn("base_not_fetched", task=self._task.hex(), error=str(error))
             finally:
                 lock.release()
         return True
 
     def _list_missing(self) -> list[Elsewhere]:
-        return [tensor for tensor in self._places if not (self._folder / tensor.blob.hex()).exists()]
+        return [tensor for tensor in self._tensors if not (self._folder / tensor.blob.hex()).exists()]
 
     def _download(self, reach: Reach) -> int:
         """Search the base model's files, and return the bytes that were downloaded. Only kept tensors take disk."""
@@ -90,5 +90,5 @@ class BaseModel:
             base_files.TensorIdentity.of(tensor.name, tensor.dtype, tensor.shape, tensor.root)
             for tensor in missing.values()
         ]
-        limit = base_files.compute_size_limit({tensor.name: (tensor.dtype, tensor.shape) for tensor in self._places})
+        limit = base_files.compute_size_limit({tensor.name: (tensor.dtype, tensor.shape) for tensor in self._tensors})
         return download_tensors(self._url, requests, limit, reach, keep)

@@ -82,9 +82,9 @@ class HostedBlobs:
     def _share(self, root: bytes, blobs: Sequence[bytes | Path]) -> None:
         """Upload to the node what came from a URL."""
         size = sum(blob.stat().st_size if isinstance(blob, Path) else len(blob) for blob in blobs)
-        self.session.journal.event("fetched_by_url", root=root.hex(), bytes=size)
+        self.session.log.event("fetched_by_url", root=root.hex(), bytes=size)
         try:
             for data in blobs:
                 self.session.chain.put_blob(data, self.session.seed)
         except ClientError as error:
-            self.session.journal.warn("not_shared", root=root.hex(), error=str(error))
+            self.session.log.warn("not_shared", root=root.hex(), error=str(error))

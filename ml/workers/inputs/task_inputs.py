@@ -66,7 +66,7 @@ class TaskInputs:
 
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
-    then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
+    then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_partial``) at least if no
     worker of release 0.1.0 can be drawn for it. It has a ``schedule`` only with the option ``recompute``: otherwise a
     dispute's clocks leave no time to compute values again, so they are kept. ``workloads`` are what its
     disputes can be about.
@@ -82,7 +82,7 @@ class TaskInputs:
     allocation: Allocation = field(default_factory=Allocation)
     replays: int = 0
     start_state: StartState | None = None
-    may_be_lean: bool = False
+    may_be_partial: bool = False
     schedule: Schedule | None = None
     workloads: Sequence[Workload] = ()
 
@@ -98,7 +98,7 @@ class TaskInputs:
     def left_out(self) -> Sequence[Elsewhere]:
         """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes, if
         they are at least `MIN_OMITTED_SHARE` of the state."""
-        if self.start_state is None or not self.may_be_lean:
+        if self.start_state is None or not self.may_be_partial:
             return ()
         places = {tensor.name: tensor for tensor in self.start_state.places}
         untouched = find_untouched(self.program)
@@ -134,7 +134,7 @@ class TaskInputs:
         return self._runner(self.init_program, 0, 1)
 
     @cached_property
-    def learner(self) -> Runner:
+    def tolerant_runner(self) -> Runner:
         """The runner that a solver trains with: ordinary PyTorch kernels if the task allows them."""
         if self.spec.mode != tasks.TOLERANT:
             return self.trainer
@@ -224,7 +224,7 @@ def fetch_task_inputs(
     workloads = [Workload(checked, steps, spec.data, table_bytes, options.recompute) for checked, steps in claims]
     schedule = None
     if options.recompute:
-        schedule, need = choose_schedule(program, need, session.room.limits.memory)
+        schedule, need = choose_schedule(program, need, session.reservations.limits.memory)
     start = None
     blobs = need.blobs
     if start_items:
@@ -232,7 +232,7 @@ def fetch_task_inputs(
         blobs += tuple(item.root for item in start.sealed)
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
     stake = lock.amount if lock else 0
-    session.room.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
+    session.reservations.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
     single_use = _list_inherited(start, program, init_program) if start and spec.base else set()
     downloads = TaskDownloads(reusable=tuple(sorted(set(blobs) - single_use)), single_use=tuple(sorted(single_use)))
     open_task_folder(session.folder / task_id.hex(), downloads)
@@ -256,7 +256,7 @@ def fetch_task_inputs(
         allocation=allocation,
         replays=replays,
         start_state=start,
-        may_be_lean=needed > system.FIRST_RULES,
+        may_be_partial=needed > system.FIRST_RULES,
         schedule=schedule,
         workloads=workloads,
     )

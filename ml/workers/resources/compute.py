@@ -66,7 +66,7 @@ class Allocation:
         """Free the reserved GPU memory for PyTorch, which has an allocator of its own."""
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function of a runner, or a method of a meter, ruler or dispute player.
+        """Call a function of a runner, or a method of a meter or dispute player.
 
         The call may be repeated, and may run on copies in another process. Only its result counts.
         """

@@ -28,9 +28,9 @@ ATTEMPTS = 8
 """Each executor that a task has on a failed GPU fails once, and a task has fewer than this."""
 
 
-def open_compute(device: str, journal: EventLog) -> Compute:
+def open_compute(device: str, log: EventLog) -> Compute:
     """Open ``cpu``, or GPUs such as ``cuda`` or ``cuda:0,cuda:2``."""
-    return Compute() if device == CPU else Gpus(device, journal)
+    return Compute() if device == CPU else Gpus(device, log)
 
 
 def measure_reservation(executors: Executors) -> int:
@@ -41,9 +41,9 @@ def measure_reservation(executors: Executors) -> int:
 class Gpus(Compute):
     """The GPUs of one process, each of which runs the self-test first. Mutable; any thread may use it."""
 
-    def __init__(self, device: str, journal: EventLog) -> None:
+    def __init__(self, device: str, log: EventLog) -> None:
         super().__init__(device)
-        self.journal = journal
+        self.log = log
         self.backends: dict[str, CudaBackend] = {}
         """The usable GPUs."""
         self.loss = ""
@@ -77,7 +77,7 @@ class Gpus(Compute):
         """Stop using a GPU."""
         self.loss = str(error)
         self.backends.pop(name, None)
-        self.journal.warn("gpu_lost", device=name, error=self.loss)
+        self.log.warn("gpu_lost", device=name, error=self.loss)
         self.changed()
 
     def allocate(self, task_id: bytes) -> Allocation:
@@ -143,7 +143,7 @@ class GpuAllocation(Allocation):
             self.gpu = None
         if not self.failure:
             self.failure = str(error)
-            self._gpus.journal.warn("gpu_failed", task=self._task.hex(), error=self.failure)
+            self._gpus.log.warn("gpu_failed", task=self._task.hex(), error=self.failure)
             self._gpus.changed()
 
 

@@ -47,7 +47,7 @@ SPILLED = "spilled"
 
 
 class TaskRefused(SolventError):
-    """The task's materials are not what its spec promises, or it does not fit this worker."""
+    """The task's inputs are not what its spec promises, or it does not fit this worker."""
 
 
 class NoRoom(TaskRefused):

@@ -30,7 +30,7 @@ FIRST_PAUSE = 1.0
 LONGEST_PAUSE = 60.0
 RETRIED_SECONDS = 10.0
 """A failure that has not recurred this long after its pause no longer counts as an obstacle."""
-PLACE_SECONDS = 0.2
+FREED_SLOT_SECONDS = 0.2
 """How soon a worker takes a turn after a job has ended for which another was waiting."""
 JOIN_SECONDS = 10.0
 """How long a stopping worker waits for its jobs, which check for that between two steps."""
@@ -64,19 +64,19 @@ class _Failure:
 
 
 class ThreadedJobs:
-    """Runs jobs on threads. Mutable. ``limit`` is how many heavy ones run at once; ``waking`` is told when a failed one
-    may be retried."""
+    """Runs jobs on threads. Mutable. ``limit`` is how many heavy ones run at once; ``wake_timer`` is told when a
+    failed one may be retried."""
 
-    def __init__(self, limit: int, journal: EventLog, waking: WakeTimer | None = None) -> None:
+    def __init__(self, limit: int, log: EventLog, wake_timer: WakeTimer | None = None) -> None:
         self.limit = limit
-        self._journal = journal
-        self._waking = waking or WakeTimer()
+        self._log = log
+        self._wake_timer = wake_timer or WakeTimer()
         self._running: dict[bytes, tuple[threading.Thread, bool]] = {}
         self._failures: dict[bytes, _Failure] = {}
         self._awaited = False
         """Whether a job was due that could not begin, since another one ran: when that ends, a turn follows soon."""
         self._crash: BaseException | None = None
-        self._news = threading.Event()
+        self._woken = threading.Event()
 
     @property
     def heavy(self) -> int:
@@ -99,7 +99,7 @@ class ThreadedJobs:
         if task_id in self._running:
             thread, _ = self._running[task_id]
             self._running[task_id] = (thread, False)
-            self.ring()
+            self.wake()
 
     def run(self, task_id: bytes, work: Work, heavy: bool = False) -> bool:
         """See `Jobs`. Raises what ended an earlier job if that was to end the program."""
@@ -108,7 +108,7 @@ class ThreadedJobs:
         failure = self._failures.get(task_id)
         now = time.monotonic()
         if failure is not None and now < failure.until:
-            self._waking.within(failure.until - now)
+            self._wake_timer.within(failure.until - now)
             return False
         # Set before the check, so that a job which ends during the check sees it.
         was_awaited = self._awaited
@@ -126,14 +126,14 @@ class ThreadedJobs:
 
     def rest(self, seconds: float) -> bool:
         """Sleep, at most until a job has done something, and return whether one has."""
-        if not self._news.wait(seconds):
-            return False  # without clearing: a ring may have come since the timeout
-        self._news.clear()
+        if not self._woken.wait(seconds):
+            return False  # without clearing: a wake-up may have come since the timeout
+        self._woken.clear()
         return True
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """End a `rest`, as a job's progress does. Any thread may call it."""
-        self._news.set()
+        self._woken.set()
 
     def stop(self) -> None:
         """See `Jobs`. A replay does not stop in the middle; it ends with the process."""
@@ -147,7 +147,7 @@ class ThreadedJobs:
             done = work()
             self._failures.pop(task_id, None)
         except NodeUnreachable:
-            self._waking.within(FIRST_PAUSE)  # the next turn notices the outage too, and logs it
+            self._wake_timer.within(FIRST_PAUSE)  # the next turn notices the outage too, and logs it
         except Exception as error:
             # Whatever it is, it concerns one task. Else the submitter of an odd one could end the worker, which would
             # be punished for all its others.
@@ -159,15 +159,15 @@ class ThreadedJobs:
         finally:
             del self._running[task_id]
         if done:
-            self.ring()
+            self.wake()
         elif self._awaited:
             self._awaited = False
-            self._waking.within(PLACE_SECONDS)
+            self._wake_timer.within(FREED_SLOT_SECONDS)
 
     def _note(self, task_id: bytes, message: str) -> None:
         previous = self._failures.get(task_id)
         pause = min(2 * previous.pause, LONGEST_PAUSE) if previous else FIRST_PAUSE
         self._failures[task_id] = _Failure(message, pause, time.monotonic() + pause)
-        self._waking.within(pause)
+        self._wake_timer.within(pause)
         if previous is None or previous.message != message:
-            self._journal.warn("refused", task=task_id.hex(), error=message)
+            self._log.warn("refused", task=task_id.hex(), error=message)

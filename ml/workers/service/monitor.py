@@ -107,7 +107,7 @@ class Monitor:
     @contextmanager
     def running(self) -> Iterator[None]:
         """Watch the worker, and write the SDK's warnings to its log."""
-        handler = _EventLogHandler(self._session.journal)
+        handler = _EventLogHandler(self._session.log)
         logger.addHandler(handler)
         for look in (self.look, self.look_at_node, self.look_for_fines):
             threading.Thread(target=self._repeat, args=(look,), name=look.__name__, daemon=True).start()
@@ -131,7 +131,7 @@ class Monitor:
         details = self._find_obstacles()
         previous = self.obstacles
         now = time.time()
-        journal = self._session.journal
+        log = self._session.log
         unusable = self._client.failover.unusable
         current = {}
         for key, detail in details.items():
@@ -142,27 +142,27 @@ class Monitor:
 
         for key in current.keys() - previous.keys():
             obstacle = current[key]
-            is_logged_outage = obstacle.cause == UNREACHABLE and self._session.figures.node_is_away
+            is_logged_outage = obstacle.cause == UNREACHABLE and self._session.metrics.node_is_away
             if obstacle.cause not in (REFUSED, JOB_FAILED) and not is_logged_outage:  # those are logged at their source
-                journal.warn("obstructed", cause=obstacle.cause, detail=obstacle.detail)
+                log.warn("obstructed", cause=obstacle.cause, detail=obstacle.detail)
         for key in previous.keys() - current.keys():
             obstacle = previous[key]
             obstacle.until = now
             self._past.append(obstacle)
             if obstacle.cause not in (REFUSED, JOB_FAILED):
-                journal.event("unobstructed", cause=obstacle.cause, seconds=round(now - obstacle.since))
+                log.event("unobstructed", cause=obstacle.cause, seconds=round(now - obstacle.since))
         for url in unusable.keys() - self._unusable.keys():
-            journal.warn("node_unusable", url=url, reason=unusable[url])
+            log.warn("node_unusable", url=url, reason=unusable[url])
         self._unusable = unusable
         self._write()
 
     def _find_obstacles(self) -> dict[tuple[str, str], str]:
         node = self._client.failover.current
-        figures = self._session.figures
+        metrics = self._session.metrics
         health = self._health
         details = {(JOB_FAILED, task_id[:32].hex()): message for task_id, message in self._jobs.failures.items()}
-        if figures.refusal:
-            details[REFUSED, ""] = figures.refusal
+        if metrics.refusal:
+            details[REFUSED, ""] = metrics.refusal
         pause = self._session.compute.supply.pause
         if pause:
             details[HARDWARE, ""] = pause
@@ -188,7 +188,7 @@ class Monitor:
 
     def look_for_fines(self) -> None:
         """Report new fines: soon after the worker's record shows one, and every minute for the bonds of disputes."""
-        record = self._session.figures.record
+        record = self._session.metrics.record
         now = time.monotonic()
         if record is not None and self._slashed is None:
             self._slashed = record.slashed
@@ -221,9 +221,7 @@ class Monitor:
         label, cause = self._explain(fine)
         self.fined[fine.reason, label] += fine.amount
         self._fines.append((fine, cause))
-        self._session.journal.warn(
-            "fined", task=fine.task or UNKNOWN, amount=fine.amount, reason=fine.reason, cause=cause
-        )
+        self._session.log.warn("fined", task=fine.task or UNKNOWN, amount=fine.amount, reason=fine.reason, cause=cause)
 
     def _explain(self, fine: Fine) -> tuple[str, str]:
         """Return a fine's likely cause, as the label of a metric and in words."""
@@ -270,11 +268,11 @@ class Monitor:
 class _EventLogHandler(logging.Handler):
     """Writes the SDK's warnings to a worker's log, except those that `Monitor` reports as obstacles."""
 
-    def __init__(self, journal: EventLog) -> None:
+    def __init__(self, log: EventLog) -> None:
         super().__init__()
-        self._journal = journal
+        self._log = log
 
     def emit(self, record: logging.LogRecord) -> None:
         event = getattr(record, "event", "connection")
         if event != RATE_LIMITED:
-            self._journal.warn(event, detail=record.getMessage())
+            self._log.warn(event, detail=record.getMessage())

@@ -67,13 +67,13 @@ class Session(Protocol):
     @property
     def folder(self) -> Path: ...
     @property
-    def journal(self) -> EventLog: ...
+    def log(self) -> EventLog: ...
     @property
     def jobs(self) -> Jobs: ...
     @property
-    def room(self) -> Reservations: ...
+    def reservations(self) -> Reservations: ...
     @property
-    def waking(self) -> WakeTimer: ...
+    def wake_timer(self) -> WakeTimer: ...
     @property
     def stopped(self) -> Callable[[], bool]: ...
 
@@ -130,13 +130,13 @@ class Sweeper:
     def turn(self) -> None:
         """Begin a sweep if one is due, or if a task has left the worker. Call it after the worker's turn."""
         session = self._session
-        held = set(session.room.held)
+        held = set(session.reservations.held)
         self._held.update(held)
         seconds_left = self._due - time.monotonic()
         if seconds_left <= 0 or self._held != held:
             session.jobs.run(JOB, partial(self._sweep_and_schedule, held))
         else:
-            session.waking.within(seconds_left)
+            session.wake_timer.within(seconds_left)
 
     def finish(self) -> None:
         """Sweep once more as the worker stops, since a task may have ended after its last turn."""
@@ -153,7 +153,7 @@ class Sweeper:
             is_complete = False
         if not is_complete:
             self._due = time.monotonic() + RETRY_SECONDS
-            self._session.waking.within(RETRY_SECONDS)
+            self._session.wake_timer.within(RETRY_SECONDS)
         return False
 
     def _sweep(self, held: Collection[bytes], stopped: Callable[[], bool]) -> bool:
@@ -196,12 +196,12 @@ class Sweeper:
         freed = delete(folder)
         if downloads is not None:
             roots = (*downloads.reusable, *downloads.single_use)
-            freed += self._session.room.delete_unused(bytes.fromhex(folder.name), roots)
+            freed += self._session.reservations.delete_unused(bytes.fromhex(folder.name), roots)
         if freed:
-            self._session.journal.event("files_deleted", task=folder.name, freed=freed)
+            self._session.log.event("files_deleted", task=folder.name, freed=freed)
 
     def _complain(self, folder: Path, error: OSError) -> None:
         """Log a failure, unless the last one had the same reason."""
         if str(error.strerror) != self._complaint:
-            self._session.journal.warn("files_not_deleted", task=folder.name, error=str(error))
+            self._session.log.warn("files_not_deleted", task=folder.name, error=str(error))
         self._complaint = str(error.strerror)

@@ -91,21 +91,21 @@ class Session:
     chain: Chain
     seed: bytes
     folder: Path
-    journal: EventLog
+    log: EventLog
     jobs: Jobs
     threads: int = 1
     """The kernels' threads in each job."""
     device: str = "cpu"
     stopped: Callable[[], bool] = lambda: False
     limits: Limits = UNLIKELY_REACHED
-    figures: Metrics = field(default_factory=Metrics)
+    metrics: Metrics = field(default_factory=Metrics)
     silent_at: InitVar[str] = ""
     garble: InitVar[Callable[[disputes.Play], disputes.Play] | None] = None
     """These two are for programs of 0.1.0 and 0.2.0, and go to `solvent.ml.adversaries.silence.fall_silent`."""
     reach: Reach | None = PUBLIC_ONLY
     """Where URLs in tasks may lead it; None follows none."""
-    waking: WakeTimer = field(default_factory=WakeTimer)
-    news: Notifications | None = None
+    wake_timer: WakeTimer = field(default_factory=WakeTimer)
+    notifications: Notifications | None = None
     """The node's notifications. Without them, the worker polls for new blocks."""
     cluster: Compute | None = None
     """The machines that compute for it, if its own process does not."""
@@ -117,21 +117,21 @@ class Session:
             resolve_name("solvent.ml.adversaries.silence:fall_silent")(self, silent_at, garble)
 
     @cached_property
-    def room(self) -> Reservations:
+    def reservations(self) -> Reservations:
         """The memory and disk reservations of this worker's tasks."""
         return Reservations(self.folder, self.limits, may_return=partial(awaits_finality, self.chain, self.account))
 
     @cached_property
     def compute(self) -> Compute:
         """The hardware on which this worker's tasks compute."""
-        compute = self.cluster or open_compute(self.device, self.journal)
+        compute = self.cluster or open_compute(self.device, self.log)
         if isinstance(self.jobs, ThreadedJobs):
-            compute.changed = self.jobs.ring
+            compute.changed = self.jobs.wake
         return compute
 
     def hold(self, task_ids: Collection[bytes]) -> None:
         """Keep the memory, disk and allocations of these tasks, and release those of all others."""
-        self.room.hold(task_ids)
+        self.reservations.hold(task_ids)
         self.compute.hold(task_ids)
 
     @cached_property
@@ -155,7 +155,7 @@ class Session:
     def clock(self) -> int:
         """Return the clock height of the next block, unless its author knows more to be final. It may change with every
         block."""
-        self.waking.follows_blocks = True
+        self.wake_timer.follows_blocks = True
         read = self.chain.read
         is_instant = read(system.PARAMETERS).block.instant_finality
         final = self.chain.head().number if is_instant else read(system.FINALIZED)
@@ -196,7 +196,7 @@ class Session:
                 self._leave_behind(handle, name)
         refusals = []
         for name, outcome in zip(names, outcomes, strict=False):
-            self.figures.note_call(name, outcome)
+            self.metrics.note_call(name, outcome)
             if not outcome.ok:
                 refusals.append(f"{name}: {describe_failure(outcome.error)}")
         if refusals:
@@ -216,7 +216,7 @@ class Session:
         """Submit a call after a dry run, which raises `CallFailed` before a fee is paid. Dispute moves, whose clock
         runs, skip the dry run as long as the chain accepts them."""
         name = f"{pallet}.{type(args).__name__}"
-        is_routine = isinstance(args, disputes.Play) and name in self.figures.trusted
+        is_routine = isinstance(args, disputes.Play) and name in self.metrics.trusted
         try:
             return send(self.chain, self.seed, pallet, args, anchor=anchor, is_routine=is_routine)
         except WouldFail as error:
@@ -230,22 +230,22 @@ class Session:
             self._leave_behind(self._send(pallet, args), f"{pallet}.{type(args).__name__}")
 
     def _has_backlog(self) -> bool:
-        if not self.figures.unseen or not isinstance(self.chain, CachingClient):
+        if not self.metrics.pending_calls or not isinstance(self.chain, CachingClient):
             return False
         return self.chain.count_waiting(self.seed) >= MAX_WAITING_CALLS
 
     def _leave_behind(self, submitted: Any, name: str) -> None:
-        self.figures.unseen.append(PendingCall(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
+        self.metrics.pending_calls.append(PendingCall(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
 
     def count_fees(self) -> None:
         """Count the fees of the calls that nobody waits for and that are now in a block."""
-        for _ in range(len(self.figures.unseen)):
-            pending = self.figures.unseen.popleft()
+        for _ in range(len(self.metrics.pending_calls)):
+            pending = self.metrics.pending_calls.popleft()
             try:
-                self.figures.note_call(pending.name, self.chain.wait(pending.submitted, timeout=0.0))
+                self.metrics.note_call(pending.name, self.chain.wait(pending.submitted, timeout=0.0))
             except WaitTimedOut:
                 if time.monotonic() < pending.until:
-                    self.figures.unseen.append(pending)
+                    self.metrics.pending_calls.append(pending)
             except ExtrinsicExpired:
                 continue
 
@@ -309,7 +309,7 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
     continues.
     """
     session = worker.session
-    journal = worker.session.journal
+    log = worker.session.log
     lost_at: float | None = None
     pause = RETRY_SECONDS
     complaint = ""
@@ -317,7 +317,7 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
     sweeper = Sweeper(session)
     while not session.stopped():
         try:
-            session.waking.begin()
+            session.wake_timer.begin()
             head = session.chain.head()
             if head.number and not is_runtime_checked:  # every chain's genesis state has version 1
                 _warn_of_outdated_runtime(session)
@@ -326,12 +326,12 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
             sweeper.turn()
             session.count_fees()
             complaint = ""
-            session.figures.refusal = ""
+            session.metrics.refusal = ""
             if lost_at is not None:
-                journal.event("node_back", away_seconds=round(time.monotonic() - lost_at, 1))
+                log.event("node_back", away_seconds=round(time.monotonic() - lost_at, 1))
                 lost_at = None
                 pause = RETRY_SECONDS
-                session.figures.node_is_away = False
+                session.metrics.node_is_away = False
             _spare_rate_limit(session)
             if not busy and not _sleep(session):
                 _await_block(session, head)
@@ -339,24 +339,24 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
             now = time.monotonic()
             if lost_at is None:
                 lost_at = now
-                session.figures.node_is_away = True
-                journal.warn("node_away", error=str(error), advice="retrying until it answers")
+                session.metrics.node_is_away = True
+                log.warn("node_away", error=str(error), advice="retrying until it answers")
             if patience is not None and now - lost_at > patience:
                 raise
             _wait(session, pause, getattr(worker, "turn_offline", lambda: None))
             pause = min(2 * pause, LONGEST_RETRY_SECONDS)
         except HasLeft as error:
-            journal.event("left_the_market", reason=str(error))
+            log.event("left_the_market", reason=str(error))
             break
         except SolventError as error:
             # A refusal's message has amounts that keep changing, so repeats are recognised by its reason.
             reason = error.reason if isinstance(error, SubmissionRefused) else ""
-            session.figures.refusal = format_error(error)
+            session.metrics.refusal = format_error(error)
             new_complaint = reason or str(error)
             if new_complaint != complaint:
                 complaint = new_complaint
                 advice = {"advice": f"send tokens to {session.address}"} if reason == "unaffordable" else {}
-                journal.warn("refused", error=session.figures.refusal, **advice)
+                log.warn("refused", error=session.metrics.refusal, **advice)
             _wait(session, RETRY_SECONDS)
     on_stop()
     session.jobs.stop()
@@ -368,7 +368,7 @@ def _warn_of_outdated_runtime(session: Session) -> None:
     version = session.chain.read(system.RUNTIME_VERSION)
     reason = describe_outdated_runtime(version)
     if reason:
-        session.journal.warn("runtime_outdated", version=version, reason=reason)
+        session.log.warn("runtime_outdated", version=version, reason=reason)
 
 
 def _spare_rate_limit(session: Session) -> None:
@@ -388,11 +388,11 @@ def _spare_rate_limit(session: Session) -> None:
 
 def _sleep(session: Session) -> bool:
     """Sleep until a turn may find something to do. Return False if the worker must poll for the next block instead."""
-    waking = session.waking
-    news = session.news
+    wake_timer = session.wake_timer
+    notifications = session.notifications
     latest = time.monotonic() + LONGEST_SLEEP
-    while news is not None and news.is_live and not waking.follows_blocks:
-        seconds_left = min(latest, waking.due) - time.monotonic()
+    while notifications is not None and notifications.is_live and not wake_timer.follows_blocks:
+        seconds_left = min(latest, wake_timer.due) - time.monotonic()
         if seconds_left <= 0 or session.jobs.rest(min(seconds_left, 1.0)) or session.stopped():
             return True
         session.count_fees()

@@ -82,13 +82,13 @@ class WakeTimer:
 
 class Notifications:
     """A node's notifications that the market has changed, or that one of this worker's blobs was requested. Mutable: a
-    thread listens for each kind and calls ``ring``, also when the node is lost or found."""
+    thread listens for each kind and calls ``wake``, also when the node is lost or found."""
 
-    def __init__(self, client: Client, ring: Callable[[], None]) -> None:
+    def __init__(self, client: Client, wake: Callable[[], None]) -> None:
         self.is_live = False
         """Whether the subscription to changes works now."""
         self._client = client
-        self._ring = ring
+        self._wake = wake
         self._kept: frozenset[bytes] | None = None
         """The blobs whose requests matter to this worker."""
         self._requests = 0
@@ -99,11 +99,11 @@ class Notifications:
         self._begin(self._follow, "state_subscribeChanges", watched_prefixes())
 
     def keep(self, roots: Iterable[bytes]) -> None:
-        """Ring when the node is asked for one of these blobs and does not have it."""
+        """Wake the worker when the node is asked for one of these blobs and does not have it."""
         is_first = self._kept is None
         self._kept = frozenset(roots)
         if is_first:
-            self._begin(self._heed, "blobs_subscribeWanted")
+            self._begin(self._listen_for_requests, "blobs_subscribeWanted")
 
     def find_wanted(self, roots: Collection[bytes]) -> set[bytes]:
         """Return those of the kept blobs that the node was asked for. It is asked only if that may have changed."""
@@ -132,24 +132,24 @@ class Notifications:
                 pause = min(2 * pause, LONGEST_PAUSE)
 
     def _follow(self, changes: Subscription) -> None:
-        """Ring at each change, and at the first notification, since earlier reads may be stale."""
+        """Wake at each change, and at the first notification, since earlier reads may be stale."""
         try:
             for block in changes:
                 if isinstance(self._client, CachingClient):
                     self._client.catch_up(bytes_of_hex(block))
                 self.is_live = True
-                self._ring()
+                self._wake()
         finally:
             self.is_live = False
-            self._ring()
+            self._wake()
 
-    def _heed(self, requests: Subscription) -> None:
-        """Ring at each request for a kept blob, and at the first notification, since earlier requests were missed."""
+    def _listen_for_requests(self, requests: Subscription) -> None:
+        """Wake at each request for a kept blob, and at the first notification, since earlier requests were missed."""
         try:
             for roots in requests:
                 if not roots or not (self._kept or frozenset()).isdisjoint(map(bytes_of_hex, roots)):
                     self._requests += 1
                     self._hears_requests = True
-                    self._ring()
+                    self._wake()
         finally:
             self._hears_requests = False

@@ -84,7 +84,7 @@ class LazyUploader:
             return False
         return True
 
-    def bring(self, task_ids: Collection[bytes]) -> None:
+    def upload_requested(self, task_ids: Collection[bytes]) -> None:
         """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
         files_by_task = {}
         for task_id in task_ids:
@@ -96,8 +96,8 @@ class LazyUploader:
             files.update(task_files or {})
         if not files:
             return
-        if self._session.news is not None:
-            self._session.news.keep(files)
+        if self._session.notifications is not None:
+            self._session.notifications.keep(files)
         for root in self._find_wanted(files):
             task_id = files[root].task
             if files[root].is_input:  # upload all inputs: a verifier would request only one with each attempt
@@ -108,8 +108,10 @@ class LazyUploader:
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
-            news = self._session.news
-            return sorted(news.find_wanted(roots) if news else self._session.chain.wanted_blobs(roots))
+            notifications = self._session.notifications
+            return sorted(
+                notifications.find_wanted(roots) if notifications else self._session.chain.wanted_blobs(roots)
+            )
         except RpcFailed:  # a node of release 0.1.0, which has got everything
             return []
 
@@ -155,7 +157,7 @@ class LazyUploader:
                 size = self._put(root, file)
             except (BlobFailed, ArtifactError, OSError) as error:
                 raise NotBrought(f"cannot upload the requested file {file.path} to the node: {error}") from None
-            self._session.journal.event("state_brought", file=file.path.name, bytes=size)
+            self._session.log.event("state_brought", file=file.path.name, bytes=size)
         return True
 
     def _put(self, root: bytes, file: LocalFile) -> int:

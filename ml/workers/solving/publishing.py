@@ -23,14 +23,14 @@ class Publisher:
         self,
         blobs: Blobs,
         seed: bytes,
-        journal: EventLog,
+        log: EventLog,
         is_kept: Callable[[int], bool] = lambda step: False,
         name: Name = plain_blob_root,
     ) -> None:
         """Create a publisher. For a step whose state ``is_kept`` locally, ``name`` only computes the blob's root."""
         self._blobs = blobs
         self._seed = seed
-        self._journal = journal
+        self._log = log
         self._is_kept = is_kept
         self._name = name
         self._waiting = SimpleQueue[tuple[int, Path, bytes | None] | None]()
@@ -68,7 +68,7 @@ class Publisher:
                     self.roots[step] = self._blobs.put_blob(path, self._seed, root)
             except (SolventError, OSError) as error:
                 if not self._has_failed:
-                    self._journal.warn("published_later", step=step, error=f"{type(error).__name__}: {error}")
+                    self._log.warn("published_later", step=step, error=f"{type(error).__name__}: {error}")
                 self._has_failed = True
 
 

@@ -34,31 +34,31 @@ Saved = Callable[[int, Path, bytes], None]
 class Trainer:
     """Trains one task; ``runner`` decides how a step is computed (honestly, or not)."""
 
-    materials: TaskInputs
+    task_inputs: TaskInputs
     runner: Runner
-    journal: EventLog
+    log: EventLog
     heartbeat: Heartbeat
     stopped: Callable[[], bool]
     saved: Saved
 
     def train(self) -> bool:
         """Bring the checkpoints on disk up to the last step; False when told to stop before. Resumable at any time."""
-        task_inputs = self.materials
+        task_inputs = self.task_inputs
         with CheckpointWriter(task_inputs.store, find_untouched(task_inputs.program), task_inputs.left_out) as saver:
             return self._advance(saver, self._begin(saver))
 
     def _begin(self, saver: CheckpointWriter) -> int:
         """Load the last state on disk, or else the first one, and return its step."""
-        last = self.materials.store.last()
+        last = self.task_inputs.store.last()
         if last is None:
-            step = checkpoint_steps(self.materials.spec)[0]
-            state = initial_state(self.materials)
+            step = checkpoint_steps(self.task_inputs.spec)[0]
+            state = initial_state(self.task_inputs)
         else:
             step, _, state = last
-            spec = self.materials.spec
+            spec = self.task_inputs.spec
             is_inherited = spec.base and step == spec.first_step  # see `solvent.ml.workers.inputs.own_start`
             if not is_inherited:
-                self.journal.event("resumed", step=step, steps=spec.steps)
+                self.log.event("resumed", step=step, steps=spec.steps)
         saver.begin(state)
         if last is None:
             saver.save(step, self._on_saved)
@@ -66,24 +66,24 @@ class Trainer:
         return step
 
     def _on_saved(self, step: int, root: bytes, blob: bytes, loss: float | None = None) -> None:
-        self.saved(step, self.materials.store.path(step, root), blob)
+        self.saved(step, self.task_inputs.store.path(step, root), blob)
         if loss is not None:
-            self.journal.event("checkpoint", step=step, root=root.hex(), loss=loss)
+            self.log.event("checkpoint", step=step, root=root.hex(), loss=loss)
 
     def _advance(self, saver: CheckpointWriter, step: int) -> bool:
         """Train from a step to the end. Return False if told to stop before."""
-        checkpoints = checkpoint_steps(self.materials.spec)
+        checkpoints = checkpoint_steps(self.task_inputs.spec)
         first = checkpoints[0]
         end = checkpoints[-1]
         segment_ends = frozenset(checkpoints)
         began = time.monotonic()
         last_heartbeat = began
         shortest, longest = HEARTBEAT_SECONDS
-        losses = LossLog(self.materials.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
+        losses = LossLog(self.task_inputs.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
         latest = Tensors()  # the metrics with a loss, which stand in for those of a last batch without labels
         while step < end:
             if self.stopped():
-                self.journal.event("stopped_training", step=step)
+                self.log.event("stopped_training", step=step)
                 return False
             saver.check()
             metrics = self.runner.advance(step)

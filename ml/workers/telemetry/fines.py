@@ -41,12 +41,12 @@ class Fine:
     """When its work on the task began; 0 if that is unknown."""
 
 
-def read_fines(client: Client, address: str, after: int, most_pages: int) -> tuple[list[Fine], int]:
+def read_fines(client: Client, address: str, after: int, max_pages: int) -> tuple[list[Fine], int]:
     """Return an account's fines above block ``after``, oldest first, and the last block that paid or fined it.
 
     Raises `RpcFailed` if the node keeps no index.
     """
-    entries = list(_read_entries(client, address, after, most_pages))
+    entries = list(_read_entries(client, address, after, max_pages))
     fines = []
     for entry in reversed(entries):
         if entry["kind"] == "slashed" and entry["role"] != "storage":  # what holders are paid is a fee
@@ -67,10 +67,10 @@ def read_fines(client: Client, address: str, after: int, most_pages: int) -> tup
     return fines, last_block
 
 
-def _read_entries(client: Client, address: str, after: int, most_pages: int) -> Iterator[dict[str, Any]]:
+def _read_entries(client: Client, address: str, after: int, max_pages: int) -> Iterator[dict[str, Any]]:
     """Yield an account's payments and slashes above block ``after``, newest first."""
     cursor = None
-    for _ in range(most_pages):
+    for _ in range(max_pages):
         page = client.call("workers_earnings", address, PAGE, cursor)
         new_entries = [entry for entry in page["items"] if int(entry["block"], 16) > after]
         yield from new_entries

@@ -41,11 +41,11 @@ class Metrics:
     """The calls that the chain accepted when they were last sent."""
     last_fees: dict[str, int] = field(default_factory=dict)
     """What each call cost the last time."""
-    unseen: deque[PendingCall] = field(default_factory=deque)
+    pending_calls: deque[PendingCall] = field(default_factory=deque)
     """Calls for whose block nobody waits."""
     earned: int = 0
     slashed: int = 0
-    told: dict[bytes, tuple[int, int]] = field(default_factory=dict)
+    reported_totals: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """The total earnings and costs of these tasks when they were last reported."""
     duties: dict[bytes, str] = field(default_factory=dict)
     """Task -> what was last due from this worker, as in "accept"; empty if a fine cannot be the reason for a loss."""

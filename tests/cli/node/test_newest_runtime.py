@@ -143,11 +143,11 @@ def test_a_worker_and_a_submitter_warn_once(
 ) -> None:
     chain = LedgerConnection({}, rules=version)
     chain.skip(blocks)
-    journal = EventLog("solver", stream=io.StringIO())
+    log = EventLog("solver", stream=io.StringIO())
     turns = [True, True, True]
-    session = Session(chain, seed("//Solver"), Path(), journal, InlineJobs(), stopped=lambda: not turns)
+    session = Session(chain, seed("//Solver"), Path(), log, InlineJobs(), stopped=lambda: not turns)
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
-    assert journal.names().count("runtime_outdated") == warnings
+    assert log.names().count("runtime_outdated") == warnings
 
     outdated_runtime._warn_once.cache_clear()
     client = cast(Client, SimpleNamespace(read=chain.read, genesis_hash=lambda: chain.ledger.genesis_hash))

@@ -111,8 +111,8 @@ def test_options_above_a_containers_limits_are_named(
 
 def session_of(folder: Path) -> Session:
     chain: Any = None
-    journal = EventLog("solver", stream=io.StringIO())
-    return Session(chain, seed("//Solver1"), folder, journal, InlineJobs(), limits=Limits(1000, 2000))
+    log = EventLog("solver", stream=io.StringIO())
+    return Session(chain, seed("//Solver1"), folder, log, InlineJobs(), limits=Limits(1000, 2000))
 
 
 def scrape(port: int) -> dict[tuple[str, ...], float]:
@@ -125,13 +125,13 @@ def scrape(port: int) -> dict[tuple[str, ...], float]:
 
 def test_metrics_report_tasks_money_and_limits(tmp_path: Path) -> None:
     session = session_of(tmp_path)
-    figures = session.figures
-    figures.record = Worker(account("//Solver1"), "solver", 1, 4, 500, 200, 0, (bytes(32),), 0, 1, 30)
-    figures.earned, figures.slashed, figures.fees = 70, 30, 5
-    figures.ended["settled"] += 2
-    figures.calls["tasks.Accept", True] += 3
-    figures.progress[bytes(32)] = TaskProgress(40, 100, 0.5)
-    session.room.admit(bytes(32), Need(600, 700))
+    metrics = session.metrics
+    metrics.record = Worker(account("//Solver1"), "solver", 1, 4, 500, 200, 0, (bytes(32),), 0, 1, 30)
+    metrics.earned, metrics.slashed, metrics.fees = 70, 30, 5
+    metrics.ended["settled"] += 2
+    metrics.calls["tasks.Accept", True] += 3
+    metrics.progress[bytes(32)] = TaskProgress(40, 100, 0.5)
+    session.reservations.admit(bytes(32), Need(600, 700))
     (tmp_path / "blobs").mkdir()
     (tmp_path / "blobs" / "data").write_bytes(bytes(123))
     found = scrape(serve_metrics(session, "solver", 0))

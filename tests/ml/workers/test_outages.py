@@ -66,12 +66,12 @@ class ProxiedSolver:
 
     def start(self) -> None:
         """Start the solver, or restart it."""
-        self.client, self.journal = (
+        self.client, self.log = (
             CachingClient(Client(self.front.url, patience=0.0)),
             EventLog("", stream=io.StringIO()),
         )
-        self.jobs, folder = ThreadedJobs(1, self.journal), self.work_dir / "solver" / to_ss58(public_key(SOLVER))
-        self.session = Session(self.client, SOLVER, folder, self.journal, self.jobs)
+        self.jobs, folder = ThreadedJobs(1, self.log), self.work_dir / "solver" / to_ss58(public_key(SOLVER))
+        self.session = Session(self.client, SOLVER, folder, self.log, self.jobs)
         self.solver, self.monitor = Solver(self.session, OFFER), Monitor(self.session, "solver", self.client, self.jobs)
 
     def until(self, is_so: Callable[[], object]) -> None:
@@ -100,7 +100,7 @@ class ProxiedSolver:
         self.jobs.stop()
 
     def events(self, name: str) -> list[dict[str, Any]]:
-        return [fields for event, fields in self.journal.recent if event == name]
+        return [fields for event, fields in self.log.recent if event == name]
 
     def metrics(self, name: str) -> dict[tuple[str, ...], float]:
         [family] = [one for one in WorkerCollector(self.session, "solver", self.monitor).collect() if one.name == name]
@@ -120,7 +120,7 @@ def proxied(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
     ):
         proxied = ProxiedSolver(node, direct, front, tmp_path / "work")
         proxied.start()
-        verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", proxied.journal, proxied.jobs)
+        verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", proxied.log, proxied.jobs)
         for _ in range(2):
             refresh_registration(verifier, workers.VERIFIER, OFFER)
             proxied.turn()
@@ -286,9 +286,7 @@ def test_a_fine_for_a_refuted_proof_is_not_blamed_on_a_restart(proxied: ProxiedS
     proxied.start()
     proxied.solver.strategy = solver_strategy("corrupt")
     folder = proxied.work_dir / "verifier"
-    verifier = Verifier(
-        Session(proxied.direct, derive_seed("//Verifier"), folder, proxied.journal, InlineJobs()), OFFER
-    )
+    verifier = Verifier(Session(proxied.direct, derive_seed("//Verifier"), folder, proxied.log, InlineJobs()), OFFER)
 
     def is_slashed() -> bool:
         proxied.turn()

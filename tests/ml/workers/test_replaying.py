@@ -24,8 +24,8 @@ def audit(folder: Path) -> TaskInputs:
     verifier = market.workers["//Verifier1"]
     for _ in range(10):
         verifier.turn()
-        if "verdict" in verifier.session.journal.names():
-            return verifier.auditor._materials[task_id]
+        if "verdict" in verifier.session.log.names():
+            return verifier.auditor._task_inputs[task_id]
         market.chain.skip(1)
     raise AssertionError("the verifier gave no verdict")
 

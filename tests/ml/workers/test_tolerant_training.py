@@ -36,9 +36,9 @@ class Skewed(TorchRunner):
 def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> SelfCheckingRunner:
     """Who trains three segments of three steps."""
     spec = replace(tolerant_task("fp32", tau_max).spec, steps=9, checkpoint_interval=3)
-    learner = SelfCheckingRunner(ordinary, meter_of(task, "fp32"), spec, EventLog("solver", stream=io.StringIO()))
-    learner.load(task.start)
-    return learner
+    runner = SelfCheckingRunner(ordinary, meter_of(task, "fp32"), spec, EventLog("solver", stream=io.StringIO()))
+    runner.load(task.start)
+    return runner
 
 
 def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernels(
@@ -48,13 +48,13 @@ def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernel
     torch.manual_seed(3)
     task = perceptron()
     ordinary = Skewed(task.checked, task.job, task.inputs, "fp32")
-    learner = cautious(ordinary, task, PARTS // 5)
+    runner = cautious(ordinary, task, PARTS // 5)
     for step in range(5):
-        learner.advance(step)
-    assert [name for name, _ in learner.journal.recent] == ["compared_with_exact"]
+        runner.advance(step)
+    assert [name for name, _ in runner.log.recent] == ["compared_with_exact"]
     ordinary.skewed = min(task.start, key=lambda name: task.start[name].size)
     with pytest.raises(TooCoarse) as caught:
-        learner.advance(5)
+        runner.advance(5)
     assert caught.value.step == 3, "the first segment was good"
 
 
@@ -70,11 +70,11 @@ def test_after_a_segment_that_came_close_to_the_tolerance_the_next_one_is_checke
     monkeypatch.setattr(solvent.ml.workers.tolerant_training, "judge_figures", judge)
     torch.manual_seed(3)
     task = perceptron()
-    learner = cautious(TorchRunner(task.checked, task.job, task.inputs, "fp32"), task, PARTS)
+    runner = cautious(TorchRunner(task.checked, task.job, task.inputs, "fp32"), task, PARTS)
     for step in range(6):
-        learner.advance(step)
-    assert [fields["step"] for _, fields in learner.journal.recent] == [3, 6]
-    assert learner._start is None, "the second was far enough from it"
+        runner.advance(step)
+    assert [fields["step"] for _, fields in runner.log.recent] == [3, 6]
+    assert runner._start is None, "the second was far enough from it"
 
 
 @pytest.mark.parametrize(("steps", "is_enough"), [(10, True), (30, False)])
@@ -86,10 +86,10 @@ def test_the_longer_a_segment_the_less_of_the_tolerance_it_may_use_up(
     )
     torch.manual_seed(3)
     task = perceptron()
-    learner = cautious(TorchRunner(task.checked, task.job, task.inputs, "fp32"), task, PARTS)
-    monkeypatch.setattr(learner.meter, "measure", lambda *_: SimpleNamespace(figures=()))
+    runner = cautious(TorchRunner(task.checked, task.job, task.inputs, "fp32"), task, PARTS)
+    monkeypatch.setattr(runner.meter, "measure", lambda *_: SimpleNamespace(figures=()))
     if is_enough:
-        learner._judge(task.start, 0, steps)
+        runner._judge(task.start, 0, steps)
         return
     with pytest.raises(TooCoarse):
-        learner._judge(task.start, 0, steps)
+        runner._judge(task.start, 0, steps)

@@ -35,9 +35,9 @@ class Script:
 
     def __init__(self, *turns: Exception | None) -> None:
         self.turns = list(turns)
-        self.journal = EventLog("script", as_json=True, stream=io.StringIO())
+        self.log = EventLog("script", as_json=True, stream=io.StringIO())
         self.session = Session(
-            DirectChain(), seed("//Solver1"), Path(), self.journal, InlineJobs(), stopped=lambda: not self.turns
+            DirectChain(), seed("//Solver1"), Path(), self.log, InlineJobs(), stopped=lambda: not self.turns
         )
 
     def turn(self) -> bool:
@@ -53,7 +53,7 @@ class Script:
 def test_a_worker_outlives_a_node_that_comes_back() -> None:
     worker = Script(NodeUnreachable("gone"), NodeUnreachable("gone"), None)
     run(worker)
-    assert worker.journal.names() == ["node_away", "node_back"]
+    assert worker.log.names() == ["node_away", "node_back"]
 
 
 def test_a_worker_gives_up_on_a_node_that_is_down_for_longer_than_its_timeout() -> None:
@@ -66,7 +66,7 @@ def test_without_a_timeout_a_worker_backs_off_and_logs_it_once() -> None:
     rests: list[float] = []
     object.__setattr__(worker.session, "jobs", Resting(rests))
     run(worker)
-    assert worker.journal.names() == ["node_away", "node_back"]
+    assert worker.log.names() == ["node_away", "node_back"]
     assert rests[:4] == [1.0, 1.0, 1.0, 1.0], "pauses of 1, 2 and more seconds, taken a second at a time"
     assert 30 * 35 < sum(rests) < 30 * 40
 
@@ -96,7 +96,7 @@ def test_a_second_worker_with_the_same_key_is_locked_out_until_the_first_ends(tm
 def test_a_refused_call_is_logged_once_and_the_worker_continues() -> None:
     worker = Script(CallFailed("no"), CallFailed("no"), CallFailed("other"), ProgramError("odd"), None)
     run(worker)
-    errors = [fields["error"] for _, fields in worker.journal.recent]
+    errors = [fields["error"] for _, fields in worker.log.recent]
     assert errors == ["CallFailed: no", "CallFailed: other", "ProgramError: odd"]
 
 
@@ -104,7 +104,7 @@ def test_a_worker_without_funds_logs_its_address_once() -> None:
     poor = [SubmissionRefused(1010, f"the fee is {fee} units", {"code": "unaffordable"}) for fee in (9, 8, 7)]
     worker = Script(*poor, None)
     run(worker)
-    ((_, fields),) = worker.journal.recent
+    ((_, fields),) = worker.log.recent
     assert fields["advice"] == f"send tokens to {worker.session.address}"
 
 
@@ -127,7 +127,7 @@ def test_a_solver_that_cannot_raise_its_bond_logs_it_once_and_does_its_task(tmp_
     market.run_until(name, "training")
     again = market.workers["//Solver1"] = Solver(market.session("//Solver1", "solver"), Offer(10, 2 * BALANCE))
     market.run_until(name, "proved", "auditing")
-    assert again.session.journal.names().count("bond_not_raised") == 1
+    assert again.session.log.names().count("bond_not_raised") == 1
 
 
 @pytest.mark.parametrize(
@@ -167,8 +167,8 @@ def test_every_fee_is_counted_also_of_calls_that_nobody_waits_for() -> None:
     worker.session.call("system", system.Remark(b"waited for"))
     run(worker)
     paid = before - worker.session.chain.read(balances.ACCOUNTS, worker.session.account).free
-    assert worker.session.figures.fees == paid > 0
-    assert worker.session.figures.calls == {("system.Remark", True): 2}
+    assert worker.session.metrics.fees == paid > 0
+    assert worker.session.metrics.calls == {("system.Remark", True): 2}
 
 
 @pytest.mark.parametrize(("fee", "reports"), [(1, STEPS), (10**12, 2)])
@@ -179,9 +179,9 @@ def test_heartbeats_cost_a_tenth_of_its_pay_at_most(
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
-    solver.session.figures.last_fees["tasks.Heartbeat"] = fee
+    solver.session.metrics.last_fees["tasks.Heartbeat"] = fee
     market.run_until(market.submit(tiny_task()), "proved", "auditing")
-    sent = [one.name for one in solver.session.figures.unseen]
+    sent = [one.name for one in solver.session.metrics.pending_calls]
     assert sent.count("tasks.Heartbeat") == reports, "the first and the last step are always told"
 
 

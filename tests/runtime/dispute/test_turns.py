@@ -24,7 +24,7 @@ class RecordingSession:
         self.court, self.sent = market, list[Sequence[disputes.Play]]()
         self.account, self.chain = account(market.accused), self
         self.compute = SimpleNamespace(allocation=lambda _: Allocation())
-        self.journal = SimpleNamespace(event=lambda *_, **__: None)
+        self.log = SimpleNamespace(event=lambda *_, **__: None)
 
     def head(self) -> Any:
         return self.court.head

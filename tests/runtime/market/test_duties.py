@@ -188,7 +188,7 @@ def test_a_solver_whose_note_of_a_contest_is_lost_does_not_contest_again(monkeyp
         task = without_funds(market, SOLVER, False, plan)
         verifier = market.workers[VERIFIER]
         verifier.auditor = Auditor(verifier.session, partial(erring_runner, bit=30))
-        notebook = market.workers[SOLVER].auditor.notebook
+        notebook = market.workers[SOLVER].auditor.result_cache
         write = notebook.write
         monkeypatch.setattr(notebook, "write", lambda *note: None if note[1].startswith("answered") else write(*note))
         contests = []

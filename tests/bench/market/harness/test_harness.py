@@ -91,7 +91,7 @@ def test_a_solver_that_shares_nothing_answers_demands_through_the_holders(market
     market.set_conduct(SOLVER, shares=False)
     name = market.submit(SUBMITTER, TaskPlan(audits=1))
     assert market.run_until(name, *tasks.OVER).status == "settled"
-    assert "state_placed" in market.workers[SOLVER].session.journal.names()
+    assert "state_placed" in market.workers[SOLVER].session.log.names()
     assert not market.slashes(name)
 
 

@@ -69,7 +69,7 @@ class Buyer:
 
     def turn(self) -> bool:
         self.messages += map(str, self.step())
-        self.session.waking.follows_blocks = True
+        self.session.wake_timer.follows_blocks = True
         return False
 
     def leave(self) -> None:

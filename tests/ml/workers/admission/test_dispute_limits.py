@@ -51,14 +51,14 @@ def test_a_task_with_too_long_a_sum_is_left_without_a_fine(
             market.holder(holder)
         market.play(lambda: False, 5)
         reasons = []
-        journal = market.workers[name].session.journal
+        log = market.workers[name].session.log
         kind = "task_skipped" if name == WHISTLEBLOWER else "declined"
 
         def note(event: str, **fields: object) -> None:
             if event == kind:
                 reasons.append(str(fields["reason"]))
 
-        monkeypatch.setattr(journal, "warn" if name == WHISTLEBLOWER else "event", note)
+        monkeypatch.setattr(log, "warn" if name == WHISTLEBLOWER else "event", note)
         before = market.wealth(name)
 
         market.submit(SUBMITTER, plan)
@@ -71,17 +71,17 @@ def test_a_task_with_too_long_a_sum_is_left_without_a_fine(
 
 
 def test_overheads_share_the_allowance_and_then_count_against_the_limit(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=1000, disk=0))
+    reservations = Reservations(tmp_path, Limits(memory=1000, disk=0))
     first, second = bytes(32), b"\x01" * 32
-    room.admit(first, Need(600, 0))
-    room.admit(second, Need(300, 0))
-    room.reserve_overhead(first, OVERHEAD_BYTES)
+    reservations.admit(first, Need(600, 0))
+    reservations.admit(second, Need(300, 0))
+    reservations.reserve_overhead(first, OVERHEAD_BYTES)
 
     with pytest.raises(NoRoom, match="--max-memory") as alone:
-        room.reserve_overhead(second, OVERHEAD_BYTES + 701)
+        reservations.reserve_overhead(second, OVERHEAD_BYTES + 701)
     with pytest.raises(NoRoom, match="1 other task") as together:
-        room.reserve_overhead(second, 101)
-    room.reserve_overhead(second, 100)
+        reservations.reserve_overhead(second, 101)
+    reservations.reserve_overhead(second, 100)
 
     assert (alone.value.is_lasting, together.value.is_lasting) == (True, False)
 
@@ -116,7 +116,7 @@ def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
         task = market.submit(SUBMITTER, TaskPlan(mode="tolerant", segments=2, interval=1, audits=1))
         market.run(lambda: proofs.PROOFS.contains(market.state, task))
         worker = market.workers[SOLVER]
-        inputs = worker.materials(task, market.task(task))
+        inputs = worker.inputs_of(task, market.task(task))
         proof = proofs.PROOFS.get(market.state, task)
         job = inputs.runner(1).job
         first, second = (worker._measurer(inputs, proof, segment, job).tracer for segment in (1, 2))

@@ -75,13 +75,13 @@ def test_a_damaged_tensor_is_refused_and_can_be_stored_again(tmp_path: Path) -> 
 
 
 def test_a_task_must_fit_one_machine_and_all_tasks_the_cluster(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(100, 100), pooled_memory=250)
+    reservations = Reservations(tmp_path, Limits(100, 100), pooled_memory=250)
     with pytest.raises(NoRoom) as large:
-        room.admit(b"large", Need(101, 0))
+        reservations.admit(b"large", Need(101, 0))
     for name in (b"a", b"b"):
-        room.admit(name, Need(100, 0))
+        reservations.admit(name, Need(100, 0))
     with pytest.raises(NoRoom) as third:
-        room.admit(b"c", Need(100, 0))
+        reservations.admit(b"c", Need(100, 0))
     assert (large.value.is_lasting, third.value.is_lasting) == (True, False)
 
 

@@ -53,69 +53,69 @@ def put(folder: Path, number: int, size: int, age: int) -> Path:
 
 
 def test_tasks_that_do_not_fit_into_memory_together_are_refused_with_the_sums(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=100 * 2**20, disk=2**30))
-    room.admit(name_of(1), Need(60 * 2**20, 10))
+    reservations = Reservations(tmp_path, Limits(memory=100 * 2**20, disk=2**30))
+    reservations.admit(name_of(1), Need(60 * 2**20, 10))
     with pytest.raises(
         TaskRefused, match=r"60\.0 MiB of memory; the limit is 100\.0 MiB .* 1 other task may take 60\.0"
     ):
-        room.admit(name_of(2), Need(60 * 2**20, 10))
-    room.admit(name_of(3), Need(40 * 2**20, 10))
-    assert room.reserved_memory() == 100 * 2**20
-    room.hold([name_of(3)])
-    room.admit(name_of(2), Need(60 * 2**20, 10))
+        reservations.admit(name_of(2), Need(60 * 2**20, 10))
+    reservations.admit(name_of(3), Need(40 * 2**20, 10))
+    assert reservations.reserved_memory() == 100 * 2**20
+    reservations.hold([name_of(3)])
+    reservations.admit(name_of(2), Need(60 * 2**20, 10))
 
 
 def test_files_of_settled_tasks_are_deleted_oldest_first_and_only_as_needed(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=10, disk=1000))
+    reservations = Reservations(tmp_path, Limits(memory=10, disk=1000))
     oldest, newer = put(tmp_path, 1, 300, age=50), put(tmp_path, 2, 300, age=10)
-    room.admit(name_of(3), Need(0, 600))
+    reservations.admit(name_of(3), Need(0, 600))
     assert not oldest.exists()
     assert newer.exists()
-    assert room.used_disk() == 300
+    assert reservations.used_disk() == 300
 
 
 def test_the_files_of_an_active_task_are_never_deleted(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=10, disk=1000))
+    reservations = Reservations(tmp_path, Limits(memory=10, disk=1000))
     kept = put(tmp_path, 1, 700, age=50)
-    room.hold([name_of(1)])
+    reservations.hold([name_of(1)])
     with pytest.raises(TaskRefused, match="disk"):
-        room.admit(name_of(2), Need(0, 400))
+        reservations.admit(name_of(2), Need(0, 400))
     assert kept.exists()
-    room.hold([])
-    room.admit(name_of(2), Need(0, 400))
+    reservations.hold([])
+    reservations.admit(name_of(2), Need(0, 400))
     assert not kept.exists()
 
 
 def test_only_downloads_that_no_active_task_uses_are_deleted(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=10, disk=100))
+    reservations = Reservations(tmp_path, Limits(memory=10, disk=100))
     (tmp_path / "blobs").mkdir()
     used, unused = tmp_path / "blobs" / name_of(8).hex(), tmp_path / "blobs" / name_of(9).hex()
     used.write_bytes(bytes(40))
     unused.write_bytes(bytes(40))
-    room.admit(name_of(1), Need(0, 40, (name_of(8),)))
-    room.admit(name_of(2), Need(0, 60, (name_of(8),)))
+    reservations.admit(name_of(1), Need(0, 40, (name_of(8),)))
+    reservations.admit(name_of(2), Need(0, 60, (name_of(8),)))
     assert used.exists()
     assert not unused.exists()
 
 
 def test_an_accepted_task_stays_when_the_limit_is_lowered(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=1, disk=1))
-    room.admit(name_of(1), Need(60, 60), is_taken=True)
-    assert room.reserved_memory() == 60
+    reservations = Reservations(tmp_path, Limits(memory=1, disk=1))
+    reservations.admit(name_of(1), Need(60, 60), is_taken=True)
+    assert reservations.reserved_memory() == 60
 
 
 def test_kept_states_count_once_and_leave_less_space_for_other_tasks(tmp_path: Path) -> None:
-    room = Reservations(tmp_path, Limits(memory=10, disk=100))
-    room.admit(name_of(1), Need(0, 20))
+    reservations = Reservations(tmp_path, Limits(memory=10, disk=100))
+    reservations.admit(name_of(1), Need(0, 20))
     for states in (50, 50, 10):
-        room.keep(name_of(1), states)
-    room.admit(name_of(2), Need(0, 30))
+        reservations.keep(name_of(1), states)
+    reservations.admit(name_of(2), Need(0, 30))
     with pytest.raises(TaskRefused, match="disk"):
-        room.keep(name_of(2), 1)
-    room.keep(name_of(2), 1, is_taken=True)
-    room.hold([name_of(2)])
+        reservations.keep(name_of(2), 1)
+    reservations.keep(name_of(2), 1, is_taken=True)
+    reservations.hold([name_of(2)])
     with pytest.raises(TaskRefused, match="disk"):
-        room.admit(name_of(3), Need(0, 70))
+        reservations.admit(name_of(3), Need(0, 70))
 
 
 def session_of(folder: Path, limits: Limits) -> Session:
@@ -148,7 +148,7 @@ def test_a_solver_that_comes_back_with_lower_limits_refuses_the_task_it_was_draw
     name = market.submit(tiny_task())
     market.run_until(name, "assigned")
     solver = market.solver("//Solver1", limits=Limits(memory=1000, disk=2**30))
-    market.run(lambda: "declined" in solver.session.journal.names(), blocks=10)
+    market.run(lambda: "declined" in solver.session.log.names(), blocks=10)
     assert "MiB of memory; the limit is 0.0 MiB (--max-memory)" in market.log()
     assert market.task(name).status == "pooled", "at once: waiting would not make it fit"
     assert not list(solver.session.folder.glob("blobs/*"))

@@ -92,7 +92,7 @@ def rest_with_a_wakeup(runner: ThreadedJobs, line: int) -> list[bool]:
         if event == "line":
             lines += 1
             if lines == line:
-                runner.ring()
+                runner.wake()
         return interrupt
 
     tracer = sys.gettrace()
@@ -111,7 +111,7 @@ def test_no_wakeup_is_lost_wherever_it_interrupts_a_sleep(runner: ThreadedJobs) 
     draw = random.Random(0)
     for _ in range(300):
         if draw.random() < 0.3:
-            runner.ring()
+            runner.wake()
         line = draw.randint(1, 12)
         results = rest_with_a_wakeup(runner, line)
         assert any(results), f"the ring before line {line} was lost"
@@ -151,7 +151,7 @@ def test_a_failed_job_is_logged_once_and_retried_later(
         runner.run(A, lambda: failing(error, begun))
         runner.stop()
         assert len(begun) == expected, moment
-    assert runner._journal.names() == ["refused"]
+    assert runner._log.names() == ["refused"]
 
 
 def test_a_job_that_lost_its_node_is_retried_at_once_without_a_log_entry(runner: ThreadedJobs) -> None:
@@ -159,13 +159,13 @@ def test_a_job_that_lost_its_node_is_retried_at_once_without_a_log_entry(runner:
     for _ in range(2):
         runner.run(A, lambda: failing(NodeUnreachable("gone"), begun))
         runner.stop()
-    assert (len(begun), runner._journal.names()) == (2, [])
+    assert (len(begun), runner._log.names()) == (2, [])
 
 
 def test_a_bug_in_one_job_spares_the_others_and_is_logged_with_its_location(runner: ThreadedJobs) -> None:
     runner.run(A, lambda: failing(ZeroDivisionError("a bug"), []))
     runner.stop()
-    [(_, fields)] = runner._journal.recent
+    [(_, fields)] = runner._log.recent
     assert "ZeroDivisionError: a bug" in str(fields["error"])
     assert "test_jobs.py" in str(fields["error"])
     begun: list[int] = []

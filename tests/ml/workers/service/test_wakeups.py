@@ -45,18 +45,24 @@ class LiveNotifications(Notifications):
 class RecordingWorker:
     """A worker that notes when it has its turns, and does nothing; ``acts`` are what it does in them."""
 
-    def __init__(self, clock: Clock, news: Notifications | None, *acts: str) -> None:
+    def __init__(self, clock: Clock, notifications: Notifications | None, *acts: str) -> None:
         self.clock, self.acts, self.turns = clock, list(acts), list[float]()
-        journal = EventLog("sleeper", stream=io.StringIO())
+        log = EventLog("sleeper", stream=io.StringIO())
         self.session = Session(
-            DirectChain(), seed("//Solver1"), Path(), journal, clock, stopped=lambda: not self.acts, news=news
+            DirectChain(),
+            seed("//Solver1"),
+            Path(),
+            log,
+            clock,
+            stopped=lambda: not self.acts,
+            notifications=notifications,
         )
 
     def turn(self) -> bool:
         self.turns.append(round(self.clock.now, 1))
         act = self.acts.pop(0)
         if act == "puts off":
-            self.session.waking.within(5.0)
+            self.session.wake_timer.within(5.0)
         elif act == "asks for the clock":
             self.session.clock()
         return act == "works"
@@ -66,12 +72,12 @@ class RecordingWorker:
 
 
 def turns_of(
-    monkeypatch: pytest.MonkeyPatch, news: Notifications | None, *acts: str, rings: tuple[float, ...] = ()
+    monkeypatch: pytest.MonkeyPatch, notifications: Notifications | None, *acts: str, rings: tuple[float, ...] = ()
 ) -> list[float]:
     clock = Clock(*rings)
     for module in (sessions, wakeups):
         monkeypatch.setattr(module.time, "monotonic", lambda: clock.now)
-    sleeper = RecordingWorker(clock, news, *acts, "")
+    sleeper = RecordingWorker(clock, notifications, *acts, "")
     run(sleeper)
     return sleeper.turns
 
@@ -104,8 +110,8 @@ def test_a_worker_is_notified_of_requests_for_blobs_that_it_keeps(tmp_path: Path
     with running_node(tmp_path) as (_, client):
         for _ in range(3):  # the rules change with the first blocks, which is news, too
             client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
-        news = Notifications(client, lambda: rings.put(None))
-        news.keep([kept])
+        notifications = Notifications(client, lambda: rings.put(None))
+        notifications.keep([kept])
         for _ in ("the first word of the market", "that requests are heard"):
             rings.get(timeout=10)
         for root in (strange, kept):
@@ -125,16 +131,16 @@ def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_reported_a_request
     with running_node(tmp_path) as (_, client):
         wanted = client.wanted_blobs
         monkeypatch.setattr(client, "wanted_blobs", lambda roots: asked.append(roots) or wanted(roots))
-        news = Notifications(client, lambda: rings.put(None))
-        news.keep([kept])
-        while not news._hears_requests:
+        notifications = Notifications(client, lambda: rings.put(None))
+        notifications.keep([kept])
+        while not notifications._hears_requests:
             rings.get(timeout=10)
-        assert [news.find_wanted([kept]) for _ in range(3)] == [set()] * 3
+        assert [notifications.find_wanted([kept]) for _ in range(3)] == [set()] * 3
         assert len(asked) == 1
         with pytest.raises(BlobFailed):
             client.get_blob(kept)
         client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
-        while not news.find_wanted([kept]):
+        while not notifications.find_wanted([kept]):
             rings.get(timeout=10)
 
 

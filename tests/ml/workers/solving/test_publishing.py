@@ -34,26 +34,26 @@ def checkpoints(folder: Path, count: int) -> list[Path]:
 
 
 def test_a_publisher_uploads_every_checkpoint_and_knows_their_roots(tmp_path: Path) -> None:
-    node, journal = BlobsInMemory(), EventLog("solver", stream=io.StringIO())
-    publisher = Publisher(node, b"", journal)
+    node, log = BlobsInMemory(), EventLog("solver", stream=io.StringIO())
+    publisher = Publisher(node, b"", log)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
         publisher.add(step, path)
     publisher.finish()
     assert publisher.roots == {step: tensor_root(b"step-%d" % step) for step in range(3)}
     assert set(node.blobs) == set(publisher.roots.values())
-    assert journal.names() == []
+    assert log.names() == []
 
 
 def test_a_failed_upload_is_logged_once_and_deferred(tmp_path: Path) -> None:
-    node, journal = Node(), EventLog("solver", stream=io.StringIO())
-    publisher = Publisher(node, b"", journal)
+    node, log = Node(), EventLog("solver", stream=io.StringIO())
+    publisher = Publisher(node, b"", log)
     for step, path in enumerate(checkpoints(tmp_path, 3)):
         publisher.add(step, path)
     publisher.add(3, tmp_path / "gone")
     publisher.finish()
     assert publisher.roots == {}
-    assert journal.names() == ["published_later"]
-    assert "no room" in str(journal.recent[0][1]["error"])
+    assert log.names() == ["published_later"]
+    assert "no room" in str(log.recent[0][1]["error"])
 
 
 def test_a_stopped_publisher_starts_no_further_checkpoint(tmp_path: Path) -> None:

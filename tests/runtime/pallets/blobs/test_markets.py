@@ -300,7 +300,9 @@ def test_a_verifier_declines_an_audit_whose_states_it_could_not_keep() -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskPlan())
         market.run_to_status(task, "assigned")
-        market.workers[VERIFIER].session.room.limits = Limits(2**40, tasks.FOOTPRINTS.get(market.state, task).disk)
+        market.workers[VERIFIER].session.reservations.limits = Limits(
+            2**40, tasks.FOOTPRINTS.get(market.state, task).disk
+        )
         require_paid(market, task)
         assert "NoRoom" in market.log()
         assert -TOKEN // 10 < gain(market, VERIFIER) < 0
