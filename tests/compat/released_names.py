@@ -1,7 +1,8 @@
 """The module paths and names that must keep importing, and which of them do not.
 
 A release's ``names.txt`` has a line for each of its modules. It lists only the names that are public, or that
-`solvent.compat` already serves. Any other name is internal, and may change.
+`solvent.compat` already serves. Any other name is internal, and may change. Releases after 0.5.0 need no such file,
+since their recorded surface has the module paths too.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ A surface has five parts, each a table by name, and `breaks.py` has a rule for e
 - ``takes``: what commands, RPC methods and genesis files accept, as JSON schemas.
 - ``gives``: what RPC methods answer, as JSON schemas.
 - ``exact``: what is written to disks and wires or asked for by name: records, calls, events, storage, metrics,
-  the settings of task files, and the names of the JavaScript package.
+  module paths, the settings of task files, and the names of the JavaScript package.
 """
 
 from __future__ import annotations
@@ -35,6 +35,8 @@ from unittest.mock import MagicMock
 
 import click
 
+from solvent.compat.tables import MOVED_MODULES
+from tests.compat.old_names import SOURCES
 from tests.compat.public_names import find_public_names
 from tests.compat.sources import find_javascript, find_settings
 
@@ -76,6 +78,12 @@ def read_surface(python: Iterable[str] = ()) -> Surface:
 
 
 # --- Python
+
+
+def read_module_paths() -> Iterator[Fact]:
+    """Every path that has a file or a row. Pickles and journals name modules, whether they are public or not."""
+    for path in (*SOURCES, *MOVED_MODULES):
+        yield "exact", f"module {path}", None
 
 
 def describe(value: Any) -> str | list[str] | None:
@@ -282,6 +290,7 @@ def read_javascript() -> Iterator[Fact]:
 
 
 READERS = (
+    read_module_paths,
     read_commands,
     read_methods,
     read_genesis,

@@ -40,6 +40,7 @@ def test_a_release_records_its_whole_surface_once(tmp_path: Path, monkeypatch: p
     recorded = load_surface("9.0.0")
     assert "clip_norm=None" in recorded["python"]["solvent:train"]
     assert {"task file setting EPOCHS", "JavaScript export Client"} <= recorded["exact"].keys()
+    assert {"module solvent.chain.storage.store", "module solvent.chain.store"} <= recorded["exact"].keys()
     with pytest.raises(SystemExit, match="2"):
         surfaces.main()
 
