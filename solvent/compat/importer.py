@@ -1,7 +1,8 @@
 """The import hook that applies the tables. Importing `solvent` installs it.
 
 `Finder` gives a path that is gone a `MovedLoader`, and a module that has rows a `SourceLoader`. It leaves all other
-imports to Python, including those of sealed runtimes. A row imports nothing until a program uses its old name.
+imports to Python, including those of sealed runtimes. A row of ``names.txt`` imports its target only when a program
+asks for a name that the module lacks.
 """
 
 from __future__ import annotations
