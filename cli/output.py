@@ -23,7 +23,6 @@ from rich.text import Text
 
 from solvent.amounts import format_amount as format_amount
 from solvent.amounts import show_amount as show_amount
-from solvent.outcomes import describe_failure as describe_failure
 from solvent.runtime.crypto import derive_seed, from_ss58, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN

@@ -27,7 +27,7 @@ from solvent.bench.training.exact_sides import (
 )
 from solvent.bench.training.torch_matmuls import BFLOAT16, FLOAT32, Matmul
 from solvent.ml.exact.devices import open_backend
-from solvent.ml.workers.resources.activations import KEEP_VARIABLE
+from solvent.ml.exact.spare_memory import KEEP_VARIABLE
 
 Row = dict[str, Any]
 Pair = tuple[Spent, Spent]

@@ -31,16 +31,17 @@ from solvent.bench.training.torch_matmuls import Matmul, probe_matmuls
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
-from solvent.ml.capture.task import capture_task, scale_bytes
+from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.placement import place_compactly
+from solvent.ml.exact.spare_memory import KEEP_VARIABLE
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root
-from solvent.ml.workers.resources.activations import KEEP_VARIABLE
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.trees import Tree

@@ -14,11 +14,11 @@ import numpy as np
 
 from solvent.bench.process_usage import Spent, timing
 from solvent.client import Client
+from solvent.formats.state_files import StoredState
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.keys import make_key
 from solvent.ml.training.checkpoints.checkpoint_writer import FileImage
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor
-from solvent.ml.training.checkpoints.store import StoredState
 from solvent.ml.training.hashing import hash_tensors, tensor_content
 from solvent.ml.training.proof import fetch_state
 from solvent.ml.training.tensors import Tensors, layout_of

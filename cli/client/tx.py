@@ -12,23 +12,14 @@ import click
 from solvent.cli.client.recipient import warn_if_unspendable
 from solvent.cli.client.stranding import describe_stranding
 from solvent.cli.options import JSON, NODE_URL, gather
-from solvent.cli.output import (
-    ACCOUNT,
-    AMOUNT,
-    describe_failure,
-    fail,
-    format_amount,
-    print_json,
-    say,
-    show_amount,
-    warn,
-)
+from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, say, show_amount, warn
 from solvent.cli.suri import read_secret, signer_option
 from solvent.client import Client, Outcome, Submitted
 from solvent.errors import InsufficientBalance, NodeUnreachable, SubmissionRefused, WaitTimedOut, WouldFail
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.sending import resend_if_usurped, send
 from solvent.keys import account_of
+from solvent.outcomes import describe_failure
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure

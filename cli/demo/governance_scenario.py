@@ -10,9 +10,10 @@ from collections.abc import Callable
 from typing import Any
 
 from solvent.cli.demo.environment import CHEAT, PARTNER, SUBMITTER, DemoEnvironment, ScenarioFailed, account
-from solvent.cli.output import describe_failure, show_amount
+from solvent.cli.output import show_amount
 from solvent.client import Client, Outcome
 from solvent.node.config import development_genesis
+from solvent.outcomes import describe_failure
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import derive_seed, to_ss58
 from solvent.runtime.genesis import canonical_json

@@ -44,7 +44,6 @@ from solvent.ml.capture.user_step.lazy_weights import (
     find_stored,
 )
 from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits, find_objective, own_loss
-from solvent.ml.capture.user_step.objective import scale_bytes as scale_bytes
 from solvent.ml.capture.user_step.side_effects import TraceableAssignments
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.updates import ACCUMULATED, ENDS

@@ -16,12 +16,12 @@ from types import MappingProxyType
 from solvent.connection.blobs import root_of_file
 from solvent.errors import BlobFailed
 from solvent.formats.state_files import PARTIAL_PREFIX as PARTIAL_PREFIX
+from solvent.formats.state_files import StoredState
 from solvent.ml.training.checkpoints.partial_checkpoints import Find, read_hashed, read_state, refuse_omitted
 from solvent.ml.training.checkpoints.store import (
     MAX_MANIFEST_BYTES,
     CheckpointStore,
     Manifest,
-    StoredState,
     decode_manifest,
     encode_manifest,
 )

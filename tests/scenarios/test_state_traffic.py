@@ -19,6 +19,7 @@ import pytest
 
 from solvent.bench.market.shard_faults import REQUEST
 from solvent.client import Client
+from solvent.formats.state_files import StoredState
 from solvent.ml.exact import backend, selftest
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
@@ -30,7 +31,7 @@ from solvent.ml.submitter.outputs.results import Base, End, fetch_end, kept_fold
 from solvent.ml.training import atomic_files
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.checkpoints.store import Manifest, StoredState
+from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.large_arrays import find_read_only_mapping
 from solvent.ml.training.proof import checkpoint_steps, fetch_state, state_layout, upload_manifest

@@ -21,7 +21,6 @@ from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Shape
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.devices import on_cpu
-from solvent.ml.capture.evaluation.binding import NEXT_TOKENS as NEXT_TOKENS
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention

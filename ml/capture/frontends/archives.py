@@ -25,7 +25,7 @@ from torch import Tensor, nn, optim
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, Supervised, TrainingConfig
 from solvent.ml.capture.frontends.archive_errors import ArchiveError, first_line
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
-from solvent.ml.capture.task import scale_bytes
+from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.progress import stage
 from solvent.ml.samples.paths import load_path
 from solvent.ml.training.datasets.data import Dataset

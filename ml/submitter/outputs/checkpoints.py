@@ -12,6 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 from solvent.client import Client
+from solvent.formats.state_files import StoredState
 from solvent.ml.exact.executor import Executor
 from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.progress import stage, transferring
@@ -24,7 +25,6 @@ from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.training.atomic_files import delete_abandoned
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing
-from solvent.ml.training.checkpoints.store import StoredState
 from solvent.ml.training.hashing import compute_state_root, note_root
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job

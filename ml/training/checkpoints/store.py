@@ -9,7 +9,6 @@ import numpy as np
 
 from solvent.formats.state_files import MAX_MANIFEST_BYTES as MAX_MANIFEST_BYTES
 from solvent.formats.state_files import Manifest as Manifest
-from solvent.formats.state_files import StoredState as StoredState
 from solvent.ml.training.hashing import check_state, compute_state_root
 from solvent.ml.training.tensor_files import map_tensors, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors

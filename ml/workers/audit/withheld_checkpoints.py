@@ -19,12 +19,13 @@ import numpy as np
 from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
 from solvent.connection.blobs import limit_downloads
 from solvent.errors import ExtrinsicExpired, FetchFailed, WaitTimedOut
+from solvent.formats.state_files import StoredState
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
 from solvent.ml.privacy.keys import holders_seed, seed_behind
 from solvent.ml.training.checkpoints.partial_checkpoints import read_state
-from solvent.ml.training.checkpoints.store import CheckpointStore, StoredState, checkpoint_name
+from solvent.ml.training.checkpoints.store import CheckpointStore, checkpoint_name
 from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_content
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from solvent.ml.exact.spare_memory import KEEP_VARIABLE as KEEP_VARIABLE
 from solvent.ml.exact.spare_memory import compute_spare_memory
 from solvent.ml.workers.resources.limits import Need
 from solvent.runtime.vm.check import CheckedProgram

@@ -18,10 +18,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
+from solvent.formats.state_files import StoredState
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.full_checkpoints import put_whole
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
-from solvent.ml.training.checkpoints.store import StoredState, checkpoint_name
+from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers

@@ -9,14 +9,9 @@ import numpy as np
 import pytest
 import safetensors.numpy
 
+from solvent.formats.state_files import StoredState
 from solvent.ml.training import hashing, tensor_files
-from solvent.ml.training.checkpoints.store import (
-    CheckpointStore,
-    Manifest,
-    StoredState,
-    decode_manifest,
-    encode_manifest,
-)
+from solvent.ml.training.checkpoints.store import CheckpointStore, Manifest, decode_manifest, encode_manifest
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensor_files import decode_state, decode_tensors, encode_tensors, map_tensors, write_tensors
 from solvent.ml.training.tensors import ArtifactError, layout_of

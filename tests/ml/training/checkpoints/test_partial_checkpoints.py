@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 from solvent.errors import BlobFailed
+from solvent.formats.state_files import StoredState
 from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.training.checkpoints.partial_checkpoints import (
     LISTING,
@@ -20,7 +21,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import (
     read_hashed,
     read_state,
 )
-from solvent.ml.training.checkpoints.store import Manifest, StoredState
+from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.proof import fetch_hashed, fetch_state, upload_manifest
 from solvent.ml.training.tensor_files import encode_tensors

@@ -11,7 +11,8 @@ from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.exact.executor import Executor, Step
-from solvent.ml.workers.resources.activations import KEEP_VARIABLE, choose_schedule
+from solvent.ml.exact.spare_memory import KEEP_VARIABLE
+from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.limits import Need
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
