@@ -151,8 +151,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
     from solvent.ml.submitter.train_call.call import Payer, TrainingCall
-    from solvent.ml.submitter.train_call.stages import train_model
-    from solvent.ml.submitter.train_call.trainer_adapter import train_loop
+    from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
+    from solvent.ml.submitter.train_call.stages import run_stages
+    from solvent.ml.submitter.train_call.trainer_adapter import TrainerAdapter
 
     cap = Cap.parse(budget, limit)
     if steps is not None and epochs is not None:
@@ -171,15 +172,16 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     with _connected(account) as (seed, client), holding_weights() as folder:
         payer = Payer(seed, client, request, cap, name)
+        adapter: PlainAdapter | TrainerAdapter
         if loop is None:
             call = TrainingCall(payer, model, folder, advances=advance, certified=certified)
             settings |= {"steps": steps, "epochs": epochs, "validation": validation}
-            train_model(call, loss, optimizer, data, settings, metrics or {})
-            return model
-
-        own_seed = loop.seed or None
-        call = TrainingCall(payer, loop.model, folder, advances=True, own_seed=own_seed, certified=certified)
-        return train_loop(call, loop, settings | {"metrics": metrics})
+            adapter = PlainAdapter(call, loss, optimizer, data, settings, metrics or {})
+        else:
+            own_seed = loop.seed or None
+            call = TrainingCall(payer, loop.model, folder, advances=True, own_seed=own_seed, certified=certified)
+            adapter = TrainerAdapter(call, loop, settings | {"metrics": metrics})
+        return run_stages(adapter)
 
 
 def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords: Collection[str]) -> None:

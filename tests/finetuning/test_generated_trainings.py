@@ -137,7 +137,7 @@ def test_only_the_true_cause_excuses_a_difference(
 def test_refusing_everything_fails() -> None:
     recipes = [Recipe.draw(seed) for seed in range(300)]
     assert sum(not recipe.has_trap for recipe in recipes) > len(recipes) / 4
-    with mock.patch.object(stages, "train_model", side_effect=InvalidRequest("no")):
+    with mock.patch.object(stages, "run_stages", side_effect=InvalidRequest("no")):
         assert judge(Recipe()).outcome is Outcome.FALSE_REFUSAL
 
 

@@ -26,7 +26,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.train_call import fingerprint, stages
+from solvent.ml.submitter.train_call import fingerprint, plain_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs
@@ -216,7 +216,7 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
         raise KeyboardInterrupt(run.submit_round())
 
     with monkeypatch.context() as release:
-        release.setattr(stages, "follow_round", stop)
+        release.setattr(plain_adapter, "follow_round", stop)
         release.setattr(compiler, "choose_halves", lambda *_: {})
         release.setattr(fingerprint, "COMPILER", ())
         with pytest.raises(KeyboardInterrupt):

@@ -1,38 +1,34 @@
-"""`solvent.train` for a ``Trainer`` or a ``LightningModule``.
+"""`TrainerAdapter`: a ``Trainer`` or a ``LightningModule`` in the stages of `solvent.train`.
 
-The stages are those of `solvent.ml.submitter.train_call.stages`, but running and loading alternate: the library's own
-loop evaluates, saves, logs and stops early between its *parts*. `solvent.ml.submitter.train_call.division` decides
-whether each part is a task, which is submitted only when the loop asks for it, or all are one.
+Running and loading alternate: the library's own loop evaluates, saves, logs and stops early between its *parts*.
+`division` decides whether each part is a task, which is submitted only when the loop asks for it, or all are one.
 """
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, nullcontext, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
-from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
-from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release, requesting_training
+from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.budget_check import identify_within_budget
+from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
-from solvent.ml.submitter.train_call.compilation import compile_training, read_tried_format
+from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
-from solvent.ml.submitter.train_call.open_run import open_run
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining
 from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
@@ -57,76 +53,104 @@ PAID = (
 )
 
 
-@with_large_frame_stack
-def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> Any:
-    """Train as a library's loop does, and return what that returns. Raises as `solvent.train`."""
-    settings = {name: value for name, value in settings.items() if value is not None}
-    for name in settings:
-        if name not in OF_THE_TASK:
-            raise InvalidRequest(
-                f"`{name}` is for a plain model; a trainer or a LightningModule has its own: remove it"
-            )
+class TrainerAdapter(Adapter):
+    """Records a library's loop, and replays it on the network's results. Mutable."""
 
-    collect_earlier_trainings()
-    with collecting_only_new_objects():
+    _parts: _PartTrainer
+    """What has trained the parts in `run_and_load`."""
+
+    def __init__(self, call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> None:
+        """Raise `InvalidRequest` if one of the ``settings`` is the library's to decide."""
+        super().__init__(call, default_name=loop.label)
+        self._loop = loop
+        self._resumed_at: Position | None = None
+        self._settings = {name: value for name, value in settings.items() if value is not None}
+        for name in self._settings:
+            if name not in OF_THE_TASK:
+                raise InvalidRequest(
+                    f"`{name}` is for a plain model; a trainer or a LightningModule has its own: remove it"
+                )
+
+    def calling(self) -> AbstractContextManager[None]:
+        collect_earlier_trainings()
+        return collecting_only_new_objects()
+
+    def restore(self) -> Resumed | Completed | None:
+        loop = self._loop
         checkpoint = loop.find_checkpoint()
         if checkpoint is None:
-            outcome = _train(call, loop, partial(_describe, call, loop, call.seed.value, settings))
-        else:
-            outcome = _train_from_checkpoint(call, loop, checkpoint, settings)
-        call.certify()
-        if outcome.objects is not None:
-            outcome.objects.warn_of_final_difference()
-    return outcome.result
+            return None
+        _require_settled(self.call.payer.client, loop, checkpoint)
 
-
-class _Outcome(NamedTuple):
-    """What the library's call returns, and the objects that were trained, if any."""
-
-    result: Any
-    objects: UserObjects | None
-
-
-def _describe(call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any]) -> UserObjects:
-    return UserObjects(loop.record(seed, call.seed.first, **settings))
-
-
-def _train(call: TrainingCall, loop: LibraryLoop, describe: Callable[[], UserObjects], **extras: str) -> _Outcome:
-    """Record, compile, compare, identify and price the loop, and run it."""
-    with requesting_training(call, describe, partial(_identify, call, loop)) as requested:
-        loop.adopt(requested.objects.config)
-        if not loop.may_alter_model():
-            call.certified.tried_format = read_tried_format(requested.identity.bundle)
-        run = open_run(call, requested, **extras)
-        return _Outcome(_run_and_load(call, loop, Position(run)), requested.objects)
-
-
-def _train_from_checkpoint(
-    call: TrainingCall, loop: LibraryLoop, checkpoint: Any, settings: Mapping[str, Any]
-) -> _Outcome:
-    """Load a checkpoint, and continue the run that wrote it, or else start a run from it."""
-    _require_settled(call.payer.client, loop, checkpoint)
-    with resetting_weights_on_error(loop.model):
+        self.contexts.enter_context(resetting_weights_on_error(loop.model))
         optimizer_state = loop.load_checkpoint(checkpoint)
         if optimizer_state is None:
             print_line("The checkpoint is at the end of the training. It is loaded, and nothing is paid.")
-            return _Outcome(loop.finish_without_updates(), None)
-        call = replace(call, has_checkpoint=True)  # this finds the origin of the loaded weights
+            result = loop.finish_without_updates()
+            self._keep_result()
+            return Completed(result)
+        self.call = replace(self.call, has_checkpoint=True)  # this finds the origin of the loaded weights
 
-        with resetting_optimizer_on_error(loop.optimizer):
-            interrupted = InterruptedRuns(call, loop, settings)
-            loop.optimizer.load_state_dict(dict(optimizer_state))
-            describe = partial(_describe, call, loop, call.seed.first, settings)
-            if interrupted.has_candidates:
-                # The run has its own batches and program. This recording only prepares the replay.
-                with compiling_as_0_5() if interrupted.has_earlier_release else nullcontext():
-                    objects = describe()
-                position = interrupted.resume()
-                if position is not None:
-                    faults = position.earlier_faults
-                    with nullcontext() if faults is None else continuing_earlier_release(faults):
-                        return _Outcome(_run_and_load(call, loop, position), objects)
-            return _train(call, loop, describe, **interrupted.extras)
+        self.contexts.enter_context(resetting_optimizer_on_error(loop.optimizer))
+        interrupted = InterruptedRuns(self.call, loop, self._settings)
+        loop.optimizer.load_state_dict(dict(optimizer_state))
+        self.journal_extras = interrupted.extras
+        return self._resume(interrupted)
+
+    def _resume(self, interrupted: InterruptedRuns) -> Resumed | None:
+        """Reopen the run that wrote the loaded checkpoint, if there is one."""
+        if not interrupted.has_candidates:
+            return None
+        # The run has its own batches and program. This recording only prepares the replay.
+        with compiling_as_0_5() if interrupted.has_earlier_release else nullcontext():
+            objects = self.describe()
+        position = interrupted.resume()
+        if position is None:
+            return None
+        if position.earlier_faults is not None:
+            self.contexts.enter_context(continuing_earlier_release(position.earlier_faults))
+        self._resumed_at = position
+        return Resumed(position.run, objects)
+
+    def describe(self) -> UserObjects:
+        """Record the loop in a dry run. It begins with `LibraryLoop.validate`, which checks settings and callbacks."""
+        first_seed = self.call.seed.first
+        seed = first_seed if self.call.has_checkpoint else self.call.seed.value
+        return UserObjects(self._loop.record(seed, first_seed, **self._settings))
+
+    def may_intervene(self) -> bool:
+        return self._loop.may_intervene()
+
+    @property
+    def stops(self) -> Sequence[int]:
+        return self._loop.stops
+
+    def adopt(self, requested: RequestedTraining) -> None:
+        self._loop.adopt(requested.objects.config)
+        if not self._loop.may_alter_model():
+            self.call.certified.tried_format = read_tried_format(requested.identity.bundle)
+
+    def run_and_load(self, run: Run, objects: UserObjects) -> Any:
+        """Replay the loop with its callbacks. Its `Guard` refuses any update that is not the task's."""
+        self._parts = _PartTrainer(self.call, self._loop, self._resumed_at or Position(run))
+        unsettled = self._parts.unsettled
+        with _undoing_on_error(self._loop), closing(unsettled):
+            try:
+                result = self._loop.replay(self._parts.train_until, unsettled.before_save, unsettled.settle)
+            except UnsupportedTrainer as refusal:
+                if self._parts.loaded_parts:
+                    refusal.add_note(PAID.format(name=run.name))
+                raise
+            unsettled.finish()
+        return result
+
+    def finish(self, run: Run, objects: UserObjects) -> None:
+        _report(run, self._loop, self._parts.loaded_parts)
+        self._keep_result()
+
+    def _keep_result(self) -> None:
+        """End the contexts that reset model and optimizer on an error. A failed certificate must leave them trained."""
+        self.contexts.close()
 
 
 def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None:
@@ -140,33 +164,6 @@ def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None
             f"{path} had the weights of a refuted proof, and was renamed. Resume from an earlier checkpoint, or repeat "
             "the call without one: no part up to the refuted one is paid again"
         )
-
-
-def _identify(call: TrainingCall, loop: LibraryLoop, objects: UserObjects) -> RequestedTraining:
-    may_intervene = loop.may_intervene()
-
-    def identify(objects: UserObjects) -> RequestedTraining:
-        requested = identify_training(call, objects, compile_training(call, objects), loop.label, loop.stops)
-        return replace(requested, may_intervene=may_intervene)
-
-    return identify_within_budget(call.payer, objects, identify, loop.stops if may_intervene else ())
-
-
-def _run_and_load(call: TrainingCall, loop: LibraryLoop, start: Position) -> Any:
-    """Run the library's loop on the results of the run's parts after ``start``, and return what the library returns."""
-    parts = _PartTrainer(call, loop, start)
-    unsettled = parts.unsettled
-    with _undoing_on_error(loop), closing(unsettled):
-        try:
-            result = loop.replay(parts.train_until, unsettled.before_save, unsettled.settle)
-        except UnsupportedTrainer as refusal:
-            if parts.loaded_parts:
-                refusal.add_note(PAID.format(name=start.run.name))
-            raise
-        unsettled.finish()
-    call.finish()
-    _report(start.run, loop, parts.loaded_parts)
-    return result
 
 
 class _PartTrainer:

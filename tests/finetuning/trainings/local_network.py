@@ -24,7 +24,7 @@ import solvent
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
-from solvent.ml.submitter.train_call import budget_check, stages, trainer_adapter
+from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages, trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace
@@ -97,8 +97,9 @@ def _call_train(recipe: Recipe, calls: list[Call], *arguments: Any, **options: A
         stack.enter_context(redirect_stderr(output))
         stack.enter_context(warnings.catch_warnings(action="always"))
         stack.enter_context(mock.patch("warnings.showwarning", lambda message, *_: print(message, file=output)))
-        for module in (stages, trainer_adapter):
-            stack.enter_context(mock.patch.multiple(module, open_run=network.open, follow_round=network.follow))
+        stack.enter_context(mock.patch.object(stages, "open_run", network.open))
+        for module in (plain_adapter, trainer_adapter):
+            stack.enter_context(mock.patch.object(module, "follow_round", network.follow))
         stack.enter_context(mock.patch.object(budget_check._Estimate, "is_within_cap", return_value=True))  # no prices
         stack.enter_context(mock.patch.object(trainer_adapter, "fetch_losses", return_value=network.losses))
         try:

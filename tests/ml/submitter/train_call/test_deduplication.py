@@ -21,7 +21,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs import equivalence
 from solvent.ml.submitter.inputs.schedule_parts import resumes
 from solvent.ml.submitter.inputs.task_files import kept_bundle, tasks_folder
-from solvent.ml.submitter.train_call import fingerprint, stages, user_objects
+from solvent.ml.submitter.train_call import fingerprint, plain_adapter, user_objects
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE, read_fingerprint
 from solvent.ml.submitter.train_call.identity import decode_spec
 from tests.support.node import running_node
@@ -82,7 +82,7 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         return followed.value.args[0]
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(stages, "follow_round", follow)
+    monkeypatch.setattr(plain_adapter, "follow_round", follow)
     return call
 
 

@@ -1,0 +1,80 @@
+"""`Adapter`: all that the stages of `solvent.train` do differently for a plain model and for a library's trainer."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from typing import Any, NamedTuple
+
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.user_objects import UserObjects
+
+
+class Resumed(NamedTuple):
+    """The reopened run that wrote a checkpoint, and the training that is left."""
+
+    run: Run
+    objects: UserObjects
+
+
+class Completed(NamedTuple):
+    """What `solvent.train` returns for a checkpoint at the end of the training."""
+
+    result: Any
+
+
+class Adapter(ABC):
+    """The user's side of one call. Its members are in the order in which `run_stages` first uses them. Mutable."""
+
+    def __init__(self, call: TrainingCall, default_name: str) -> None:
+        self.call = call
+        """The call. `restore` replaces it with one that starts from the checkpoint's weights."""
+        self.default_name = default_name
+        """The run's name, unless the user gave one."""
+        self.journal_extras: Mapping[str, str] = {}
+        """What the journal of a new run keeps for a later `restore`."""
+        self.contexts = ExitStack()
+        """The contexts that span several stages. They end after the certificate, unless the adapter ends them first."""
+
+    def calling(self) -> AbstractContextManager[None]:
+        """Return the context of all stages."""
+        return nullcontext()
+
+    def restore(self) -> Resumed | Completed | None:
+        """Load the checkpoint to resume from, if there is one. Return None if the training still needs a run."""
+        return None
+
+    def reading_data(self) -> AbstractContextManager[None]:
+        """Return the context of the stages from describing to pricing, which may read the data several times."""
+        return nullcontext()
+
+    @abstractmethod
+    def describe(self) -> UserObjects:
+        """Return the training that the user's objects would do."""
+
+    def find_shuffled(self, objects: UserObjects) -> RequestedTraining | None:
+        """Return the training on shuffled samples instead of recorded batches, if an earlier payment requires that."""
+        return None
+
+    def may_intervene(self) -> bool:
+        """Return whether the user's code may stop or change the training at one of the `stops`."""
+        return False
+
+    @property
+    def stops(self) -> Sequence[int]:
+        """The updates after which the user's code reads the weights. The last update may be left out."""
+        return ()
+
+    def adopt(self, requested: RequestedTraining) -> None:  # noqa: B027 - a plain model needs no preparation
+        """Prepare `run_and_load` for the training as it was compiled. This may refuse it."""
+
+    @abstractmethod
+    def run_and_load(self, run: Run, objects: UserObjects) -> Any:
+        """Follow the run, load its result into the user's objects, and return what `solvent.train` returns."""
+
+    @abstractmethod
+    def finish(self, run: Run, objects: UserObjects) -> None:
+        """End a training that has succeeded, and print what it cost."""

@@ -1,0 +1,116 @@
+"""`PlainAdapter`: a model, loss, optimizer and data in the stages of `solvent.train`. They train in one task."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
+from typing import Any
+
+from solvent.ml.capture.evaluation.modes import find_changed_in_eval, with_training_weights
+from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
+from solvent.ml.submitter.errors import NothingTrained
+from solvent.ml.submitter.outputs.results import Trained, describe_loss_rows
+from solvent.ml.submitter.plan import ONLY_VARIANT
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.train_call.adapter import Adapter
+from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
+from solvent.ml.submitter.train_call.confirmation import describe_cost
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.terminal import print_line
+
+Metrics = Mapping[str, Callable[..., Any]]
+
+UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
+AFRESH = (
+    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
+    "advance=True continues them too."
+)
+USER_STACK_LEVEL = 7
+"""From `_report_repetition` to the user's line, past `finish`, `run_stages`, `solvent.train` and its two decorators."""
+
+
+class PlainAdapter(Adapter):
+    """Stands in for the PyTorch loop that the user would write. Mutable."""
+
+    _trained: Trained
+    """The result that `run_and_load` has loaded."""
+
+    def __init__(
+        self, call: TrainingCall, loss: Any, optimizer: Any, data: Any, settings: Mapping[str, Any], metrics: Metrics
+    ) -> None:
+        super().__init__(call, default_name=type(call.model).__name__)
+        plain_optimizer = unwrap_prepared(optimizer)
+        # Accelerate's loader counts epochs. With a plain optimizer it is read as in 0.4.0, whose tasks must be found
+        # again.
+        self._prepared_loader = data if plain_optimizer is not optimizer else None
+        self._arguments = (call.model, loss, plain_optimizer, data)
+        self._data = data
+        self._settings = settings
+        self._metrics = metrics
+
+    def reading_data(self) -> AbstractContextManager[None]:
+        return keeping_epoch(self._prepared_loader)
+
+    def describe(self) -> UserObjects:
+        return self.call.describe(self._arguments, self._settings)
+
+    def find_shuffled(self, objects: UserObjects) -> RequestedTraining | None:
+        return find_shuffled_training(self.call, objects, self._arguments, self._settings)
+
+    def run_and_load(self, run: Run, objects: UserObjects) -> Any:
+        self._trained = follow_round(run, 0, _build_bar(run))
+        # The weights change only now, so a call that was interrupted before starts from the same ones again.
+        self.contexts.enter_context(with_training_weights(self.call.model))
+        self.call.load(self._trained, objects.trainer.optimizer, objects.config.steps)
+        return self.call.model
+
+    def finish(self, run: Run, objects: UserObjects) -> None:
+        if self.call.advances:
+            self.call.advance(self._data, self._settings["scheduler"], objects.config)
+            advance_epoch(self._prepared_loader, objects.config.steps)
+        _report_result(run, self._trained, objects, self._metrics)
+        _report_repetition(self.call, run, self._trained)
+
+
+def _build_bar(run: Run) -> TrainingBar:
+    """Return the bar of a run's only task, which may train a part of its schedule."""
+    steps = run.builder.schedules[ONLY_VARIANT]
+    update_ends = [end - steps.start for end in run.builder.bundle.update_ends if steps.start < end <= steps.stop]
+    return TrainingBar(run.name, update_ends)
+
+
+def _report_result(run: Run, trained: Trained, objects: UserObjects, metrics: Metrics) -> None:
+    """Print what the training cost, and how the model scores on the held-out samples."""
+    scores = []
+    # The accuracy's program reads the weights of training mode, which eval() may swap for others.
+    accuracy = None if find_changed_in_eval(objects.trainer.model) else trained.accuracy()
+    if accuracy is not None:
+        scores.append(f"accuracy {accuracy:.1%}")
+    elif len(objects.config.test):
+        loss = objects.measure_loss()
+        if loss is not None:
+            scores.append(f"loss {loss:.4g}")
+        elif trained.bundle is not None:
+            scores.append(f"loss {trained.loss():.4g} ({describe_loss_rows(trained.bundle)})")
+    for name, value in objects.measure(metrics).items():
+        scores.append(f"{name} {value:.4g}")
+
+    report = f"{run.name!r} is trained and loaded. {describe_cost(run)}"
+    if scores:
+        report += f"; on {len(objects.config.test):,} held-out samples: {', '.join(scores)}"
+    print_line(f"{report}.")
+
+
+def _report_repetition(call: TrainingCall, run: Run, trained: Trained) -> None:
+    """Point out ``advance`` if a call without it got a model that was trained before."""
+    if call.advances:
+        return
+    if trained.name in call.origin.tasks:
+        message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
+        warnings.warn(message, NothingTrained, stacklevel=USER_STACK_LEVEL)
+    elif call.origin.tasks:
+        print_line(AFRESH)
