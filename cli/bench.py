@@ -261,7 +261,7 @@ PICTURES = renamed_option(
 @PICTURES
 def protocol(quick: bool, as_json: bool, pictures: Path | None) -> None:
     """Measure a task's cost per role on a real chain, against PyTorch, replication and Ethereum."""
-    measure("comparison.protocol", quick, as_json, pictures=pictures)
+    measure("comparison.protocol", quick, as_json, plot_folder=pictures)
 
 
 @command.command()
@@ -269,7 +269,7 @@ def protocol(quick: bool, as_json: bool, pictures: Path | None) -> None:
 @PICTURES
 def economics(quick: bool, as_json: bool, pictures: Path | None) -> None:
     """Simulate strategic agents to measure whether honesty pays, and by what margin."""
-    measure("market.economics.safety_margins", quick, as_json, pictures=pictures)
+    measure("market.economics.safety_margins", quick, as_json, plot_folder=pictures)
 
 
 @command.command()
@@ -278,7 +278,7 @@ def economics(quick: bool, as_json: bool, pictures: Path | None) -> None:
 @click.option("--only", type=click.Choice(["digits", "fashion", "patients"]), help="Run only this dataset.")
 def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None) -> None:
     """Measure the accuracy cost of features and mapped samples, and what an attacker can recover."""
-    measure("privacy.choices", quick, as_json, pictures=pictures, only=only or "")
+    measure("privacy.choices", quick, as_json, plot_folder=pictures, only=only or "")
 
 
 @command.command()
@@ -376,7 +376,7 @@ def adversaries(quick: bool, as_json: bool, write: bool, only: str) -> None:
 )
 def tolerance(quick: bool, as_json: bool, picture: Path | None) -> None:
     """Measure how far honest and dishonest tolerant training end from an exact replay."""
-    measure("tolerance.distances", quick, as_json, picture=picture)
+    measure("tolerance.distances", quick, as_json, plot_path=picture)
 
 
 @command.command()

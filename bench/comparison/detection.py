@@ -53,7 +53,7 @@ SEGMENTS, INTERVAL = 40, 5
 CHEATED = (1, 2, 4, 8, 20)
 """Bad segments of `SEGMENTS`."""
 AUDITS = (1, 3, 5)
-CHANCES = ("measured", "exact", "formula")
+PROBABILITY_KEYS = ("measured", "exact", "formula")
 DRAWS = 200
 """How often audits are drawn for each cheat."""
 COSTLY = (spoofs.matching, spoofs.vanishing, spoofs.reusing)
@@ -176,8 +176,8 @@ def run_attacks(data: Dataset, task: ExactTask, quick: bool, progress: Progress)
         path = jumping_states(task.start(), stolen, SEGMENTS, kept, task.advance)
         bad = task.bad_segments(list(path))
         caught = caught_share(bad, 3, DRAWS, name)
-        figures = (len(proof.segments), proof.gradients, verdict.worst, verdict.accepted, len(bad), caught)
-        rows.append(Row(name, *figures))
+        cells = (len(proof.segments), proof.gradients, verdict.worst, verdict.accepted, len(bad), caught)
+        rows.append(Row(name, *cells))
         progress(f"{name}: {'accepted' if verdict.accepted else 'rejected'} by plain proof-of-learning")
     return rows, threshold
 
@@ -232,7 +232,7 @@ def run(
         f"Probability that an audit detects cheating in some of {SEGMENTS} segments ({runs * DRAWS} draws each)",
         (">cheated", ">audits", ">measured", ">exact", ">1-(1-p)^q"),
         tuple(
-            (f"{result['cheated']:.1%}", f"{result['audits']:.0f}", *(f"{result[key]:.3f}" for key in CHANCES))
+            (f"{result['cheated']:.1%}", f"{result['audits']:.0f}", *(f"{result[key]:.3f}" for key in PROBABILITY_KEYS))
             for result in detection
         ),
     )

@@ -27,7 +27,7 @@ LITEPAPER_PRICES = (
     ("single personal GPU", 0.28),
 )
 """Dollars for an hour of work of a V100, as the litepaper has them."""
-CARD_HOUR = 0.28
+GPU_HOUR_PRICE = 0.28
 """The hourly cost of owning a V100 by that table, without the overhead of verified training."""
 
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
 
-from solvent.bench.comparison.ethereum import BARE, CARD_HOUR, LITEPAPER_PRICES, STRAIGHT, on_ethereum
-from solvent.bench.comparison.protocol_market import BATCH, ROLES, DisputeRun, MarketRun, run_market
+from solvent.bench.comparison.ethereum import BARE, GPU_HOUR_PRICE, LITEPAPER_PRICES, STRAIGHT, on_ethereum
+from solvent.bench.comparison.protocol_market import BATCH, ROLES, DisputeMeasurement, MarketMeasurement, run_market
 from solvent.bench.market.latency import Latency, measure_latency
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.exact_sides import SideProcess, prepare_environment
@@ -51,12 +51,12 @@ def measure_baselines(steps: int) -> Baselines:
             side.ask("use", 1)
         steps_per_turn = max(1, min(steps, TIMED_STEPS) // TURNS)
         for _ in range(TURNS):
-            for place, side in enumerate(sides):
-                seconds[place] += side.ask("run", steps_per_turn).cpu * steps / TURNS
+            for index, side in enumerate(sides):
+                seconds[index] += side.ask("run", steps_per_turn).cpu * steps / TURNS
     return Baselines(*seconds)
 
 
-def run(quick: bool = False, progress: Progress = silent, pictures: Path | None = None, steps: int = 0) -> Report:
+def run(quick: bool = False, progress: Progress = silent, plot_folder: Path | None = None, steps: int = 0) -> Report:
     """Measure the job; ``steps`` replaces its length."""
     steps = steps or EPOCHS * (QUICK_DIGITS if quick else DIGITS) // BATCH
     progress(f"{steps} steps in PyTorch, and on the exact kernels alone")
@@ -66,15 +66,19 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
         progress("the same dispute with other block times")
         latencies = [measure_latency(Path(folder) / f"every{seconds}", seconds) for seconds in BLOCK_TIMES]
     figures = summarise(steps, baselines, market, dispute, latencies) | {"modes": compare_modes(modes)}
-    if pictures is not None:
+    if plot_folder is not None:
         from solvent.bench.comparison.protocol_plots import draw
 
-        draw(figures, pictures)
+        draw(figures, plot_folder)
     return Report("protocol", figures, tables(figures), remarks(figures))
 
 
 def summarise(
-    steps: int, baselines: Baselines, market: MarketRun, dispute: DisputeRun, latencies: Sequence[Latency]
+    steps: int,
+    baselines: Baselines,
+    market: MarketMeasurement,
+    dispute: DisputeMeasurement,
+    latencies: Sequence[Latency],
 ) -> dict[str, object]:
     """Return all results as JSON. Seconds are CPU time unless their name says otherwise."""
     total = sum(market.cpu.values())
@@ -112,7 +116,7 @@ def summarise(
     }
 
 
-def compare_modes(modes: dict[str, MarketRun]) -> dict[str, dict[str, float]]:
+def compare_modes(modes: dict[str, MarketMeasurement]) -> dict[str, dict[str, float]]:
     """Return each role's CPU seconds, without waiting, and fees for the same short task in each mode. The time for
     ``profiling`` is also included in that of the role that did it."""
     return {
@@ -126,7 +130,7 @@ def tables(results: dict[str, object]) -> tuple[Table, ...]:
     """Format the results as tables."""
     return (
         _costs(results),
-        _additions(results),
+        _overheads(results),
         _comparison(results),
         _prices(results),
         _latencies(results),
@@ -178,7 +182,7 @@ def _costs(results: dict[str, object]) -> Table:
     return Table(title, ("", ">seconds", ">of which idle", ">of plain PyTorch"), lines)
 
 
-def _additions(results: dict[str, object]) -> Table:
+def _overheads(results: dict[str, object]) -> Table:
     """Tabulate the overhead of verification compared with the training itself."""
     labels = {
         "overhead_exact": "everything except the solver's kernels",
@@ -215,12 +219,12 @@ def _prices(results: dict[str, object]) -> Table:
     """Tabulate the dollar price of a V100 hour, from the cost of owning one."""
     slowdown = _number(results, "ethereum_seconds") / _number(results, "plain")
     ours = {
-        "Ethereum": slowdown * CARD_HOUR,
-        "Truebit (and Ethereum)": (1 + REPLICAS) * CARD_HOUR,
-        "single personal GPU": CARD_HOUR,
+        "Ethereum": slowdown * GPU_HOUR_PRICE,
+        "Truebit (and Ethereum)": (1 + REPLICAS) * GPU_HOUR_PRICE,
+        "single personal GPU": GPU_HOUR_PRICE,
     }
     rows = [(name, f"{ours[name]:,.2f}" if name in ours else "", f"{price:,.2f}") for name, price in LITEPAPER_PRICES]
-    rows.insert(2, ("Solvent: all fees", f"{_number(results, 'fees') * CARD_HOUR:.2f}", "0.40"))
+    rows.insert(2, ("Solvent: all fees", f"{_number(results, 'fees') * GPU_HOUR_PRICE:.2f}", "0.40"))
     return Table("Dollars for an hour of verified training on a V100", ("", ">computed", ">litepaper"), tuple(rows))
 
 

@@ -25,14 +25,14 @@ EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "mnist.py"
 BATCH = 64
 ROLES = ("solver", "verifier", "whistleblower", NODE)
 PROFILERS = ("verifier", "whistleblower")
-LONGEST_SECONDS = 3_000.0
+TIMEOUT_SECONDS = 3_000.0
 DISPUTED_STEPS = 300
 MODES = {"exact": "", "tolerant": "bf16"}
 """The precisions at which a short task is trained once more, with segments of ten steps."""
 
 
 @dataclass(frozen=True)
-class MarketRun:
+class MarketMeasurement:
     """One task's measurements: CPU seconds by role from submission to the end, CPU seconds per second of waiting, and
     wall seconds in total and by phase. ``replayed`` counts the segments that the audit and the whistleblower replayed,
     and ``profiling`` is what the others spent before there was a solver."""
@@ -48,7 +48,7 @@ class MarketRun:
 
 
 @dataclass(frozen=True)
-class DisputeRun:
+class DisputeMeasurement:
     """A dispute to the last operation: moves, blocks, and seconds on a chain that seals a block for every move."""
 
     moves: int
@@ -63,11 +63,11 @@ def spent(demo: DemoEnvironment) -> dict[str, float]:
 
 def run_market(
     folder: Path, steps: int, segments: int, idle_seconds: float, progress: Progress
-) -> tuple[MarketRun, dict[str, MarketRun], DisputeRun]:
+) -> tuple[MarketMeasurement, dict[str, MarketMeasurement], DisputeMeasurement]:
     """Train one task of ``steps`` steps, a short one in each of `MODES`, then catch a cheat. Raises
     `ScenarioFailed`."""
-    with ChildProcesses(folder / "logs") as family:
-        demo = DemoEnvironment(folder, folder, Printer(quiet=True), family)
+    with ChildProcesses(folder / "logs") as children:
+        demo = DemoEnvironment(folder, folder, Printer(quiet=True), children)
         progress("capturing the model, starting a chain and three workers")
         bundle = capture(EXAMPLE, folder / "bundle", steps, BATCH)
         with demo.start_node() as client:
@@ -89,7 +89,7 @@ def run_market(
 
 def _measure_task(
     demo: DemoEnvironment, client: Client, bundle: Bundle, terms: Terms, idle_seconds: float, progress: Progress
-) -> MarketRun:
+) -> MarketMeasurement:
     demo.wait("the whistleblower starts", lambda: bool(demo.events("whistleblower", "started")))
     first = spent(demo)
     time.sleep(idle_seconds)
@@ -114,7 +114,7 @@ def _measure_task(
         raise ScenarioFailed(f"the task is {status}", demo.family.children["solver"])
     after, wall = spent(demo), time.monotonic() - began
     cpu = {role: after[role] - before[role] for role in ROLES}
-    return MarketRun(spec, estimate, cpu, idle, wall, _phases(demo), _count_replayed(demo, name), profiling)
+    return MarketMeasurement(spec, estimate, cpu, idle, wall, _phases(demo), _count_replayed(demo, name), profiling)
 
 
 def _read_status(client: Client, task_id: bytes) -> str:
@@ -124,17 +124,17 @@ def _read_status(client: Client, task_id: bytes) -> str:
     return task.status
 
 
-def wait_long(demo: DemoEnvironment, happened: Callable[[], bool]) -> None:
+def wait_long(demo: DemoEnvironment, condition: Callable[[], bool]) -> None:
     """Wait for a condition, polling rarely, and check that every child process is alive."""
-    deadline = time.monotonic() + LONGEST_SECONDS
-    while not happened():
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
         demo.require_alive()
         if time.monotonic() > deadline:
-            raise ScenarioFailed(f"the task did not finish within {LONGEST_SECONDS:.0f} seconds")
+            raise ScenarioFailed(f"the task did not finish within {TIMEOUT_SECONDS:.0f} seconds")
         time.sleep(0.5)
 
 
-def _moment(demo: DemoEnvironment, worker: str, event: str, last: bool = True) -> float:
+def _event_time(demo: DemoEnvironment, worker: str, event: str, last: bool = True) -> float:
     """Return when a worker logged an event, in seconds."""
     events = demo.events(worker, event)
     return datetime.fromisoformat(str(events[-1 if last else 0]["time"])).timestamp()
@@ -149,13 +149,13 @@ def _count_replayed(demo: DemoEnvironment, task: bytes) -> int:
 
 def _phases(demo: DemoEnvironment) -> dict[str, float]:
     """Return the wall seconds of training, of submitting the proof, and of the audit."""
-    accepted, trained = _moment(demo, "solver", "accepted"), _moment(demo, "solver", "checkpoint")
-    proved, judged = _moment(demo, "solver", "proof_registered"), _moment(demo, "verifier", "verdict")
+    accepted, trained = _event_time(demo, "solver", "accepted"), _event_time(demo, "solver", "checkpoint")
+    proved, judged = _event_time(demo, "solver", "proof_registered"), _event_time(demo, "verifier", "verdict")
     return {"training": trained - accepted, "proof": proved - trained, "audit": judged - proved}
 
 
-def _measure_dispute(demo: DemoEnvironment, client: Client, bundle: Bundle) -> DisputeRun:
+def _measure_dispute(demo: DemoEnvironment, client: Client, bundle: Bundle) -> DisputeMeasurement:
     _, record = run_cheated_task(demo, client, bundle)
-    seconds = _moment(demo, "verifier", "move") - _moment(demo, "verifier", "dispute_opened", last=False)
+    seconds = _event_time(demo, "verifier", "move") - _event_time(demo, "verifier", "dispute_opened", last=False)
     dispute = record.dispute
-    return DisputeRun(dispute.moves, dispute.ended - dispute.opened, seconds)
+    return DisputeMeasurement(dispute.moves, dispute.ended - dispute.opened, seconds)

@@ -31,7 +31,7 @@ MATCHED_STEP, MATCHED_ERROR = 1.05, 0.98
 """Shares of the threshold if the batches make the step: the step may exceed it, and the remaining error may not."""
 REAL_LEAD = 1.5
 """How many times larger than the false moves the real ones of `blindfold` are."""
-LASTING = 0.3
+REUSED_ERROR_SHARE = 0.3
 """The share of the allowed error to which a batch is forged that must serve for many checkpoints."""
 FORGING_STEPS = 400
 TURNING_RATE, SHRINKING_RATE = 0.05, 1.0
@@ -96,23 +96,23 @@ def blindfold(target: Target) -> Proof:
 
 
 def forge(
-    weights: Tensor, batch: Batch, objective: Callable[[Tensor], Tensor], pace: float, enough: float, goal: float
+    weights: Tensor, batch: Batch, objective: Callable[[Tensor], Tensor], pixel_rate: float, enough: float, goal: float
 ) -> tuple[Batch, float]:
     """Change a batch's pixels until an ``objective`` of its gradient falls to ``goal``, or for `FORGING_STEPS` steps; a
-    batch that is good ``enough`` already stays as it is. ``pace``: pixels that a step changes by, at first.
+    batch that is good ``enough`` already stays as it is. ``pixel_rate``: pixels that a step changes by, at first.
 
     Returns the best batch, and the gradients that it took.
     """
     noise = torch.zeros_like(batch[0], requires_grad=True)
-    optimizer = torch.optim.Adam([noise], pace)
-    least, best, cost = float("inf"), batch, 0.0
+    optimizer = torch.optim.Adam([noise], pixel_rate)
+    best_value, best, cost = float("inf"), batch, 0.0
     for attempt in range(FORGING_STEPS):
         forged = (batch[0] + noise, batch[1])
         value = objective(compute_gradient(weights, forged))
         cost += DOUBLE_BACKWARD
-        if value.item() < least:
-            least, best = value.item(), (forged[0].detach().clone(), batch[1])
-        if least <= (goal if attempt else enough):
+        if value.item() < best_value:
+            best_value, best = value.item(), (forged[0].detach().clone(), batch[1])
+        if best_value <= (goal if attempt else enough):
             break
         optimizer.zero_grad()
         value.backward()  # type: ignore[no-untyped-call]
@@ -128,7 +128,7 @@ def matching(target: Target) -> Proof:
     segments, gradients = [], 0.0
     for index, (here, there) in enumerate(pairwise(weights)):
         move = there - here
-        objective = partial(_turned_away, move)
+        objective = partial(_cosine_distance, move)
         batch, cost = forge(here, target.batch(index), objective, TURNING_RATE, enough, enough)
         gradient = compute_gradient(here, batch)
         segments.append(Segment((batch,), float((-gradient * move).sum() / (gradient * gradient).sum())))
@@ -136,7 +136,7 @@ def matching(target: Target) -> Proof:
     return Proof(tuple(weights), tuple(segments), target.segments_per_epoch, gradients)
 
 
-def _turned_away(move: Tensor, gradient: Tensor) -> Tensor:
+def _cosine_distance(move: Tensor, gradient: Tensor) -> Tensor:
     """1 minus the cosine of the angle between a move and the descent along a gradient."""
     cosine: Tensor = (gradient * move).sum() / (gradient.norm() * move.norm())
     return 1 + cosine
@@ -150,7 +150,7 @@ def vanishing(target: Target, reuse: bool = False) -> Proof:
     for index, here in enumerate(weights[:-1]):
         source = batch if reuse and index else _agreeing(here, target.batch(index))
         enough = FORGED_SHARE * target.threshold
-        goal = enough * (LASTING if reuse else 1)
+        goal = enough * (REUSED_ERROR_SHARE if reuse else 1)
         batch, cost = forge(here, source, lambda gradient: target.rate * gradient.norm(), SHRINKING_RATE, enough, goal)
         segments.append(Segment((batch,), target.rate))
         gradients += cost

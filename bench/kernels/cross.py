@@ -29,7 +29,7 @@ from solvent.runtime.errors import SolventError
 
 KERNELS = Path(__file__).parents[2] / "ml" / "exact" / "csrc"
 DRIVER = Path(__file__).with_name("cross.c")
-LIMIT = 3600
+TIMEOUT_SECONDS = 3600
 """Seconds that one compilation or one replay may take."""
 X86_SETS = ("avx512vnni", "avx512", "avx2", "baseline")
 ARM_SETS = ("neondot", "neon")
@@ -152,7 +152,7 @@ def compile_driver(build: Build, output: Path) -> None:
 
 def execute(command: Sequence[str]) -> bytes:
     """Run a command, and return its output. Raises `CrossError` with its error output."""
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=LIMIT, check=False)
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_SECONDS, check=False)
     if done.returncode != 0:
         stderr = done.stderr.decode(errors="replace").strip()
         raise CrossError(f"{command[0]} exited with code {done.returncode}: {stderr[:600]}")

@@ -50,7 +50,7 @@ class Case:
 
     def encode(self) -> bytes:
         """Return the case as bench/kernels/cross.c reads it; pointers are 1 + an offset, code is an index."""
-        plan = Plan([*self.placement.once, *self.placement.schedule], [place + 1 for place in self.placement.offset])
+        plan = Plan([*self.placement.once, *self.placement.schedule], [offset + 1 for offset in self.placement.offset])
         words: list[int] = []
         for record, code in zip(plan.records, plan.codes, strict=False):
             record.code = ffi.cast("int32_t *", len(words))
@@ -91,13 +91,13 @@ class Recorder:
 
 def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placement, list[Action]]:
     """Return the same placement with a gap after each value, and the guards of the gaps."""
-    apart = Placement([], schedule=placement.schedule, once=placement.once)
+    spaced = Placement([], schedule=placement.schedule, once=placement.once)
     guards = []
     for kind in types:
-        offset = apart.extend(kind.bytes + ALIGNMENT)
-        apart.offset.append(offset)
-        guards.append((GUARD, offset + kind.bytes, apart.size - offset - kind.bytes, 0, b""))
-    return apart, guards
+        offset = spaced.extend(kind.bytes + ALIGNMENT)
+        spaced.offset.append(offset)
+        guards.append((GUARD, offset + kind.bytes, spaced.size - offset - kind.bytes, 0, b""))
+    return spaced, guards
 
 
 class RecordedMachine:
@@ -147,13 +147,13 @@ class Suite:
 
     def locate(self, output: bytes) -> str:
         """Describe where an output first differs."""
-        place = 0
+        offset = 0
         for case in self.cases:
             for number, data in enumerate(case.expected):
-                if output[place : place + len(data)] != data:
-                    at = next((i for i, (a, b) in enumerate(zip(output[place:], data, strict=False)) if a != b), 0)
+                if output[offset : offset + len(data)] != data:
+                    at = next((i for i, (a, b) in enumerate(zip(output[offset:], data, strict=False)) if a != b), 0)
                     return f"{case.name}, value {number} that is read, byte {at} of {len(data)}"
-                place += len(data)
+                offset += len(data)
         return f"{len(output)} bytes instead of {len(self.expected)}"
 
 

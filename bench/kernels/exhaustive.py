@@ -92,13 +92,13 @@ def _gelu(x: Array) -> tuple[Array, Array]:
     return np.where(tiny, np.nextafter(x / 2, np.inf), y), np.where(tiny, 0, error)
 
 
-def _slope(x: Array) -> tuple[Array, Array]:
+def _gelu_derivative(x: Array) -> tuple[Array, Array]:
     x = np.clip(x, -30, 30)  # beyond, float64 underflows and loses the sign
     below, rest = _phi(x), x * np.exp(x * x * -0.5) * 0.3989422804014326779
     return below + rest, (below + np.abs(rest)) * 2.0**-42
 
 
-def _turn(function: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
+def _trigonometric(function: Callable[[Array], Array], x: Array) -> tuple[Array, Array]:
     """Defined as NaN from 2^31 on."""
     return _relative(function(np.where(np.abs(x) < 2.0**31, x, np.nan)), 46)
 
@@ -122,7 +122,7 @@ FUNCTIONS: dict[str, Function] = {
     ),
     "gelu": Function(Opcode.GELU_F32, _gelu, lambda x: x * _exact_normal(x), numpy_math.gelu),
     "gelu_slope": Function(
-        Opcode.GELU_SLOPE_F32, _slope, lambda x: _exact_normal(x) + x * mpmath.npdf(x), numpy_math.gelu_slope
+        Opcode.GELU_SLOPE_F32, _gelu_derivative, lambda x: _exact_normal(x) + x * mpmath.npdf(x), numpy_math.gelu_slope
     ),
     "erf": Function(
         Opcode.ERF_F32,
@@ -130,8 +130,8 @@ FUNCTIONS: dict[str, Function] = {
         mpmath.erf,
         numpy_math.erf,
     ),
-    "sin": Function(Opcode.SIN_F32, lambda x: _turn(np.sin, x), mpmath.sin, numpy_math.sine),
-    "cos": Function(Opcode.COS_F32, lambda x: _turn(np.cos, x), mpmath.cos, numpy_math.cosine),
+    "sin": Function(Opcode.SIN_F32, lambda x: _trigonometric(np.sin, x), mpmath.sin, numpy_math.sine),
+    "cos": Function(Opcode.COS_F32, lambda x: _trigonometric(np.cos, x), mpmath.cos, numpy_math.cosine),
     "sqrt": Function(Opcode.SQRT_F32, lambda x: _relative(np.sqrt(x), 50), mpmath.sqrt),
 }
 FUNCTIONS |= {
@@ -240,10 +240,10 @@ def _nearest(function: Function, words: Array) -> tuple[Array, int]:
     low, high = (y - error).astype(np.float32), (y + error).astype(np.float32)
     np.copyto(low, y, where=certain)
     bits = numpy_math.canonical(low).view(np.uint32)
-    open_ones = np.flatnonzero(~certain & (bits != high.view(np.uint32)))
-    for place in open_ones:
-        bits[place] = _round_exactly(function, float(x[place]))
-    return bits, len(open_ones)
+    undecided = np.flatnonzero(~certain & (bits != high.view(np.uint32)))
+    for index in undecided:
+        bits[index] = _round_exactly(function, float(x[index]))
+    return bits, len(undecided)
 
 
 def _round_exactly(function: Function, x: float) -> int:

@@ -48,8 +48,10 @@ class Assembly(NamedTuple):
         """Return how many blocks fit on an SM at once."""
         warps = 4 * (REGISTERS // 4 // (-(-self.registers // 8) * 256))  # four partitions, in units of 256 registers
         shared = -(-(self.shared_bytes + 1024) // 256) * 256  # from 8.0 on, the system takes 1 KiB of each block
-        room = SHARED_KIB[self.architecture] * 1024 // shared
-        return min(warps * 32 // threads, room, THREADS[self.architecture] // threads, BLOCKS[self.architecture])
+        blocks_by_memory = SHARED_KIB[self.architecture] * 1024 // shared
+        return min(
+            warps * 32 // threads, blocks_by_memory, THREADS[self.architecture] // threads, BLOCKS[self.architecture]
+        )
 
     def compute_ffma_share(self) -> float:
         """Return the share of FFMA in the inner loop: of the loops that hold no other, the one with most FFMA."""

@@ -24,7 +24,7 @@ class Case(NamedTuple):
     """One application of a kernel to fixed inputs."""
 
     kernel: str
-    words: str
+    description: str
     """Operator, attributes and shapes."""
     compute: Callable[[Backend], list[Array]]
     is_self_test: bool = False
@@ -39,9 +39,9 @@ def all_cases() -> list[Case]:
         ("transpose", example("u8[5, 7]")),
     ]
     nodes = [_node(*operands, selftest.example_array) for operands in examples]
-    products = [_node("matmul", product, _ordinary) for product in _products()]
+    matmuls = [_node("matmul", matmul, _ordinary) for matmul in _matmuls()]
     fixed = map(_instruction, (*SELF_TEST, *selftest.LATER_CASES))
-    return sorted([*fixed, *nodes, *products], key=lambda case: case.kernel)
+    return sorted([*fixed, *nodes, *matmuls], key=lambda case: case.kernel)
 
 
 def _instruction(instruction: Instruction) -> Case:
@@ -51,10 +51,10 @@ def _instruction(instruction: Instruction) -> Case:
         "offsets": instruction.offsets,
         "code": instruction.code,
     }
-    words = ", ".join(f"{name} {list(value)}" for name, value in details.items() if value)
+    description = ", ".join(f"{name} {list(value)}" for name, value in details.items() if value)
     return Case(
         instruction.op,
-        f"{instruction.op} of sizes {list(instruction.sizes)}{words and ', '}{words}",
+        f"{instruction.op} of sizes {list(instruction.sizes)}{description and ', '}{description}",
         partial(_run, instruction),
         instruction in SELF_TEST,
     )
@@ -67,10 +67,10 @@ def _run(instruction: Instruction, backend: Backend) -> list[Array]:
 def _node(op: str, operands: Example, fill: Callable[[TensorType, int], Array]) -> Case:
     checked = apply_once(op, operands.attributes, operands.inputs)
     arrays = [fill(kind, number) for number, kind in enumerate(operands.inputs)]
-    words = f"{op} {list(operands.attributes)} of {', '.join(map(str, operands.inputs)) or 'nothing'}"
+    description = f"{op} {list(operands.attributes)} of {', '.join(map(str, operands.inputs)) or 'nothing'}"
     return Case(
         build_instruction(checked, 0).op,
-        words,
+        description,
         lambda backend: selftest.compute_node(backend, checked, arrays),
     )
 
@@ -85,7 +85,7 @@ def _broadcasts() -> Iterator[tuple[str, Example]]:
             yield op, Example((), tuple(TensorType("f32", shape) for shape in shapes))
 
 
-def _products() -> Iterator[Example]:
+def _matmuls() -> Iterator[Example]:
     for rows, columns, inner in selftest.AWKWARD_PRODUCTS:
         for ta, tb in ((0, 0), (0, 1), (1, 0), (1, 1)):
             left = (inner, rows) if ta else (rows, inner)
@@ -97,15 +97,15 @@ def first_difference(actual: Mapping[str, Array], wanted: Mapping[str, Array]) -
     """Return where arrays of the same names first differ, with both bit patterns; None if they are equal."""
     for name, array in wanted.items():
         ours, theirs = (side.reshape(-1).view(f"u{side.itemsize}") for side in (actual[name], array))
-        places = np.flatnonzero(ours != theirs)
-        if places.size:
-            at = int(places[0])
+        differing = np.flatnonzero(ours != theirs)
+        if differing.size:
+            at = int(differing[0])
             return {
                 "value": name,
                 "element": [int(index) for index in np.unravel_index(at, array.shape)],
                 "card": f"{ours[at]:#0{2 + 2 * array.itemsize}x}",
                 "cpu": f"{theirs[at]:#0{2 + 2 * array.itemsize}x}",
-                "differing": int(places.size),
+                "differing": int(differing.size),
                 "elements": int(array.size),
             }
     return None

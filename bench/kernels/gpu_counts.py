@@ -47,7 +47,9 @@ ADDITIONS = (
 def list_steps() -> dict[str, Placement]:
     """Return a training step of each large model, and of GPT-2 in int8. Repeated layers are left out."""
     builders = (lambda: resnet50((2, 2, 2, 2)), lambda: Gpt(50257, 128, 768, 1, 64, True))
-    resnet, gpt = (_capture(replace(product, build=build)) for product, build in zip(LARGE, builders, strict=True))
+    resnet, gpt = (
+        _capture(replace(architecture, build=build)) for architecture, build in zip(LARGE, builders, strict=True)
+    )
     programs = resnet, gpt, check_program(convert_program(gpt).program)
     return dict(zip((LARGE[0].name, LARGE[1].name, f"{LARGE[1].name}, int8"), map(_place, programs), strict=True))
 
@@ -91,8 +93,8 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     """Return the worst counts among the kernels of these steps, of ``kernels.cu``, and of both int8 matmuls."""
-    unit_product, tiles = matmul.MatmulSizes(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
-    units = [[int8.plan_matmul(unit_product, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
+    unit_matmul, tiles = matmul.MatmulSizes(1, 1, 1, 1), (matmul.LARGE, matmul.SMALL)
+    units = [[int8.plan_matmul(unit_matmul, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
     used = {launch.kernel: launch for some in chain(units, *(layout.launches for layout in layouts)) for launch in some}
     tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]
     assemblies = disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
@@ -165,7 +167,9 @@ def _missed(code: Sequence[Row], steps: Sequence[Row]) -> Iterator[str]:
             f"{row['per_addition']} instructions per addition": row["per_addition"] <= MAX_PER_ADDITION,
             f"int8 matmuls of {row['int8_opcodes']}": row["int8_opcodes"] == INT8_OPCODES,
         }
-        yield from (f"sm_{row['architecture']} has {words}" for words, is_met in targets.items() if not is_met)
+        yield from (
+            f"sm_{row['architecture']} has {description}" for description, is_met in targets.items() if not is_met
+        )
     for row in steps:
         if row["fewest_blocks"] < MIN_BLOCKS:
             yield f"{row['model']} has a matmul of {row['fewest_blocks']} blocks"

@@ -36,26 +36,26 @@ Sizes = tuple[int, int, int]
 """Rows, columns and inner dimension of a matmul."""
 OPEN_SECONDS = 120.0
 """The time for the driver to start and the compiler to finish."""
-SHORTEST_SECONDS = 0.3
+MIN_SECONDS = 0.3
 
 
-class CardError(SolventError):
+class GpuError(SolventError):
     """The GPU failed a request. The message says how."""
 
 
-class TimeUp(CardError):
+class TimeUp(GpuError):
     """The time limit was reached before the request was sent."""
 
 
-class CardWorker:
+class GpuWorker:
     """The request handlers of the GPU subprocess. Mutable: it owns the GPU."""
 
     def __init__(self) -> None:
         self.device = driver.CudaDevice()
         self.device.make_current()
-        self.card = CudaBackend(self.device)
-        self.processor = open_backend("cpu", os.cpu_count() or 1)
-        selftest.check(self.processor)
+        self.gpu = CudaBackend(self.device)
+        self.cpu = open_backend("cpu", os.cpu_count() or 1)
+        selftest.check(self.cpu)
         self.cases = all_cases()
 
     @cached_property
@@ -64,16 +64,16 @@ class CardWorker:
 
     def compile(self) -> None:
         """Compile and load the kernels that serve every shape. The next process finds them in the cache."""
-        self.card.load(Kernel("").source)
+        self.gpu.load(Kernel("").source)
 
     def compare(self, number: int) -> dict[str, Any] | None:
         """Return where the GPU's bits of a case first differ from the CPU's."""
         compute = self.cases[number].compute
-        return first_difference(numbered(compute(self.card)), numbered(compute(self.processor)))
+        return first_difference(numbered(compute(self.gpu)), numbered(compute(self.cpu)))
 
     def multiply(self, sizes: Sizes) -> dict[str, Any]:
         """Return the seconds of a matmul with Solvent's kernel, in int8 and with cuBLAS, on the same memory."""
-        machine = _open_product(self.card, sizes)
+        machine = _open_matmul(self.gpu, sizes)
         assert isinstance(machine, CudaMachine)
         result = machine.addresses[2]
 
@@ -88,14 +88,19 @@ class CardWorker:
             timings["cublas_s"] = _seconds(lambda: cublas.multiply(sizes, *machine.addresses[:3]), wait)
         except CublasError as error:
             return {**timings, "cublas": str(error)}
-        apart = float(np.abs(machine.read(2) - ours).max() / np.abs(ours).max())
-        return {**timings, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
+        relative_error = float(np.abs(machine.read(2) - ours).max() / np.abs(ours).max())
+        return {
+            **timings,
+            "cublas": ""
+            if relative_error < 1e-3
+            else f"the result differs from that of cuBLAS by {relative_error:.1e}",
+        }
 
-    def compare_product(self, sizes: Sizes) -> dict[str, Any] | None:
+    def compare_matmul(self, sizes: Sizes) -> dict[str, Any] | None:
         """Return where the GPU's bits of a whole matmul, in float32 and in int8, first differ from the CPU's."""
         results = []
-        for backend in (self.card, self.processor):
-            machine = _open_product(backend, sizes)
+        for backend in (self.gpu, self.cpu):
+            machine = _open_matmul(backend, sizes)
             machine.run(0, 4, 0)
             results.append({"float32": machine.read(2), "int8": machine.read(3)})
         return first_difference(*results)
@@ -105,7 +110,7 @@ class CardWorker:
         side = open_side("exact", find_architecture(model), "cpu")
         assert isinstance(side, ExactSide)
         states, seconds = [], []
-        for backend in (self.card, self.processor):
+        for backend in (self.gpu, self.cpu):
             side.executor = Executor(side.train, backend=backend)
             side.executor.load(side.state)
             for number in range(2):
@@ -129,7 +134,7 @@ def _time_pytorch(model: str) -> float | None:
         torch.cuda.empty_cache()
 
 
-def _open_product(backend: Backend, sizes: Sizes) -> Any:
+def _open_matmul(backend: Backend, sizes: Sizes) -> Any:
     """Open a machine whose first instruction multiplies values 0 and 1 into 2. The others do it in int8, into 3."""
     rows, columns, inner = sizes
     types = [TensorType("f32", shape) for shape in ((rows, inner), (inner, columns), (rows, columns), (rows, columns))]
@@ -160,9 +165,9 @@ def _seconds(work: Callable[[], object], wait: Callable[[], None]) -> float:
             work()
         wait()
         spent = time.perf_counter() - began
-        if spent >= SHORTEST_SECONDS:
+        if spent >= MIN_SECONDS:
             return spent / times
-        times = min(10 * times, 1 + int(1.2 * times * SHORTEST_SECONDS / max(spent, 1e-9)))
+        times = min(10 * times, 1 + int(1.2 * times * MIN_SECONDS / max(spent, 1e-9)))
 
 
 def serve(connection: Connection, library: str) -> None:
@@ -174,15 +179,15 @@ def serve(connection: Connection, library: str) -> None:
             if method == "describe":
                 connection.send((True, driver.Driver().describe()))
                 continue
-            worker = worker or CardWorker()
+            worker = worker or GpuWorker()
             connection.send((True, getattr(worker, method)(*arguments)))
         except Exception as error:
-            words = str(error) if isinstance(error, SolventError) else f"{type(error).__name__}: {error}"
-            connection.send((False, words))
+            message = str(error) if isinstance(error, SolventError) else f"{type(error).__name__}: {error}"
+            connection.send((False, message))
             os._exit(1)  # at once: a broken context gives no memory back
 
 
-class CardProcess:
+class GpuProcess:
     """The parent's handle to the GPU subprocess, which it restarts after a failure. Mutable; a context manager."""
 
     def __init__(self, limit: float) -> None:
@@ -191,22 +196,22 @@ class CardProcess:
         self.ready = False
         """Whether the process has opened the GPU."""
 
-    def __enter__(self) -> CardProcess:
+    def __enter__(self) -> GpuProcess:
         return self
 
     def __exit__(self, *exception: object) -> None:
         self._stop()
 
     def describe(self) -> driver.GpuProperties:
-        """Describe the GPU from its driver, before anything is compiled. Raises `CardError`."""
+        """Describe the GPU from its driver, before anything is compiled. Raises `GpuError`."""
         if self.process is None:
             self._start()
-        card = self._ask("describe", (), OPEN_SECONDS)
-        assert isinstance(card, driver.GpuProperties)
-        return card
+        properties = self._ask("describe", (), OPEN_SECONDS)
+        assert isinstance(properties, driver.GpuProperties)
+        return properties
 
     def ask(self, method: str, *arguments: Any, seconds: float) -> Any:
-        """Call a method of `CardWorker`, and return its result. Raises `CardError`."""
+        """Call a method of `GpuWorker`, and return its result. Raises `GpuError`."""
         if self.process is None:
             self._start()
         if not self.ready:
@@ -224,16 +229,16 @@ class CardProcess:
                 self._stop()
                 if left < seconds:
                     raise TimeUp("not finished: the time was up")
-                raise CardError(f"timed out after {seconds:.0f} seconds")
+                raise GpuError(f"timed out after {seconds:.0f} seconds")
             done, answer = self.connection.recv()
         except (EOFError, ConnectionError):
             self.process.join(10)
             code = self.process.exitcode
             self._stop()
-            raise CardError(f"the GPU process exited with code {code}") from None
+            raise GpuError(f"the GPU process exited with code {code}") from None
         if not done:
             self._stop()
-            raise CardError(answer)
+            raise GpuError(answer)
         return answer
 
     def _start(self) -> None:

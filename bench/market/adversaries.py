@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from solvent.bench.market.adversary_cases import ADVERSARIES, CASES, COARSE, HONEST_PEOPLE, Case, Setting
+from solvent.bench.market.adversary_cases import ADVERSARIES, CASES, COARSE, HONEST_NAMES, Case, Setting
 from solvent.bench.market.adversary_scenarios import Outcome, SharedSetup, play, prepare
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
@@ -20,7 +20,7 @@ QUICK = (
     Case(VERIFIER, "rubber-stamp"),
     Case(VERIFIER, "accuse"),
     Case(VERIFIER, "false-witness"),
-    Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)),
+    Case(WHISTLEBLOWER, "sham", accomplices=((SOLVER, "corrupt"),)),
     Case(SOLVER, "infinitesimal", setting=COARSE),
 )
 COLUMNS = ("adversary", "detected by", ">blocks", ">seconds", "reason", "slashed", "rewarded", ">lost", ">honest play")
@@ -53,12 +53,12 @@ def run(quick: bool = False, progress: Progress = silent, only: str = "", target
 
 def honest_gains(setup: SharedSetup) -> dict[str, int]:
     """Return what an honest worker of each role earns from one task, in units."""
-    return {role: max(setup.honest[name] for name in names) for role, names in HONEST_PEOPLE.items()}
+    return {role: max(setup.honest[name] for name in names) for role, names in HONEST_NAMES.items()}
 
 
 def expected(outcome: Outcome, honest: dict[str, int]) -> int:
     """Return what the adversary and its accomplices would have earned honestly."""
-    return sum(honest[role] for role in (outcome.case.role, *(role for role, _ in outcome.case.friends)))
+    return sum(honest[role] for role in (outcome.case.role, *(role for role, _ in outcome.case.accomplices)))
 
 
 def build_row(outcome: Outcome, honest: dict[str, int]) -> tuple[str, ...]:
@@ -88,7 +88,7 @@ def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
         "precision": outcome.case.setting.precision,
         "strategy": outcome.case.strategy,
         "silent_at": outcome.case.silent_at,
-        "friends": [{"role": role, "strategy": strategy} for role, strategy in outcome.case.friends],
+        "friends": [{"role": role, "strategy": strategy} for role, strategy in outcome.case.accomplices],
         "caught_by": outcome.caught_by,
         "reason": outcome.reason,
         "blocks_to_accusation": outcome.accused,
@@ -120,6 +120,6 @@ def write_page(target: Path, played: Sequence[Sequence[str]]) -> None:
 
 def page_cells(row: Sequence[str]) -> list[str]:
     """Return the cells that the page shows after a row's title. It does not tell the two honest verifiers apart."""
-    first, second = HONEST_PEOPLE[VERIFIER]
+    first, second = HONEST_NAMES[VERIFIER]
     cells = dict(zip(COLUMNS, row, strict=True))
     return [cells[column].replace(second, first) for column in COLUMNS[1:] if column not in (">seconds", "rewarded")]

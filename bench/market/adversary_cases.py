@@ -17,11 +17,16 @@ from solvent.ml.adversaries.strategies import (
 )
 
 SUBMITTER = "Submitter"
-HONEST_PEOPLE = {SOLVER: ("Solver",), VERIFIER: ("Verifier", "Veronica"), WHISTLEBLOWER: ("Whistleblower",)}
+HONEST_NAMES = {SOLVER: ("Solver",), VERIFIER: ("Verifier", "Veronica"), WHISTLEBLOWER: ("Whistleblower",)}
 ADVERSARIES = {SOLVER: "Mallory", VERIFIER: "Malvin", WHISTLEBLOWER: "Mallow"}
 """The adversaries. They are judged together, because one may win what another loses."""
 HOLDERS = ("Holder1", "Holder2", "Holder3")
-PEOPLE = (SUBMITTER, *(name for names in HONEST_PEOPLE.values() for name in names), *ADVERSARIES.values(), *HOLDERS)
+ACCOUNT_NAMES = (
+    SUBMITTER,
+    *(name for names in HONEST_NAMES.values() for name in names),
+    *ADVERSARIES.values(),
+    *HOLDERS,
+)
 
 
 class Setting(NamedTuple):
@@ -46,13 +51,13 @@ LONG = COARSE._replace(is_long=True)
 
 @dataclass(frozen=True)
 class Case:
-    """One adversary, with its accomplices as (role, strategy) pairs in ``friends``. If it ``escapes``, its error is
+    """One adversary, with its accomplices as (role, strategy) pairs in ``accomplices``. If it ``escapes``, its error is
     within the tolerance and passes."""
 
     role: str
     strategy: str
     silent_at: str = ""
-    friends: tuple[tuple[str, str], ...] = ()
+    accomplices: tuple[tuple[str, str], ...] = ()
     setting: Setting = EXACT
     escapes: bool = False
 
@@ -65,7 +70,7 @@ class Case:
     def title(self) -> str:
         """The case's name in tables."""
         at = f" at {self.silent_at}" if self.silent_at else ""
-        with_whom = "".join(f" + {strategy} {role}" for role, strategy in self.friends)
+        with_whom = "".join(f" + {strategy} {role}" for role, strategy in self.accomplices)
         mode = f", {self.setting.precision}" if self.setting.precision else ""
         return f"{self.strategy} {self.role}{at}{with_whom}{mode}"
 
@@ -94,7 +99,7 @@ TOLERANT = (
     Case(VERIFIER, "rubber-stamp", setting=COARSE),
     Case(VERIFIER, "accuse", setting=FINE),
     Case(VERIFIER, "copy", setting=COARSE._replace(verifiers=2)),
-    Case(VERIFIER, "accomplice", friends=((SOLVER, "skip"),), setting=COARSE),
+    Case(VERIFIER, "accomplice", accomplices=((SOLVER, "skip"),), setting=COARSE),
     *(Case(VERIFIER, name, setting=COARSE) for name in PROFILERS),
 )
 """Cases on tolerant tasks (docs/guides/tolerance.md)."""
@@ -103,11 +108,11 @@ CASES = (
     *(Case(SOLVER, GARBLING, stage) for stage in ANSWERS),
     *(Case(SOLVER, ABANDONED.get(stage, SILENT), stage) for stage in STAGES[SOLVER] if stage not in ELSEWHERE),
     Case(SOLVER, "withhold", setting=Setting(holders=True)),
-    Case(SOLVER, "withhold", friends=((VERIFIER, "rubber-stamp"),), setting=Setting(holders=True)),
+    Case(SOLVER, "withhold", accomplices=((VERIFIER, "rubber-stamp"),), setting=Setting(holders=True)),
     Case(VERIFIER, "rubber-stamp"),
-    Case(VERIFIER, "accomplice", friends=((SOLVER, "corrupt"),)),
+    Case(VERIFIER, "accomplice", accomplices=((SOLVER, "corrupt"),)),
     Case(VERIFIER, "accuse"),
-    Case(VERIFIER, "acquit", friends=((SOLVER, "corrupt"),)),
+    Case(VERIFIER, "acquit", accomplices=((SOLVER, "corrupt"),)),
     Case(VERIFIER, "false-witness"),
     Case(VERIFIER, "false-alarm"),
     *(Case(VERIFIER, SILENT, stage) for stage in STAGES[VERIFIER][:3]),
@@ -115,8 +120,8 @@ CASES = (
     *(Case(VERIFIER, SILENT, stage, ((SOLVER, "corrupt"),)) for stage in STAGES[VERIFIER][4:7]),
     Case(VERIFIER, "accuse", "select-operand"),
     Case(WHISTLEBLOWER, "accuse"),
-    Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)),
-    Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))),
+    Case(WHISTLEBLOWER, "sham", accomplices=((SOLVER, "corrupt"),)),
+    Case(WHISTLEBLOWER, "sham", accomplices=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))),
     *(Case(WHISTLEBLOWER, SILENT, stage) for stage in STAGES[WHISTLEBLOWER]),
     *TOLERANT,
 )

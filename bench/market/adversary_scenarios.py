@@ -18,11 +18,11 @@ import torch
 from torch import nn
 
 from solvent.bench.market.adversary_cases import (
+    ACCOUNT_NAMES,
     ADVERSARIES,
     EXACT,
     HOLDERS,
-    HONEST_PEOPLE,
-    PEOPLE,
+    HONEST_NAMES,
     PROFILERS,
     SUBMITTER,
     Case,
@@ -140,7 +140,7 @@ class SharedSetup:
 
     folder: Path
     bundle: Bundle
-    morning: NetworkSnapshot
+    snapshot: NetworkSnapshot
     honest: Mapping[str, int]
 
 
@@ -148,28 +148,28 @@ def prepare(folder: Path, setting: Setting = EXACT) -> SharedSetup:
     """Settle a first task among honest workers, so that there is a model to steal and a pot to win."""
     bundle = small_bundle(folder / "bundle")
     parameters = {"blobs": {"receipts": 2}} if setting.holders else {}
-    market = NetworkMarket(folder / "morning", initial_snapshot(PEOPLE, parameters))
+    market = NetworkMarket(folder / "morning", initial_snapshot(ACCOUNT_NAMES, parameters))
     if setting.holders:
         for holder in HOLDERS:
             market.join(holder, HOLDER)
     submitter = market.session(SUBMITTER, "submitter")
     submitter.call("balances", balances.Transfer(treasury.POT, POT))
     for role in (SOLVER, VERIFIER):
-        for person in HONEST_PEOPLE[role]:
-            market.join(person, role)
-    before = {person: market.wealth(person) for person in PEOPLE}
+        for worker_name in HONEST_NAMES[role]:
+            market.join(worker_name, role)
+    before = {worker_name: market.wealth(worker_name) for worker_name in ACCOUNT_NAMES}
     task_id = submit(market, bundle, "the first", setting)
     market.run(lambda: is_over(market, task_id))
-    honest = {person: market.wealth(person) - before[person] for person in PEOPLE}
+    honest = {worker_name: market.wealth(worker_name) - before[worker_name] for worker_name in ACCOUNT_NAMES}
     market.leave(*list(market.workers))
-    return SharedSetup(folder, bundle, market.dawn(), honest)
+    return SharedSetup(folder, bundle, market.take_snapshot(), honest)
 
 
 def play(setup: SharedSetup, case: Case) -> Outcome:
     """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
     for number in range(MAX_ATTEMPTS):
         outcome = play_once(setup, case, case.title + " again" * number)
-        if outcome is not None and not (case.hides and outcome.caught_by in HONEST_PEOPLE[VERIFIER]):
+        if outcome is not None and not (case.hides and outcome.caught_by in HONEST_NAMES[VERIFIER]):
             return outcome
     raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {MAX_ATTEMPTS} times in a row")
 
@@ -179,31 +179,31 @@ def play_once(setup: SharedSetup, case: Case, title: str) -> Outcome | None:
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
     """
-    market = NetworkMarket(setup.folder / title.replace(" ", "-"), setup.morning)
-    before = {person: market.wealth(person) for person in PEOPLE}
+    market = NetworkMarket(setup.folder / title.replace(" ", "-"), setup.snapshot)
+    before = {worker_name: market.wealth(worker_name) for worker_name in ACCOUNT_NAMES}
     if case.setting.holders:
         for holder in HOLDERS:
             market.join(holder, HOLDER)
 
     adversaries = {case.role: (case.strategy, case.silent_at)}
-    for role, strategy in case.friends:
+    for role, strategy in case.accomplices:
         adversaries[role] = (strategy, "")
     for role, (strategy, silent_at) in adversaries.items():
         friend = ADVERSARIES[SOLVER] if strategy == "accomplice" else ""
         market.join(ADVERSARIES[role], role, strategy, silent_at, friend)
 
-    waiting = {role: HONEST_PEOPLE[role] for role in (SOLVER, VERIFIER) if role in adversaries}
+    waiting = {role: HONEST_NAMES[role] for role in (SOLVER, VERIFIER) if role in adversaries}
     if VERIFIER in waiting:  # a task that wants more verifiers than the adversary does not begin without them
         waiting[VERIFIER] = waiting[VERIFIER][case.setting.verifiers - 1 :]
-    for role, names in HONEST_PEOPLE.items():
-        for person in names:
-            if person not in waiting.get(role, ()):
-                market.join(person, role)
+    for role, names in HONEST_NAMES.items():
+        for worker_name in names:
+            if worker_name not in waiting.get(role, ()):
+                market.join(worker_name, role)
     task_id = submit(market, setup.bundle, title, case.setting)
     for role, names in waiting.items():
         market.run(partial(is_drawn, market, task_id, role, case.strategy in PROFILERS))
-        for person in names:
-            market.join(person, role)
+        for worker_name in names:
+            market.join(worker_name, role)
     market.run(lambda: is_over(market, task_id))
 
     forced = {
@@ -213,7 +213,7 @@ def play_once(setup: SharedSetup, case: Case, title: str) -> Outcome | None:
         return None
     if case.role == WHISTLEBLOWER and forced:
         return None
-    gains = {person: market.wealth(person) - before[person] for person in PEOPLE}
+    gains = {worker_name: market.wealth(worker_name) - before[worker_name] for worker_name in ACCOUNT_NAMES}
     return judge(market, case, task_id, gains)
 
 
@@ -248,7 +248,7 @@ REWARDS = ("challenger", "whistleblower", "audit_repaid")
 
 def judge(market: NetworkMarket, case: Case, task_id: bytes, gains: dict[str, int]) -> Outcome:
     """Read an adversary's outcome from the chain's events."""
-    names = {account(person): person for person in PEOPLE}
+    names = {account(worker_name): worker_name for worker_name in ACCOUNT_NAMES}
     task = tasks.require_task(market.state, task_id)
     finding = Finding(NOBODY, "within the tolerance") if case.escapes else find_verdict(market, case, names)
     slashes = sum_up((names[slash.account], slash.amount) for slash in task.slashes)
@@ -269,8 +269,8 @@ class Finding(NamedTuple):
 def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) -> Finding:
     """Find the first event in which the adversary or an accomplice loses anything, and what led to it."""
     adversary = account(ADVERSARIES[case.role])
-    family = [account(person) for person in ADVERSARIES.values()]
-    suspects = (adversary, *family)
+    coalition = [account(worker_name) for worker_name in ADVERSARIES.values()]
+    suspects = (adversary, *coalition)
     history = list(market.history())
     conviction = next((block for who in suspects for block, event in history if costs(event, who)), None)
     assert conviction is not None, f"{case.title} lost nothing:\n{market.log()}"
@@ -279,13 +279,13 @@ def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) 
     before = [(block, event) for block, event in history if block.number <= conviction.number]
     claims = [(block, getattr(event, CLAIMS.get(type(event), ""), b"")) for block, event in before]
     own_claims = [block for block, who in claims if who == adversary]
-    family_claims = [block for block, who in claims if who in family]
-    attack = (own_claims or family_claims)[-1]
+    coalition_claims = [block for block, who in claims if who in coalition]
+    attack = (own_claims or coalition_claims)[-1]
 
     caught_by = CLOCK
     objection = conviction
     for block, event in before:
-        accuser = accuser_of(event, family)
+        accuser = accuser_of(event, coalition)
         if accuser and block.number >= attack.number:
             caught_by = names[accuser]
             objection = block
@@ -299,36 +299,36 @@ def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) 
     )
 
 
-def costs(event: Record, me: bytes) -> bool:
-    """Return whether ``me`` loses a stake or a bond in an event."""
+def costs(event: Record, suspect: bytes) -> bool:
+    """Return whether ``suspect`` loses a stake or a bond in an event."""
     match event:
         case workers.Slashed():
-            return event.account == me
+            return event.account == suspect
         case disputes.DisputeDecided():
-            return event.challenger == me and event.bond > 0
+            return event.challenger == suspect and event.bond > 0
         case disputes.CommitmentEnded():
-            return event.challenger == me and event.how == "forfeited"
+            return event.challenger == suspect and event.how == "forfeited"
     return False
 
 
-def accuser_of(event: Record, family: Sequence[bytes]) -> bytes:
-    """Return who opposes one of the ``family`` in an event: by a dispute, a demand for a state or a failing report."""
+def accuser_of(event: Record, coalition: Sequence[bytes]) -> bytes:
+    """Return who opposes the ``coalition`` in an event: by a dispute, a demand for a state or a failing report."""
     match event:
         case disputes.DisputeOpened():
             parties = (event.challenger, event.defender)
-            if any(party in family for party in parties):
-                return next((party for party in parties if party not in family), b"")
+            if any(party in coalition for party in parties):
+                return next((party for party in parties if party not in coalition), b"")
         case StateDemanded():
             return event.demander
-        case reports.SegmentReported() if not event.passed and event.verifier not in family:
+        case reports.SegmentReported() if not event.passed and event.verifier not in coalition:
             return event.verifier
     return b""
 
 
-def explain_all(events: Sequence[Record], family: Sequence[bytes]) -> str:
-    """Return the reason for the first loss in the ``family``. A verifier that is slashed with no stated reason has
+def explain_all(events: Sequence[Record], coalition: Sequence[bytes]) -> str:
+    """Return the reason for the first loss in the ``coalition``. A verifier that is slashed with no stated reason has
     passed a segment that was later proved false."""
-    for who in family:
+    for who in coalition:
         for event in events:
             reason = explain(event, who)
             if reason:
@@ -338,22 +338,24 @@ def explain_all(events: Sequence[Record], family: Sequence[bytes]) -> str:
     raise AssertionError("nobody lost anything")
 
 
-def explain(event: Record, me: bytes) -> str:
-    """Return why ``me`` lost in an event, or an empty string."""
+def explain(event: Record, suspect: bytes) -> str:
+    """Return why ``suspect`` lost in an event, or an empty string."""
     match event:
-        case disputes.DisputeDecided() if me == (event.defender if event.winner == "challenger" else event.challenger):
+        case disputes.DisputeDecided() if suspect == (
+            event.defender if event.winner == "challenger" else event.challenger
+        ):
             return event.reason.replace("_", " ")
-        case StateWithheld() if event.solver == me:
+        case StateWithheld() if event.solver == suspect:
             return "state withheld"
-        case reports.AccusationStood() if event.solver == me:
+        case reports.AccusationStood() if event.solver == suspect:
             return "accusation stood"
-        case disputes.CommitmentEnded() if event.challenger == me and event.how == "forfeited":
+        case disputes.CommitmentEnded() if event.challenger == suspect and event.how == "forfeited":
             return "commitment not opened"
-        case jackpot.WitnessRefuted() | proofs.VerifierReplaced() if event.verifier == me:
+        case jackpot.WitnessRefuted() | proofs.VerifierReplaced() if event.verifier == suspect:
             return event.reason
-        case tasks.AcceptanceMissed() if event.solver == me:
+        case tasks.AcceptanceMissed() if event.solver == suspect:
             return "task not accepted"
-        case tasks.TrainingMissed() if event.solver == me:
+        case tasks.TrainingMissed() if event.solver == suspect:
             return "no proof"
     return ""
 

@@ -29,18 +29,18 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import PREFIX_BYTES
 
-MARKS = (1_000, 10_000, 50_000)
-QUICK_MARKS = (1_000, 4_000, 7_000)
+HEIGHTS = (1_000, 10_000, 50_000)
+QUICK_HEIGHTS = (1_000, 4_000, 7_000)
 RETENTION = 3_000
 """Blocks from the end of a task until it is pruned: a hundredth of a week."""
 PERIOD = 100
 """Blocks between two submissions: each task is over before the next."""
 SEGMENTS = 100
-ROUND = 8
-"""In each round of this many tasks, one is cancelled and another has a cheating solver."""
+CYCLE = 8
+"""In each cycle of this many tasks, one is cancelled and another has a cheating solver."""
 CANCELLED, FALSE = 3, 5
 SUBMITTER, LIAR, SOLVER, VERIFIERS = "//Submitter", "//Mallory", "//Solver", ("//Verifier0", "//Verifier1")
-FORTUNE, PRICE = 1_000_000 * TOKEN, 10**5
+BALANCE, PRICE = 1_000_000 * TOKEN, 10**5
 """Every account's balance, and the price of a unit of gas. Nobody runs out of balance or bond."""
 MIN_SHOWN_BYTES = 1_000
 """Bytes from which a pallet gets a row in the table."""
@@ -54,8 +54,8 @@ class Size(NamedTuple):
 
 
 def lie_now_and_then(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
-    """Yield untrained checkpoints for one task of each round, and none for the others."""
-    if task_inputs.spec.seed % ROUND == FALSE:
+    """Yield untrained checkpoints for one task of each cycle, and none for the others."""
+    if task_inputs.spec.seed % CYCLE == FALSE:
         yield from stay(session, task_inputs)
 
 
@@ -65,10 +65,10 @@ class Work(PalletMarket):
     price = PRICE
 
     def __init__(self, version: int, seed: int, segments: int = SEGMENTS) -> None:
-        balances = dict.fromkeys((SUBMITTER, LIAR, SOLVER, *VERIFIERS), FORTUNE)
+        balances = dict.fromkeys((SUBMITTER, LIAR, SOLVER, *VERIFIERS), BALANCE)
         super().__init__(Rules.of(version), "dev", balances, seed, faster=10)
         self.segments, self.ended = segments, Counter[str]()
-        offer = Offer(PRICE - 1, FORTUNE // 2)  # the lowest ask, so that the liar is drawn first
+        offer = Offer(PRICE - 1, BALANCE // 2)  # the lowest ask, so that the liar is drawn first
         self.enrol(LIAR, "solver", partial(Solver, offer=offer, strategy=Forger(lie_now_and_then)))
         self.solver(SOLVER)
         for name in VERIFIERS:
@@ -80,7 +80,7 @@ class Work(PalletMarket):
         inputs = tuple(replace(spec, name=f"lr{number}") if spec.kind == "scalar" else spec for spec in TRAINING.inputs)
         plan = TaskPlan(segments=self.segments, interval=1, audits=1, price_limit=PRICE, salt=number)
         task = self.submit(SUBMITTER, plan._replace(program=replace(TRAINING, inputs=inputs)))
-        self.step(last=[(SUBMITTER, tasks.Cancel(task))] if number % ROUND == CANCELLED else [])
+        self.step(last=[(SUBMITTER, tasks.Cancel(task))] if number % CYCLE == CANCELLED else [])
         self.run(lambda: self.number == number * PERIOD, number * PERIOD - self.number)
         status = self.task(task).status
         assert status in tasks.OVER, f"task {number} is still {status}:\n{self.log()}"
@@ -104,7 +104,7 @@ class Work(PalletMarket):
 
 
 @contextmanager
-def forgetting_after(version: int, blocks: int) -> Iterator[None]:
+def pruning_after(version: int, blocks: int) -> Iterator[None]:
     """Make the runtime prune ended tasks after ``blocks``. Version 1 never prunes."""
     rules = Rules.of(version)
     names = (("pallets.tasks.storage", "RETENTION"), ("pallets.nonces", "REMEMBERED")) if version > 1 else ()
@@ -127,13 +127,13 @@ def by_pallet(sizes: dict[tuple[str, str], Size]) -> dict[str, Size]:
     return dict(sorted(totals.items(), key=lambda item: -item[1].bytes))
 
 
-def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress) -> dict[int, dict[str, Size]]:
-    """Return the state's size at each of the heights ``marks``."""
+def measure(version: int, heights: tuple[int, ...], seed: int, progress: Progress) -> dict[int, dict[str, Size]]:
+    """Return the state's size at each of the heights ``heights``."""
     sizes_at = {}
-    with forgetting_after(version, RETENTION), Work(version, seed) as work:
-        for number in range(PERIOD, marks[-1] + 1, PERIOD):
+    with pruning_after(version, RETENTION), Work(version, seed) as work:
+        for number in range(PERIOD, heights[-1] + 1, PERIOD):
             work.work()
-            if number in marks:
+            if number in heights:
                 sizes_at[number] = by_pallet(work.sizes())
                 ended = ", ".join(f"{count} {status}" for status, count in sorted(work.ended.items()))
                 progress(f"version {version}, block {number:,}: {sizes_at[number]['all'].bytes:,} bytes; {ended}")
@@ -142,19 +142,25 @@ def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress)
 
 def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
     """Measure the state's growth under each runtime version."""
-    marks = QUICK_MARKS if quick else MARKS
+    heights = QUICK_HEIGHTS if quick else HEIGHTS
     figures, tables = {}, []
     for version in VERSIONS:
-        sizes_at = measure(version, marks, seed, progress)
+        sizes_at = measure(version, heights, seed, progress)
         figures[f"rules_{version}"] = {
-            str(mark): {name: size._asdict() for name, size in sizes.items()} for mark, sizes in sizes_at.items()
+            str(height): {name: size._asdict() for name, size in sizes.items()} for height, sizes in sizes_at.items()
         }
         rows = tuple(
-            (name, *(f"{sizes_at[mark][name].entries:,} / {sizes_at[mark][name].bytes / 1000:,.1f}" for mark in marks))
-            for name, size in sizes_at[marks[-1]].items()
+            (
+                name,
+                *(
+                    f"{sizes_at[height][name].entries:,} / {sizes_at[height][name].bytes / 1000:,.1f}"
+                    for height in heights
+                ),
+            )
+            for name, size in sizes_at[heights[-1]].items()
             if size.bytes >= MIN_SHOWN_BYTES
         )
-        columns = ("pallet", *(f">block {mark:,}" for mark in marks))
+        columns = ("pallet", *(f">block {height:,}" for height in heights))
         tables.append(Table(f"Entries / kB of the state, runtime version {version}", columns, rows))
     remarks = (
         f"A task every {PERIOD} blocks; ended tasks are pruned after {RETENTION:,} blocks, a hundredth of a week.",

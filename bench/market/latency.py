@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.bench.market.adversary_cases import ADVERSARIES, EXACT, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_cases import ACCOUNT_NAMES, ADVERSARIES, EXACT, HONEST_NAMES
 from solvent.bench.market.adversary_scenarios import small_bundle, submit
 from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
@@ -31,7 +31,7 @@ class Latency:
 def begin_dispute(market: NetworkMarket, bundle: Bundle) -> bytes:
     """Run until a verifier disputes a solver's single wrong multiplication. Return the task id."""
     market.join(ADVERSARIES[SOLVER], SOLVER, "corrupt")
-    market.join(HONEST_PEOPLE[VERIFIER][0], VERIFIER)
+    market.join(HONEST_NAMES[VERIFIER][0], VERIFIER)
     name = submit(market, bundle, "a dispute", EXACT)
     market.run(lambda: is_disputed(market))
     return name
@@ -45,7 +45,7 @@ def is_disputed(market: NetworkMarket) -> bool:
 def measure_latency(folder: Path, slot_seconds: int) -> Latency:
     """Play a dispute on a network with a slot every ``slot_seconds``."""
     parameters = {"block": {"slot_milliseconds": 1000 * slot_seconds}}
-    market = NetworkMarket(folder / "market", initial_snapshot(PEOPLE, parameters))
+    market = NetworkMarket(folder / "market", initial_snapshot(ACCOUNT_NAMES, parameters))
     begin_dispute(market, small_bundle(folder / "bundle"))
     market.run(lambda: not is_disputed(market))
     history = list(market.history())

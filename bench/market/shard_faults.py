@@ -86,7 +86,7 @@ class Play:
     market: ShardMarket
     workload: Run
     fault: Fault
-    hers: bytes = b""
+    faulty_task: bytes = b""
     """The task that she took."""
     is_out: bool = False
     """Whether she is gone."""
@@ -105,7 +105,7 @@ class Play:
 
     def _invite(self, number: int) -> None:
         """Make Mallory the only solver before her round. Before any other, start the honest ones."""
-        if self.hers or number != self.fault.begins:
+        if self.faulty_task or number != self.fault.begins:
             if number == 0:
                 self._start_honest_solvers()
             return
@@ -124,10 +124,10 @@ class Play:
         if not self.is_out and self.verdict() is not None:
             self.market.leave(MALLORY, is_dead=True)
             self.is_out = True
-        if not self.hers:
+        if not self.faulty_task:
             listed = tasks.TASKS.items(self.market.state)
-            self.hers = next((task_id for task_id, task in listed if task.solver == account(MALLORY)), b"")
-            if self.hers:
+            self.faulty_task = next((task_id for task_id, task in listed if task.solver == account(MALLORY)), b"")
+            if self.faulty_task:
                 if self.fault.dies:
                     self.market.leave(MALLORY, is_dead=True)
                     self.is_out = True
@@ -145,7 +145,7 @@ class Play:
 
     def lost(self) -> int:
         """Return Mallory's slashed stake, in units."""
-        task = tasks.require_task(self.market.state, self.hers)
+        task = tasks.require_task(self.market.state, self.faulty_task)
         return sum(slash.amount for slash in task.slashes if slash.account == account(MALLORY))
 
     def is_proven(self, task_id: bytes) -> bool:
@@ -195,12 +195,12 @@ class TurnTakingClient:
         """Do nothing, since there is no socket."""
 
 
-def make_workload(client: Any, submitter: bytes, whole: Bundle, fault: Fault, request: Request = REQUEST) -> Run:
+def make_workload(client: Any, submitter: bytes, bundle: Bundle, fault: Fault, request: Request = REQUEST) -> Run:
     """Start a run in four shards, with a quorum of three. If Mallory joins in a later round the quorum is four, so
     that no task of the first round is left for her."""
 
     def copy(folder: Path, *_: object) -> Bundle:
-        return Bundle.open(shutil.copytree(whole.folder, folder))
+        return Bundle.open(shutil.copytree(bundle.folder, folder))
 
     plan = Shards(4, ROUNDS, "mean", quorum=4 if fault.begins else 3)
     run = Run.create(submitter, cast(Any, TurnTakingClient(client)), copy, plan, request, "play")

@@ -32,7 +32,7 @@ PARAMETERS = {"market": dict.fromkeys(WINDOWS, 100), "disputes": {"clock_blocks"
 """Longer deadlines, because workers act in turn here and each waits for the calls of all others."""
 
 
-class SimulatedStage:
+class SimulatedShardMarket:
     """A market among validators in virtual time, as a `ShardMarket`. Mutable."""
 
     def __init__(self, folder: Path) -> None:
@@ -71,17 +71,17 @@ class FaultOutcome(NamedTuple):
 def play_faults(folder: Path, progress: Progress = silent) -> dict[str, FaultOutcome]:
     """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
-    whole, endings = capture(folder / "model.py", folder / "whole", shards=4), {}
+    bundle, outcomes = capture(folder / "model.py", folder / "whole", shards=4), {}
     for title, fault in FAULTS.items():
         progress(title)
-        market = SimulatedStage(folder / title / "people")
-        line = NodeConnection(market.market, market.market.machines[0])
+        market = SimulatedShardMarket(folder / title / "people")
+        connection = NodeConnection(market.market, market.market.machines[0])
         with mock.patch.dict(os.environ, XDG_DATA_HOME=str(folder / title)):
-            play = Play(market, make_workload(line, seed(SUBMITTER), whole, fault), fault)
+            play = Play(market, make_workload(connection, seed(SUBMITTER), bundle, fault), fault)
             merged, verdict = play.run(), play.verdict()
         operation = verdict.evidence.opcode if verdict else ""
-        endings[title] = FaultOutcome(len(play.rounds), play.is_proven(merged), operation, play.lost())
-    return endings
+        outcomes[title] = FaultOutcome(len(play.rounds), play.is_proven(merged), operation, play.lost())
+    return outcomes
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
@@ -90,17 +90,17 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     if quick:
         return report
     with tempfile.TemporaryDirectory() as folder:
-        endings = play_faults(Path(folder), progress)
+        outcomes = play_faults(Path(folder), progress)
     rows = tuple(
         (
             title,
-            str(ending.merges),
-            "yes" if ending.is_proven else "NO",
-            ending.operation or "-",
-            format_amount(ending.lost),
+            str(outcome.merges),
+            "yes" if outcome.is_proven else "NO",
+            outcome.operation or "-",
+            format_amount(outcome.lost),
         )
-        for title, ending in endings.items()
+        for title, outcome in outcomes.items()
     )
     table = Table("two rounds of four shards", ("", ">merges", "model proven", "decided at", ">stake lost"), rows)
-    figures = report.figures | {"tales": {title: ending._asdict() for title, ending in endings.items()}}
+    figures = report.figures | {"tales": {title: outcome._asdict() for title, outcome in outcomes.items()}}
     return replace(report, figures=figures, tables=(*report.tables, table))

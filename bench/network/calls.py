@@ -26,7 +26,7 @@ from solvent.ml.submitter import Submitter
 from solvent.runtime.errors import SolventError
 
 TASKS, QUICK_TASKS = 40, 6
-PATIENCE = 1800.0
+TIMEOUT_SECONDS = 1800.0
 PROGRESS = "explorer_statistics"
 TINY = """
 import torch
@@ -65,9 +65,9 @@ def measure(folder: Path, count: int, executable: Path | None) -> dict[str, Any]
     ):
         url = client.url
 
-        def until(is_so: Callable[[], object], what: str) -> None:
-            deadline = time.monotonic() + PATIENCE
-            while not is_so():
+        def until(condition: Callable[[], object], what: str) -> None:
+            deadline = time.monotonic() + TIMEOUT_SECONDS
+            while not condition():
                 if children.dead() or time.monotonic() > deadline:
                     logs = "\n".join(child.tail(5) for child in children.children.values())
                     raise LoadStuck(f"gave up waiting until {what}:\n{logs}")

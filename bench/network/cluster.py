@@ -27,12 +27,12 @@ class Cluster(Protocol):
     """Four validators and a full node. A node that was stopped or killed is started again with `start`."""
 
     kind: str
-    can_cut: bool
+    can_disconnect: bool
     """Whether a node can be cut off from the network."""
     poll_seconds: float
     """The time between two polls of all nodes. Polling must not take the CPU from nodes that start."""
 
-    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
+    def poll(self, node: str, heights: Sequence[int]) -> ChainView | None:
         """Return a node's current view; None if it does not respond within a second."""
 
     def stop(self, node: str) -> None:
@@ -50,8 +50,8 @@ class Cluster(Protocol):
     def resume(self, node: str) -> None:
         """Resume a frozen node."""
 
-    def cut(self, node: str) -> None:
+    def disconnect(self, node: str) -> None:
         """Disconnect a node from the network."""
 
-    def mend(self, node: str) -> None:
+    def reconnect(self, node: str) -> None:
         """Reconnect a node to the network."""

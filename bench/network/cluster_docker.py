@@ -38,7 +38,7 @@ answer = json.load(urllib.request.urlopen(request, timeout=20))
 print(json.dumps(answer["result"])) if "result" in answer else sys.exit(str(answer["error"]))
 """
 """Run inside a node's container: what the node answers, as JSON."""
-PATIENCE_SECONDS = 1200.0
+TIMEOUT_SECONDS = 1200.0
 
 
 def docker(*arguments: str, timeout: float = 600.0) -> str:
@@ -75,18 +75,18 @@ def have_all_authored(call: Callable[..., Any], after: int) -> bool:
     return len(authors) == len(session)
 
 
-def wait(what: str, is_so: Callable[[], bool]) -> None:
+def wait(what: str, condition: Callable[[], bool]) -> None:
     """Poll until a condition holds. Raises `ClusterError` on timeout."""
-    ends = monotonic() + PATIENCE_SECONDS
-    while not is_so():
+    ends = monotonic() + TIMEOUT_SECONDS
+    while not condition():
         if monotonic() > ends:
-            raise ClusterError(f"timed out after {PATIENCE_SECONDS:.0f} s waiting until {what}")
+            raise ClusterError(f"timed out after {TIMEOUT_SECONDS:.0f} s waiting until {what}")
         sleep(2.0)
 
 
-def require(is_so: bool, otherwise: str) -> None:
+def require(condition: bool, otherwise: str) -> None:
     """Raise `ClusterError` unless a condition holds."""
-    if not is_so:
+    if not condition:
         raise ClusterError(otherwise)
 
 
@@ -94,7 +94,7 @@ class ContainerCluster:
     """Implements `solvent.bench.network.cluster.Cluster`."""
 
     kind = "containers"
-    can_cut = True
+    can_disconnect = True
     poll_seconds = 0.5
 
     def __init__(self) -> None:
@@ -103,7 +103,7 @@ class ContainerCluster:
         self.addresses = {node: str(network["ipv4_address"]) for node, network in networks.items()}
         self.containers = {node: compose("ps", "--all", "--quiet", node).strip() for node in NODES}
 
-    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
+    def poll(self, node: str, heights: Sequence[int]) -> ChainView | None:
         try:
             inside = ("exec", self.containers[node], "python", "-S", "-c", PROBE, json.dumps(list(heights)))
             number, hashes = json.loads(docker(*inside, timeout=3.0))
@@ -127,10 +127,10 @@ class ContainerCluster:
     def resume(self, node: str) -> None:
         compose("unpause", node)
 
-    def cut(self, node: str) -> None:
+    def disconnect(self, node: str) -> None:
         docker("network", "disconnect", f"{PROJECT}_solvent", self.containers[node])
 
-    def mend(self, node: str) -> None:
+    def reconnect(self, node: str) -> None:
         docker("network", "connect", "--ip", self.addresses[node], f"{PROJECT}_solvent", self.containers[node])
 
 

@@ -63,9 +63,9 @@ class ProcessCluster:
     kind = "processes"
 
     def __init__(self, folder: Path, children: ChildProcesses, isolated: bool, balances: dict[str, str]) -> None:
-        self.can_cut = isolated
+        self.can_disconnect = isolated
         self.poll_seconds = 0.1
-        self.folder, self.family = folder, children
+        self.folder, self.processes = folder, children
         ports = [(PORT, RPC_PORT) if isolated else (reserve_port(), reserve_port()) for _ in NODES]
         members = write_network(folder, ports)
         _add_balances(folder / "genesis.json", balances)
@@ -80,7 +80,7 @@ class ProcessCluster:
         for client in self.clients.values():
             client.close()
 
-    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
+    def poll(self, node: str, heights: Sequence[int]) -> ChainView | None:
         try:
             client = self.clients[node]
             hashes = client.call("chain_getBlockHash", list(heights))
@@ -94,9 +94,9 @@ class ProcessCluster:
     def start(self, node: str) -> None:
         member = self.members[node]
         arguments = arguments_of(self.folder, member, list(self.members.values()))
-        inside = ["unshare", "--net", "--", "sh", "-c", PLUG_IN, member.host] if self.can_cut else []
-        child = self.family.start(node, *arguments, inside=inside)
-        if self.can_cut:
+        inside = ["unshare", "--net", "--", "sh", "-c", PLUG_IN, member.host] if self.can_disconnect else []
+        child = self.processes.start(node, *arguments, inside=inside)
+        if self.can_disconnect:
             self._plug_in(node, child.process.pid)
 
     def _plug_in(self, node: str, pid: int) -> None:
@@ -107,15 +107,15 @@ class ProcessCluster:
             if time.monotonic() > deadline:
                 raise ClusterError(f"{node} did not get its own network namespace")
             time.sleep(0.01)
-        ip("link", "add", cable(node), "type", "veth", "peer", "name", "eth0", "netns", str(pid))
-        ip("link", "set", cable(node), "master", "bridge", "up")
+        ip("link", "add", link_name(node), "type", "veth", "peer", "name", "eth0", "netns", str(pid))
+        ip("link", "set", link_name(node), "master", "bridge", "up")
 
     def stop(self, node: str) -> None:
-        self.family.stop(node)
+        self.processes.stop(node)
         self._unplug(node)
 
     def kill(self, node: str) -> None:
-        child = self.family.children.pop(node)
+        child = self.processes.children.pop(node)
         child.signal(signal.SIGKILL)
         child.process.wait()
         self._unplug(node)
@@ -123,20 +123,20 @@ class ProcessCluster:
     def _unplug(self, node: str) -> None:
         """Remove a node's link. The system would remove it with the namespace, but not at once."""
         with suppress(ClusterError):
-            if self.can_cut:
-                ip("link", "delete", cable(node))
+            if self.can_disconnect:
+                ip("link", "delete", link_name(node))
 
     def pause(self, node: str) -> None:
-        self.family.children[node].signal(signal.SIGSTOP)
+        self.processes.children[node].signal(signal.SIGSTOP)
 
     def resume(self, node: str) -> None:
-        self.family.children[node].signal(signal.SIGCONT)
+        self.processes.children[node].signal(signal.SIGCONT)
 
-    def cut(self, node: str) -> None:
-        ip("link", "set", cable(node), "down")
+    def disconnect(self, node: str) -> None:
+        ip("link", "set", link_name(node), "down")
 
-    def mend(self, node: str) -> None:
-        ip("link", "set", cable(node), "up")
+    def reconnect(self, node: str) -> None:
+        ip("link", "set", link_name(node), "up")
 
 
 def _add_balances(genesis: Path, balances: dict[str, str]) -> None:
@@ -145,7 +145,7 @@ def _add_balances(genesis: Path, balances: dict[str, str]) -> None:
     genesis.write_text(canonical_json(config), encoding="utf-8")
 
 
-def cable(node: str) -> str:
+def link_name(node: str) -> str:
     """Return the name of the bridge's end of a node's link."""
     return f"to-{node}"
 
@@ -165,7 +165,7 @@ def running_processes(isolated: bool, balances: dict[str, str] | None = None) ->
             for node in (*VALIDATORS, NODES[-1]):
                 cluster.start(node)
             deadline = time.monotonic() + START_SECONDS
-            while any(cluster.look(node, ()) is None for node in NODES):
+            while any(cluster.poll(node, ()) is None for node in NODES):
                 for child in children.dead():
                     raise ClusterError(f"{child.name} exited unexpectedly:\n{child.tail()}")
                 if time.monotonic() > deadline:

@@ -20,7 +20,7 @@ from solvent.bench.network.cluster_processes import can_isolate, move_into_own_n
 from solvent.bench.report import Progress, Report, Table, silent
 
 GOAL_SECONDS = 10.0
-PATIENCE_SECONDS = 120.0
+TIMEOUT_SECONDS = 120.0
 OUTAGE_POLL_SECONDS = 0.5
 REMEMBERED = 16
 """Finalized blocks that are compared all the time."""
@@ -49,7 +49,7 @@ class Outcome:
     lost: int
 
 
-def plan(quick: bool, can_cut: bool) -> list[Fault]:
+def plan(quick: bool, can_disconnect: bool) -> list[Fault]:
     """Return the faults of a run, mild ones first."""
     outage = QUICK_OUTAGE_SECONDS if quick else OUTAGE_SECONDS
     if quick:
@@ -61,7 +61,7 @@ def plan(quick: bool, can_cut: bool) -> list[Fault]:
         faults += [Fault("kill", (FULL,), outage), Fault("kill", BOOTNODE, outage)]
         faults += [Fault(kind, TWO, LONG_OUTAGE_SECONDS) for kind in ("kill", "disconnect")]
         faults.append(Fault("kill", NODES, outage))
-    return [fault for fault in faults if can_cut or fault.kind != "disconnect"]
+    return [fault for fault in faults if can_disconnect or fault.kind != "disconnect"]
 
 
 def inject_fault(cluster: Cluster, fault: Fault) -> None:
@@ -71,7 +71,7 @@ def inject_fault(cluster: Cluster, fault: Fault) -> None:
         "restart": cluster.stop,
         "kill": cluster.kill,
         "pause": cluster.pause,
-        "disconnect": cluster.cut,
+        "disconnect": cluster.disconnect,
     }
     act = actions[fault.kind]
     for node in fault.nodes:
@@ -80,7 +80,7 @@ def inject_fault(cluster: Cluster, fault: Fault) -> None:
 
 def heal(cluster: Cluster, fault: Fault) -> None:
     """End a fault."""
-    act = {"pause": cluster.resume, "disconnect": cluster.mend}.get(fault.kind, cluster.start)
+    act = {"pause": cluster.resume, "disconnect": cluster.reconnect}.get(fault.kind, cluster.start)
     for node in fault.nodes:
         act(node)
 
@@ -96,32 +96,32 @@ class Observer:
     contradictions: set[tuple[str, int]] = field(default_factory=set)
     """(node, height)"""
 
-    def look(self) -> dict[str, int]:
+    def poll(self) -> dict[str, int]:
         """Return the finalized height of each node that answers."""
         heights = sorted(self.final_hashes)
-        sights = dict(zip(NODES, self.pool.map(lambda node: self.cluster.look(node, heights), NODES), strict=True))
-        for node, sight in sights.items():
-            if sight is not None:
-                self._compare(node, sight)
-        seen = {node: sight.finalized for node, sight in sights.items() if sight is not None}
+        views = dict(zip(NODES, self.pool.map(lambda node: self.cluster.poll(node, heights), NODES), strict=True))
+        for node, view in views.items():
+            if view is not None:
+                self._compare(node, view)
+        seen = {node: view.finalized for node, view in views.items() if view is not None}
         self.finalized |= seen
         return seen
 
-    def _compare(self, node: str, sight: ChainView) -> None:
+    def _compare(self, node: str, view: ChainView) -> None:
         """Count the contradictions of what was final before."""
-        if sight.finalized < self.finalized.get(node, 0):
-            self.contradictions.add((node, sight.finalized))
+        if view.finalized < self.finalized.get(node, 0):
+            self.contradictions.add((node, view.finalized))
         for height, hash_ in self.final_hashes.items():
-            if height <= sight.finalized and sight.hashes.get(height, hash_) != hash_:
+            if height <= view.finalized and view.hashes.get(height, hash_) != hash_:
                 self.contradictions.add((node, height))
 
     def remember(self) -> None:
         """Note the highest block that is final somewhere: no node may ever finalize another one at its height."""
         height = max(self.finalized.values())
         for node in NODES:
-            sight = self.cluster.look(node, [height])
-            if sight is not None and sight.finalized >= height and height in sight.hashes:
-                self.final_hashes[height] = sight.hashes[height]
+            view = self.cluster.poll(node, [height])
+            if view is not None and view.finalized >= height and height in view.hashes:
+                self.final_hashes[height] = view.hashes[height]
         while len(self.final_hashes) > REMEMBERED:
             del self.final_hashes[min(self.final_hashes)]
 
@@ -130,9 +130,9 @@ class Observer:
         None on timeout."""
         began = time.monotonic()
         answering: float | None = None
-        mark = max({**self.finalized, **self.look()}.values())
-        while time.monotonic() - began < PATIENCE_SECONDS:
-            seen = self.look()
+        mark = max({**self.finalized, **self.poll()}.values())
+        while time.monotonic() - began < TIMEOUT_SECONDS:
+            seen = self.poll()
             if len(seen) == len(NODES):
                 answering = answering or time.monotonic() - began
                 if min(seen.values()) > mark:
@@ -144,12 +144,12 @@ class Observer:
 def measure_recovery(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
     """Inject a fault, wait, repair it, and measure the recovery."""
     before = len(observer.contradictions)
-    observer.look()
+    observer.poll()
     observer.remember()
     inject_fault(cluster, fault)
     ends = time.monotonic() + fault.outage
     while time.monotonic() < ends:
-        observer.look()
+        observer.poll()
         time.sleep(OUTAGE_POLL_SECONDS)
     observer.remember()
     heal(cluster, fault)
@@ -164,7 +164,7 @@ def run(quick: bool = False, progress: Progress = silent, docker: bool = False) 
         observer = Observer(cluster, pool)
         progress("waiting for the first blocks to be final")
         outcomes = [Outcome(Fault("healthy", (), 0.0), *observer.until_advanced(), 0)]
-        for fault in plan(quick, cluster.can_cut):
+        for fault in plan(quick, cluster.can_disconnect):
             progress(f"{fault.kind} {describe(fault.nodes)} for {fault.outage:.0f} s")
             outcomes.append(measure_recovery(cluster, observer, fault))
             took = outcomes[-1].seconds
@@ -196,7 +196,7 @@ def describe(nodes: tuple[str, ...]) -> str:
 
 def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Report:
     def cell(seconds: float | None) -> str:
-        return f"> {PATIENCE_SECONDS:.0f}" if seconds is None else f"{seconds:.1f}"
+        return f"> {TIMEOUT_SECONDS:.0f}" if seconds is None else f"{seconds:.1f}"
 
     def row(outcome: Outcome) -> tuple[str, ...]:
         where, outage = describe(outcome.fault.nodes), f"{outcome.fault.outage:.0f}"

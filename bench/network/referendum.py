@@ -26,16 +26,16 @@ from solvent.runtime.parameters import TOKEN
 PAID = "//Newcomer"
 """An account without money."""
 AMOUNT = 50
-PAYMENT, RULES = 0, 1
+PAYMENT, UPGRADE = 0, 1
 """Numbers of the two referenda: of equal proposals, the older one is put to the vote first."""
 
 
 class Voting:
     """The network as its users see it: they run commands, and query nodes."""
 
-    def type(self, *words: str) -> str:
+    def run_command(self, *arguments: str) -> str:
         """Run a command, and return its output."""
-        return compose("exec", "-T", FULL, "solvent", *words)
+        return compose("exec", "-T", FULL, "solvent", *arguments)
 
     def call(self, node: str, method: str, *parameters: Any) -> Any:
         """Return a node's response to a JSON-RPC call."""
@@ -66,15 +66,15 @@ def vote(network: Voting, progress: Progress) -> Report:
 
     wait("a first block is final", lambda: height(FULL) >= 1)
     treasury = network.call(FULL, "governance_treasury")["account"]
-    paid = json.loads(network.type("query", "balance", PAID, "--json"))["account"]
-    network.type("tx", "transfer", str(2 * AMOUNT), "--to", treasury, "--from", "//Alice")
+    paid = json.loads(network.run_command("query", "balance", PAID, "--json"))["account"]
+    network.run_command("tx", "transfer", str(2 * AMOUNT), "--to", treasury, "--from", "//Alice")
     purpose = "a course for newcomers"
-    network.type("gov", "propose", "pay", str(AMOUNT), "--to", PAID, "--for", purpose, "--from", "//Alice")
-    network.type("gov", "propose", "upgrade", str(system.REHEARSAL), "--from", "//Bob")
+    network.run_command("gov", "propose", "pay", str(AMOUNT), "--to", PAID, "--for", purpose, "--from", "//Alice")
+    network.run_command("gov", "propose", "upgrade", str(system.REHEARSAL), "--from", "//Bob")
     note(f"a payment of {AMOUNT} SOLV and runtime version {system.REHEARSAL} are proposed")
-    for number in (PAYMENT, RULES):
+    for number in (PAYMENT, UPGRADE):
         wait(f"referendum {number} is open for voting", partial(is_held, number))
-        network.type("gov", "vote", str(number), "yes", "100", "--from", "//Charlie")
+        network.run_command("gov", "vote", str(number), "yes", "100", "--from", "//Charlie")
         note(f"referendum {number} is voted for")
 
     def is_paid(node: str) -> bool:
@@ -84,7 +84,7 @@ def vote(network: Voting, progress: Progress) -> Report:
     note(f"all {len(NODES)} nodes report that {PAID} has {AMOUNT} SOLV")
 
     def is_enacted(node: str) -> bool:
-        is_decided = network.call(node, "governance_referendum", RULES)["status"] == "enacted"
+        is_decided = network.call(node, "governance_referendum", UPGRADE)["status"] == "enacted"
         return is_decided and not network.call(node, "system_rules")["upgrades"]
 
     wait("every node has enacted the upgrade", lambda: all(map(is_enacted, NODES)))
@@ -96,4 +96,4 @@ def vote(network: Voting, progress: Progress) -> Report:
     require(len(hashes) == 1, f"the nodes disagree on block {begun + 1}: {hashes}")
     note("every validator has authored finalized blocks since the upgrade, and all nodes agree")
     table = Table("Referenda in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen))
-    return Report("referendum", {"seen": [list(sighting) for sighting in seen]}, (table,))
+    return Report("referendum", {"seen": [list(observation) for observation in seen]}, (table,))

@@ -31,7 +31,7 @@ RATE = 200
 SUBSCRIPTIONS, SUBSCRIBERS = 1_000, 20
 METHODS = ("system_health", "chain_getBlock", "state_getStorage", "explorer_search", "chain_getBlock of 200 transfers")
 """The measured methods. The last one returns a third of a megabyte, so the targets do not apply to it."""
-WAYS = tuple((transport, batch) for transport in ("http", "websocket") for batch in (1, BATCH))
+MODES = tuple((transport, batch) for transport in ("http", "websocket") for batch in (1, BATCH))
 TARGETS = {"single_per_second": 1_000, "batched_per_second": 5_000, "p99_ms": 100}
 """The minimum calls per second of any method, single and batched, and the maximum p99 latency."""
 
@@ -61,7 +61,7 @@ class Worker:
         answer: dict[str, Any] = json.loads(self.line())
         return answer
 
-    def processor_seconds(self) -> float:
+    def cpu_seconds(self) -> float:
         """Return the user and system time so far; 0 if the system does not report it."""
         return seconds_of(self.process.pid)
 
@@ -110,11 +110,11 @@ def parameters(method: str, first: str) -> list[Any]:
 def measure(node: Worker, callers: Worker, url: str, method: str, params: list[Any], seconds: float) -> dict[str, Any]:
     """Measure one method, for every transport and batch size."""
     row: dict[str, Any] = {"method": method}
-    for transport, batch in WAYS:
-        before = node.processor_seconds()
+    for transport, batch in MODES:
+        before = node.cpu_seconds()
         asked = {"method": method.partition(" ")[0], "params": params, "transport": transport, "batch": batch}
         done = callers.do(kind="calls", url=url, connections=CONNECTIONS, seconds=seconds, **asked)
-        spent = node.processor_seconds() - before
+        spent = node.cpu_seconds() - before
         row[f"{transport}_{batch}"] = {
             "per_second": done["calls"] / done["seconds"],
             "p50_ms": done["p50_ms"],
@@ -131,7 +131,7 @@ def run(quick: bool = False, progress: Progress = silent, seconds: float = 0.0) 
     seconds = seconds or (0.6 if quick else 4.0)
     waits = min(max(8 * seconds, 3.0), 20.0)
     progress("signing transfers ...")
-    chain = build_chain(int(RATE * (len(METHODS) * len(WAYS) * (seconds + 0.2) + 2 * waits + 4)))
+    chain = build_chain(int(RATE * (len(METHODS) * len(MODES) * (seconds + 0.2) + 2 * waits + 4)))
     with (
         tempfile.TemporaryDirectory() as folder,
         busy_node(Path(folder), chain) as (node, url, first),
@@ -142,39 +142,46 @@ def run(quick: bool = False, progress: Progress = silent, seconds: float = 0.0) 
             progress(f"{method} ...")
             rows.append(measure(node, callers, url, method, parameters(method, first), seconds))
         progress(f"{SUBSCRIPTIONS} subscriptions ...")
-        before = node.processor_seconds()
-        told = callers.do(kind="heads", url=url, subscriptions=SUBSCRIPTIONS, connections=SUBSCRIBERS, seconds=waits)
-        told["node_seconds"] = node.processor_seconds() - before
-    return build_report(rows, told)
+        before = node.cpu_seconds()
+        notifications = callers.do(
+            kind="heads", url=url, subscriptions=SUBSCRIPTIONS, connections=SUBSCRIBERS, seconds=waits
+        )
+        notifications["node_seconds"] = node.cpu_seconds() - before
+    return build_report(rows, notifications)
 
 
-def build_report(rows: list[dict[str, Any]], told: dict[str, Any]) -> Report:
+def build_report(rows: list[dict[str, Any]], notifications: dict[str, Any]) -> Report:
     """Build the report's table and results."""
-    names = {f"{transport}_{batch}": transport + ("" if batch == 1 else f" x{batch}") for transport, batch in WAYS}
-    wished = [row for row in rows if " " not in row["method"]]
-    least = {
-        "single_per_second": min(row[f"{transport}_1"]["per_second"] for row in wished for transport, _ in WAYS),
-        "batched_per_second": min(row[f"{transport}_{BATCH}"]["per_second"] for row in wished for transport, _ in WAYS),
-        "p99_ms": max(row[way]["p99_ms"] for row in wished for way in names),
+    names = {f"{transport}_{batch}": transport + ("" if batch == 1 else f" x{batch}") for transport, batch in MODES}
+    targeted = [row for row in rows if " " not in row["method"]]
+    worst = {
+        "single_per_second": min(row[f"{transport}_1"]["per_second"] for row in targeted for transport, _ in MODES),
+        "batched_per_second": min(
+            row[f"{transport}_{BATCH}"]["per_second"] for row in targeted for transport, _ in MODES
+        ),
+        "p99_ms": max(row[mode]["p99_ms"] for row in targeted for mode in names),
     }
-    spread = told["spread_ms"]
+    spread = notifications["spread_ms"]
     heads = {
-        "blocks": told["blocks"],
-        "told_share": told["notices"] / (told["blocks"] * SUBSCRIPTIONS) if told["blocks"] else 0.0,
+        "blocks": notifications["blocks"],
+        "told_share": notifications["notices"] / (notifications["blocks"] * SUBSCRIPTIONS)
+        if notifications["blocks"]
+        else 0.0,
         "spread_ms_p50": spread[len(spread) // 2] if spread else 0.0,
     }
     title = f"RPC calls over {CONNECTIONS} connections, under a load of {RATE} transfers per second"
     columns = ("method", "way", ">calls/s", ">p50 ms", ">p99 ms", ">node us/call", ">callers us/call", ">answer")
-    lines = tuple((row["method"], name, *_cells(row[way])) for row in rows for way, name in names.items())
+    lines = tuple((row["method"], name, *_cells(row[mode])) for row in rows for mode, name in names.items())
     remarks = (
-        f"Slowest: {least['single_per_second']:,.0f} single calls/s (target {TARGETS['single_per_second']:,}), "
-        f"{least['batched_per_second']:,.0f} in batches of {BATCH} (target {TARGETS['batched_per_second']:,}); "
-        f"longest p99 {least['p99_ms']:.1f} ms (target {TARGETS['p99_ms']}).",
+        f"Slowest: {worst['single_per_second']:,.0f} single calls/s (target {TARGETS['single_per_second']:,}), "
+        f"{worst['batched_per_second']:,.0f} in batches of {BATCH} (target {TARGETS['batched_per_second']:,}); "
+        f"longest p99 {worst['p99_ms']:.1f} ms (target {TARGETS['p99_ms']}).",
         f"{SUBSCRIPTIONS:,} subscriptions over {SUBSCRIBERS} connections got {100 * heads['told_share']:.1f} % of "
         f"{heads['blocks']} blocks, the last {heads['spread_ms_p50']:.0f} ms after the first (median); "
-        f"{told['node_seconds']:.1f} s of the node's time, {told['processor_seconds']:.1f} s of the subscribers'.",
+        f"{notifications['node_seconds']:.1f} s of the node's time, "
+        f"{notifications['processor_seconds']:.1f} s of the subscribers'.",
     )
-    return Report("rpc", {"rows": rows, **least, "heads": heads}, (Table(title, columns, lines),), remarks)
+    return Report("rpc", {"rows": rows, **worst, "heads": heads}, (Table(title, columns, lines),), remarks)
 
 
 def _cells(cell: dict[str, float]) -> tuple[str, ...]:

@@ -78,7 +78,7 @@ def calls(job: dict[str, Any]) -> dict[str, Any]:
     body = json.dumps([request] * job["batch"] if job["batch"] > 1 else request)
     waits: list[float] = []
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
-        begun, processor = time.perf_counter(), time.process_time()
+        begun, cpu_start = time.perf_counter(), time.process_time()
         for _ in range(job["connections"]):
             connection = TRANSPORTS[job["transport"]](job["url"], body)
             stack.callback(connection.close)
@@ -107,7 +107,7 @@ def calls(job: dict[str, Any]) -> dict[str, Any]:
         "answer_bytes": len(answer) // job["batch"],
         "p50_ms": waits[len(waits) // 2],
         "p99_ms": waits[len(waits) * 99 // 100],
-        "processor_seconds": time.process_time() - processor,
+        "processor_seconds": time.process_time() - cpu_start,
     }
 
 
@@ -116,28 +116,28 @@ def heads(job: dict[str, Any]) -> dict[str, Any]:
     and the time from the first to the last."""
     per_connection = job["subscriptions"] // job["connections"]
     subscribe = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "chain_subscribeNewHeads", "params": []})
-    heard: dict[str, list[float]] = {}
+    arrivals: dict[str, list[float]] = {}
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         for _ in range(job["connections"]):
             websocket = stack.enter_context(WebSocket(job["url"], 30.0))
             for _ in range(per_connection):
                 websocket.send(subscribe)
             selector.register(websocket._socket, selectors.EVENT_READ, websocket)
-        begun, processor = time.perf_counter(), time.process_time()
+        begun, cpu_start = time.perf_counter(), time.process_time()
         while time.perf_counter() - begun < job["seconds"]:
             for key, _ in selector.select(0.1):
                 for text in waiting(key.data):
-                    place = text.find('"hash":"0x')
-                    if '"method"' in text and place > 0:
-                        heard.setdefault(text[place + 10 : place + 74], []).append(time.perf_counter())
-        processor_seconds = time.process_time() - processor
+                    position = text.find('"hash":"0x')
+                    if '"method"' in text and position > 0:
+                        arrivals.setdefault(text[position + 10 : position + 74], []).append(time.perf_counter())
+        cpu_seconds = time.process_time() - cpu_start
     # Each subscriber gets the first block when it subscribes, and some may not have received the last.
-    whole = [times for times in list(heard.values())[1:-1] if times]
+    whole = [times for times in list(arrivals.values())[1:-1] if times]
     return {
         "blocks": len(whole),
         "notices": sum(map(len, whole)),
         "spread_ms": sorted((max(times) - min(times)) * 1000 for times in whole),
-        "processor_seconds": processor_seconds,
+        "processor_seconds": cpu_seconds,
     }
 
 

@@ -61,7 +61,7 @@ FINALITY_PERIOD = 32
 """One in this many blocks gets a justification, besides those that change the authorities."""
 BLOCK_BYTES = 700
 """What an empty block leaves in the database."""
-LONGER = 16
+LENGTH_FACTOR = 16
 """The length of the chain whose database size is simulated, as a multiple of the real one."""
 
 
@@ -129,7 +129,7 @@ def build_genesis_file() -> tuple[dict[str, Any], list[SeedSigner]]:
 
 
 @dataclass
-class Newcomer:
+class SyncingNode:
     """A node that downloads from one peer, and the seconds it spent on each height. Mutable."""
 
     chain: ChainNode
@@ -170,7 +170,7 @@ class Newcomer:
         self.asked += 1
         if ask.protocol == STATUS:
             return encode_message(build_status(self.peer.ledger))
-        return answer(self.peer.ledger, NobodyVotes(), ask.protocol, ask.data)
+        return answer(self.peer.ledger, NullVoter(), ask.protocol, ask.data)
 
     def _timed(self, call: Callable[[], list[NodeEffect]]) -> None:
         stopwatch = Stopwatch()
@@ -200,7 +200,7 @@ def resident_mib() -> float:
     return resident_bytes("VmRSS") / 2**20
 
 
-class NobodyVotes:
+class NullVoter:
     """A stand-in for the voter of a peer that is asked only for blocks."""
 
     def on_catch_up_request(self, request: object) -> bytes:
@@ -239,22 +239,22 @@ def merkle_updates_per_second(entries: int, batch: int, rounds: int) -> float:
     return rounds * len(numbers) / (time.process_time() - start)
 
 
-def take_turns(high: Newcomer, first_high: int, low: Newcomer, first_low: int, sample: int) -> None:
+def take_turns(high: SyncingNode, first_high: int, low: SyncingNode, first_low: int, sample: int) -> None:
     """Have two nodes import a ``sample`` of blocks each, a part at a time."""
     for turn in range(TURNS + 1):
         high.reach(first_high + turn * sample // TURNS)
         low.reach(first_low + turn * sample // TURNS)
 
 
-def merging_share(genesis: dict[str, Any], producer: Producer, now: float, stored: int) -> float:
+def compaction_share(genesis: dict[str, Any], producer: Producer, now: float, stored: int) -> float:
     """Return LevelDB's background time relative to the import's, for a database that already has ``stored`` blocks."""
     with fresh_ledger(genesis) as (database, ledger):
         keys = sorted(BLOCK + os.urandom(32) for _ in range(stored))  # in order, so that nothing is left to merge
         for first in range(0, stored, 1_000):
             database.write({key: bytes(BLOCK_BYTES) for key in keys[first : first + 1_000]}, sync=False)
-        newcomer = Newcomer(ChainNode(ledger, Pool(ledger.validate)), database, producer, now)
-        newcomer.reach(producer.ledger.head_number)
-    return newcomer.cpu / newcomer.own - 1
+        syncing = SyncingNode(ChainNode(ledger, Pool(ledger.validate)), database, producer, now)
+        syncing.reach(producer.ledger.head_number)
+    return syncing.cpu / syncing.own - 1
 
 
 def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Report:
@@ -273,22 +273,22 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
         now = producer.slot * 2.0 + 100 * 2.0
         verifications = [verifications_per_second()]
         progress("importing them")
-        with fresh_ledger(genesis) as (other, fresh), fresh_ledger(genesis) as (beside, second):
-            newcomer = Newcomer(ChainNode(fresh, Pool(fresh.validate)), other, producer, now)
-            newcomer.reach(height - sample)
-            memory = dict(newcomer.memory)
-            follower = Newcomer(ChainNode(second, Pool(second.validate)), beside, producer, now)
-            take_turns(newcomer, height - sample, follower, STEADY, sample)
-            newcomer.run(lambda: fresh.finalized_number >= height)
+        with fresh_ledger(genesis) as (other, fresh), fresh_ledger(genesis) as (second_database, second):
+            syncing = SyncingNode(ChainNode(fresh, Pool(fresh.validate)), other, producer, now)
+            syncing.reach(height - sample)
+            memory = dict(syncing.memory)
+            follower = SyncingNode(ChainNode(second, Pool(second.validate)), second_database, producer, now)
+            take_turns(syncing, height - sample, follower, STEADY, sample)
+            syncing.run(lambda: fresh.finalized_number >= height)
             assert fresh.finalized == ledger.finalized
         verifications.append(verifications_per_second())
         progress("importing them into a large database")
-        figures["large_blocks"] = LONGER * blocks
-        figures["large_merging_share"] = round(merging_share(genesis, producer, now, LONGER * blocks), 3)
+        figures["large_blocks"] = LENGTH_FACTOR * blocks
+        figures["large_merging_share"] = round(compaction_share(genesis, producer, now, LENGTH_FACTOR * blocks), 3)
         progress("warping")
         with fresh_ledger(genesis) as (other, fresh):
             chain = ChainNode(fresh, Pool(fresh.validate), warp=WarpOptions(least_gap=0))
-            late = Newcomer(chain, other, producer, now)
+            late = SyncingNode(chain, other, producer, now)
             late.run(lambda: not chain.is_warping)
             assert fresh.finalized_number == height
             entries = sum(1 for _ in fresh.state_at(fresh.finalized).keys(b""))
@@ -297,7 +297,7 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
     updates = merkle_updates_per_second(*((20_000, 2_000, 4) if quick else (200_000, 10_000, 10)))
     per_second = sorted(verifications)[1]
     low, own_low = follower.rate(STEADY, STEADY + sample)
-    high, own_high = newcomer.rate(height - sample, height)
+    high, own_high = syncing.rate(height - sample, height)
     figures |= {
         "height": height,
         "low_blocks_per_second": round(low),
@@ -306,7 +306,7 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
         "own_low_blocks_per_second": round(own_low),
         "own_high_blocks_per_second": round(own_high),
         "own_high_over_low": round(own_high / own_low, 3),
-        "wall_blocks_per_second": round(height / newcomer.spent),
+        "wall_blocks_per_second": round(height / syncing.spent),
         "memory_mib_by_height": memory,
         "verifications_per_second": round(per_second),
         "verifications_per_block": round(per_second / high, 1),
@@ -315,7 +315,7 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
         "warp_entries": entries,
         "warp_requests": late.asked,
         "warp_cpu_seconds": round(late.cpu, 3),
-        "full_over_warp": round(newcomer.cpu / late.cpu, 1),
+        "full_over_warp": round(syncing.cpu / late.cpu, 1),
         "merkle_updates_per_second": round(updates),
         "merkle_updates_per_verification": round(updates / per_second, 2),
     }

@@ -103,7 +103,7 @@ class Meter:
     """Measures the nodes between two readings. Mutable."""
 
     def __init__(self, cluster: ProcessCluster) -> None:
-        self.sessions = {node: cluster.family.children[node].process.pid for node in NODES}
+        self.sessions = {node: cluster.processes.children[node].process.pid for node in NODES}
         self.restart()
 
     def restart(self) -> None:
@@ -136,7 +136,7 @@ class Feeder:
                 self.client.batch([("author_submitExtrinsic", ["0x" + raw.hex()]) for raw in part])
                 taken = len(part)
             except ClientError:
-                taken = next((place for place, raw in enumerate(part) if not self._is_taken(raw)), len(part))
+                taken = next((index for index, raw in enumerate(part) if not self._is_taken(raw)), len(part))
             for _ in range(taken):
                 self.waiting.popleft()
             if taken < len(part):
@@ -210,7 +210,7 @@ def generate(cluster: ProcessCluster, transfers: Sequence[bytes], rate: int, met
 
 
 @dataclass(frozen=True)
-class Landed:
+class FinalizedTransfers:
     """What reached finalized blocks: how many transfers, from the first slot with some to the last how many slots, the
     most in one block, and how many in the slots between these two, which alone are filled for their whole length."""
 
@@ -220,7 +220,7 @@ class Landed:
     between: int
 
 
-def count_final(client: Client, start: int, wanted: int) -> Landed:
+def count_final(client: Client, start: int, wanted: int) -> FinalizedTransfers:
     """Wait until ``wanted`` transfers are in finalized blocks above ``start``, or `DRAIN_SECONDS` brought no more."""
     deadline = time.monotonic() + DRAIN_SECONDS
     number, count_at = start, dict[int, int]()
@@ -239,10 +239,10 @@ def count_final(client: Client, start: int, wanted: int) -> Landed:
             count_at[slot_of(client.header(hash_).digest).slot] = transfers
             deadline = time.monotonic() + DRAIN_SECONDS
     if not count_at:
-        return Landed(0, 0, 0, 0)
+        return FinalizedTransfers(0, 0, 0, 0)
     first, last = min(count_at), max(count_at)
     between = sum(count for slot, count in count_at.items() if first < slot < last)
-    return Landed(sum(count_at.values()), last - first + 1, max(count_at.values()), between)
+    return FinalizedTransfers(sum(count_at.values()), last - first + 1, max(count_at.values()), between)
 
 
 def block_capacity(length: int) -> int:
@@ -293,7 +293,7 @@ class Measured:
     floor: float
     idle: Usage
     load: Load
-    landed: Landed
+    landed: FinalizedTransfers
     busy: Usage
 
     @property

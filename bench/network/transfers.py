@@ -169,7 +169,7 @@ def _holds(genesis: bytes, raw: bytes) -> bool:
     return verify(item.signer, item.signature, signing_message(item, genesis, genesis, system.SPEC_VERSION))
 
 
-def import_beside_verifier(node: Node, blocks: Sequence[Block], verifier: ProcessPool) -> None:
+def import_with_parallel_verifier(node: Node, blocks: Sequence[Block], verifier: ProcessPool) -> None:
     """Cold import with the signatures of later blocks checked in a second process while this one executes."""
     check = partial(verify_batch, node.ledger.genesis_hash)
     for block, good in zip(blocks, verifier.imap(check, [block.body for block in blocks]), strict=True):
@@ -193,7 +193,7 @@ def measure_round(chain: Chain, verifier: ProcessPool) -> dict[str, Clock]:
     with open_node(chain.config) as node:
         clocks["cold"] = timed(lambda: import_all(node, blocks, None))
     with open_node(chain.config) as node:
-        clocks["cold_beside"] = timed(lambda: import_beside_verifier(node, blocks, verifier))
+        clocks["cold_beside"] = timed(lambda: import_with_parallel_verifier(node, blocks, verifier))
     with open_node(chain.config) as node:
         clocks["warm"] = timed(lambda: import_all(node, blocks, lambda context, raw: True))
     return clocks

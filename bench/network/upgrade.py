@@ -169,4 +169,4 @@ def upgrade(network: MixedNetwork, progress: Progress) -> Report:
     table = Table(
         "A runtime upgrade in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen)
     )
-    return Report("upgrade", {"height": height, "seen": [list(sighting) for sighting in seen]}, (table,))
+    return Report("upgrade", {"height": height, "seen": [list(observation) for observation in seen]}, (table,))

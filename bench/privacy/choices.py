@@ -28,12 +28,12 @@ from solvent.ml.privacy.keys import make_key
 from solvent.ml.training.datasets.data import Dataset
 
 PAIRS, EPOCHS, BATCH, HIDDEN = 20, 10, 100, 64
-STUDENT = {2: 12.706, PAIRS: 2.093}
+STUDENT_T = {2: 12.706, PAIRS: 2.093}
 """Student's t for a two-sided 95 % confidence interval, by the number of pairs."""
 KNOWN = (0, 10, 100)
 CHOICES = {"features": ("SGD",), "mapped": ("SGD", "Adam")}
 """The privacy options, and the optimizers that each is measured with."""
-CHOSEN = "chosen workers"
+ALLOWLISTED = "chosen workers"
 """Allowlisted workers decrypt the original bytes, so their accuracy is that of plain training."""
 OPTIMIZERS: dict[str, Callable[[nn.Module], torch.optim.Optimizer]] = {
     "SGD": lambda model: torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9),
@@ -71,7 +71,7 @@ def score(model: nn.Module, data: Dataset) -> float:
 def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> RemoteTraining:
     """Return what the network receives, for a model whose locally run first layer is public."""
     model, loss = build(kind, seed), nn.CrossEntropyLoss()
-    objective, data = find_objective(model, loss, ["x", "y"]), kind.share_out(seed)
+    objective, data = find_objective(model, loss, ["x", "y"]), kind.split(seed)
     if choice == "mapped":
         return map_samples(model, loss, objective, data)
     model[0] = deepcopy(public[0])
@@ -80,7 +80,7 @@ def upload(kind: SampleSet, choice: str, seed: int, public: nn.Sequential) -> Re
 
 def compare(kind: SampleSet, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
     """Return the accuracy of each choice by optimizer, and of plain training."""
-    own, test = kind.share_out(seed)
+    own, test = kind.split(seed)
     accuracies = {
         ("plain", optimizer): score(train(build(kind, seed), optimizer, own, seed), test) for optimizer in OPTIMIZERS
     }
@@ -98,10 +98,10 @@ def read(kind: SampleSet, public: nn.Sequential) -> Guesses:
         with torch.no_grad():
             return np.asarray(public[:2](torch.from_numpy(samples)).numpy())
 
-    own, guesses = kind.share_out(0)[0].fields["x"], {}
-    for choice in (*CHOICES, CHOSEN):
+    own, guesses = kind.split(0)[0].fields["x"], {}
+    for choice in (*CHOICES, ALLOWLISTED):
         uploaded, classes = (
-            see_sealed(kind) if choice == CHOSEN else upload(kind, choice, 0, public).train.fields.values()
+            view_encrypted(kind) if choice == ALLOWLISTED else upload(kind, choice, 0, public).train.fields.values()
         )
         for known in KNOWN:
             seen = AttackerView(uploaded, classes, *kind.similar, own[:known])
@@ -110,19 +110,19 @@ def read(kind: SampleSet, public: nn.Sequential) -> Guesses:
     return Guesses(kind, own[max(KNOWN) :], guesses)
 
 
-def see_sealed(kind: SampleSet) -> tuple[np.ndarray, np.ndarray]:
+def view_encrypted(kind: SampleSet) -> tuple[np.ndarray, np.ndarray]:
     """Return what third parties see of a private task's samples, in the form of mapped ones, so that the same attack
     applies: a byte of ciphertext for each number, and arbitrary classes, since those are encrypted too."""
-    own, classes = kind.share_out(0)[0].fields.values()
+    own, classes = kind.split(0)[0].fields.values()
     key = make_key()
-    sealed = b"".join(seal(key, own.tobytes()))
-    assert b"".join(unseal((key,), sealed)) == own.tobytes()
-    ends = np.frombuffer(sealed, np.uint8, own.nbytes, HEADER_BYTES).reshape(*own.shape, -1)[..., -1]
+    ciphertext = b"".join(seal(key, own.tobytes()))
+    assert b"".join(unseal((key,), ciphertext)) == own.tobytes()
+    ends = np.frombuffer(ciphertext, np.uint8, own.nbytes, HEADER_BYTES).reshape(*own.shape, -1)[..., -1]
     seen = (ends - ends.mean()) / ends.std() * kind.similar[0].std()
     return seen.astype(np.float32), np.random.default_rng(0).permutation(classes)
 
 
-def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str = "") -> Report:
+def run(quick: bool, progress: Progress, plot_folder: Path | None = None, only: str = "") -> Report:
     """Measure every kind of samples, or ``only`` one, and draw what was recovered into a folder where one is given."""
     torch.set_num_threads(1)
     pairs, remarks, figures, rows = 2 if quick else PAIRS, list[str](), dict[str, Any](), list[tuple[str, ...]]()
@@ -132,16 +132,16 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
         train(public, "SGD", Dataset(dict(zip(("x", "y"), kind.similar, strict=True))), PAIRS)
         scores = defaultdict[tuple[str, str], list[float]](list)
         for seed in range(pairs):
-            for way, accuracy in compare(kind, seed, public).items():
-                scores[way].append(accuracy)
+            for variant, accuracy in compare(kind, seed, public).items():
+                scores[variant].append(accuracy)
         progress(f"{kind.name}: reconstructing samples from the upload")
         guesses = read(kind, public)
         figures[kind.name] = summary = summarise(scores, guesses)
         rows += [describe(kind, name, result) for name, result in summary.items()]
-        if pictures is not None:
+        if plot_folder is not None:
             from solvent.bench.privacy.plot import draw
 
-            draw(guesses, pictures / f"privacy-{kind.name}.svg")
+            draw(guesses, plot_folder / f"privacy-{kind.name}.svg")
     title = "Accuracy compared with plain training, and how much of unknown samples an attacker recovers"
     columns = ("samples", "choice", ">accuracy", ">vs plain", ">bytes per sample")
     known = tuple(f">{number} known" for number in KNOWN)
@@ -153,15 +153,15 @@ def summarise(scores: dict[tuple[str, str], list[float]], read: Guesses) -> dict
     """Summarize the results for one data set."""
     summary = {}
     for (choice, optimizer), accuracies in scores.items():
-        apart = np.subtract(accuracies, scores["plain", optimizer])
-        error = apart.std(ddof=1) / len(apart) ** 0.5 * STUDENT[len(apart)]
+        differences = np.subtract(accuracies, scores["plain", optimizer])
+        error = differences.std(ddof=1) / len(differences) ** 0.5 * STUDENT_T[len(differences)]
         summary[f"{choice}, {optimizer}"] = {
             "accuracy": float(np.mean(accuracies)),
-            "beside_plain": float(apart.mean()),
+            "beside_plain": float(differences.mean()),
             "interval": float(error),
             "recovered": _shares(read, choice),
         }
-    return summary | {CHOSEN: summary["plain, SGD"] | {"recovered": _shares(read, CHOSEN)}}
+    return summary | {ALLOWLISTED: summary["plain, SGD"] | {"recovered": _shares(read, ALLOWLISTED)}}
 
 
 def _shares(read: Guesses, choice: str) -> dict[str, float]:
@@ -174,7 +174,7 @@ def _shares(read: Guesses, choice: str) -> dict[str, float]:
 def describe(kind: SampleSet, name: str, result: dict[str, Any]) -> tuple[str, ...]:
     """Format one row of the table."""
     is_plain, numbers = name.startswith(("plain", "chosen")), HIDDEN if name.startswith("features") else kind.x.shape[1]
-    beside = "" if is_plain else f"{100 * result['beside_plain']:+.2f} ± {100 * result['interval']:.2f}"
+    difference = "" if is_plain else f"{100 * result['beside_plain']:+.2f} ± {100 * result['interval']:.2f}"
     shares: Iterable[str] = (f"{share:.0%}" for share in result["recovered"].values())
     size = kind.plain_bytes if is_plain else 4 * numbers
-    return kind.name, name, f"{result['accuracy']:.1%}", beside, f"{size:,}", *shares
+    return kind.name, name, f"{result['accuracy']:.1%}", difference, f"{size:,}", *shares

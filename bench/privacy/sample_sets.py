@@ -24,13 +24,13 @@ MAX_SAMPLES = 5000
 @dataclass(frozen=True)
 class SampleSet:
     """A data set: samples x as f32 of shape (samples, features), scaled for training, and classes y. ``shape`` is that
-    of an image, and the first ``strangers`` samples are the attacker's."""
+    of an image, and the first ``attacker_count`` samples are the attacker's."""
 
     name: str
     x: np.ndarray
     y: np.ndarray
     shape: tuple[int, int]
-    strangers: int
+    attacker_count: int
     own: int
     plain_bytes: int
     """The uploaded bytes of one sample in a public task."""
@@ -38,11 +38,11 @@ class SampleSet:
     @property
     def similar(self) -> tuple[np.ndarray, np.ndarray]:
         """The attacker's samples."""
-        return self.x[: self.strangers], self.y[: self.strangers]
+        return self.x[: self.attacker_count], self.y[: self.attacker_count]
 
-    def share_out(self, seed: int) -> tuple[Dataset, Dataset]:
+    def split(self, seed: int) -> tuple[Dataset, Dataset]:
         """Return the submitter's samples, and those of the test, in another order for each seed."""
-        order = self.strangers + np.random.default_rng(seed).permutation(len(self.x) - self.strangers)
+        order = self.attacker_count + np.random.default_rng(seed).permutation(len(self.x) - self.attacker_count)
         own, test = (Dataset({"x": self.x[rows], "y": self.y[rows]}) for rows in (order[: self.own], order[self.own :]))
         return own, test
 

@@ -40,13 +40,13 @@ NOISE_FACTOR = 3
 
 def judge(measured: Measured) -> list[Claim]:
     """Judge a claim with two noisy replays. For an honest one, also judge each noisy replay as if it were claimed."""
-    figures = np.frombuffer(measured.figures, "<f4").reshape(-1, 2 + REPLAYS)
+    squares = np.frombuffer(measured.figures, "<f4").reshape(-1, 2 + REPLAYS)
 
     def claim(kind: str, column: int) -> Claim:
         others = [other for other in range(2, 2 + REPLAYS) if other != column][:2]
-        chosen = figures[:, [0, column, *others]].tobytes()
+        chosen = squares[:, [0, column, *others]].tobytes()
         verdict = judge_figures(chosen, measured.tensors, 2, TAU[measured.precision])
-        whole = figures[-1].astype(np.float64)  # squares, of the state as a whole
+        whole = squares[-1].astype(np.float64)  # squares, of the state as a whole
         beyond = bool(whole[column] > NOISE_FACTOR**2 * whole[others].max())
         reach = verdict.distance / verdict.threshold
         return Claim(measured.model, measured.precision, measured.segment, kind, reach, beyond)
@@ -86,11 +86,11 @@ def summarise(claims: Sequence[Claim]) -> dict[str, Any]:
     }
 
 
-def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
+def run(quick: bool, progress: Progress, plot_path: Path | None = None) -> Report:
     """Run the benchmark, and draw an SVG plot if one is requested."""
     claims = [claim for measured in collect(quick, progress) for claim in judge(measured)]
-    if picture is not None:
-        picture.write_text(draw(claims), encoding="utf-8")
+    if plot_path is not None:
+        plot_path.write_text(draw(claims), encoding="utf-8")
     figures: dict[str, Any] = {}
     rows = []
     for model, precision in dict.fromkeys((claim.model, claim.precision) for claim in claims):
@@ -120,8 +120,8 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
         (kind, *(short(by_precision[precision]) for precision in PRECISIONS)) for kind, by_precision in least.items()
     )
     title = "Smallest distance of each cheat over all tasks and segments, relative to the tolerance"
-    beside = Table(title, ("claim", *(f">{precision}" for precision in PRECISIONS)), cheats)
-    return Report("tolerance", {"tasks": figures, "claims": least}, (table, beside), (remark,))
+    cheat_table = Table(title, ("claim", *(f">{precision}" for precision in PRECISIONS)), cheats)
+    return Report("tolerance", {"tasks": figures, "claims": least}, (table, cheat_table), (remark,))
 
 
 def short(reach: float) -> str:

@@ -24,7 +24,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.runtime.pallets.proofs.draw import find_largest
 
 SEGMENTS = 20
-PLACES = (1, 5, 10, 15)
+POSITIONS = (1, 5, 10, 15)
 """Segments in which a cheat leaps."""
 
 
@@ -34,7 +34,7 @@ class LeapTraining:
     def __init__(self, subject: Subject) -> None:
         self.subject = subject
         self.runner = TorchRunner(subject.train, subject.job, subject.inputs, "fp32")
-        self.ruler = MagnitudeMeter(subject.train, subject.exact.executor.backend)
+        self.meter = MagnitudeMeter(subject.train, subject.exact.executor.backend)
         self.states = [subject.start, *self.train(subject.start, 1)]
 
     def train(self, start: State, first: int) -> list[Tensors]:
@@ -44,21 +44,21 @@ class LeapTraining:
             states.append(replay(self.runner, self.subject.segment(segment), states[-1] if states else start))
         return states
 
-    def rank(self, place: int, end: State) -> int:
-        """Return the rank of segment ``place`` by its magnitude, 1 for the largest, if it were to end in that state."""
-        leap = counting(end, self.states[place])
-        path = [*self.states[:place], leap, *self.train(leap, place + 1)]
-        return find_largest(measure_path(self.ruler, path), len(path)).index(place) + 1
+    def rank(self, position: int, end: State) -> int:
+        """Return the rank of segment ``position`` by its magnitude, 1 for the largest, if it ended in that state."""
+        leap = counting(end, self.states[position])
+        path = [*self.states[:position], leap, *self.train(leap, position + 1)]
+        return find_largest(measure_path(self.meter, path), len(path)).index(position) + 1
 
-    def measure(self, places: Sequence[int]) -> dict[str, Any]:
+    def measure(self, positions: Sequence[int]) -> dict[str, Any]:
         """Return each kind of leap's rank by segment, and how much the largest honest segment stands out."""
-        honest = [to_float(magnitude) for magnitude in measure_path(self.ruler, self.states)]
+        honest = [to_float(magnitude) for magnitude in measure_path(self.meter, self.states)]
         nothing = {name: np.zeros_like(array) for name, array in self.subject.start.items()}
         return {
             "largest_over_median": max(honest) / median(honest),
             "largest_segment": honest.index(max(honest)) + 1,
-            "to_a_dead_model": [self.rank(at, towards(self.states[at - 1], nothing, 0.999)) for at in places],
-            "to_the_final_model": [self.rank(at, self.states[-1]) for at in places],
+            "to_a_dead_model": [self.rank(at, towards(self.states[at - 1], nothing, 0.999)) for at in positions],
+            "to_the_final_model": [self.rank(at, self.states[-1]) for at in positions],
         }
 
 
@@ -66,11 +66,11 @@ def run(quick: bool, progress: Progress) -> Report:
     """Measure every task; a quick run takes one, and fewer segments."""
     torch.manual_seed(0)
     torch.set_num_threads(1)  # its waiting threads spin, and the exact kernels have their own
-    segments, places = (6, (1, 3)) if quick else (SEGMENTS, PLACES)
+    segments, positions = (6, (1, 3)) if quick else (SEGMENTS, POSITIONS)
     figures: dict[str, Any] = {}
     for name, path in list(TASKS.items())[: 1 if quick else None]:
         progress(name)
-        figures[name] = LeapTraining(Subject(name, path, INTERVAL, segments)).measure(places)
+        figures[name] = LeapTraining(Subject(name, path, INTERVAL, segments)).measure(positions)
     rows = tuple(
         (
             name,
@@ -81,6 +81,6 @@ def run(quick: bool, progress: Progress) -> Report:
         for name, result in figures.items()
     )
     columns = ("task", ">largest honest segment over the median", ">leap to a dead model", ">to the final model")
-    where = ", ".join(map(str, places))
+    where = ", ".join(map(str, positions))
     remark = f"{segments} segments of {INTERVAL} steps; leaps in segments {where}. Rank 1 is audited by every verifier."
     return Report("leaps", {"tasks": figures}, (Table("Rank of a leap by its size", columns, rows),), (remark,))

@@ -40,7 +40,7 @@ class NoiseCase:
     marks: tuple[int, ...]
 
 
-COURSES = (
+CASES = (
     NoiseCase("MLP", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
     NoiseCase("LeNet", INTERVAL, (1, 2, 3, 5, 10, 20, 30, 60, 100, 150)),
     NoiseCase("CNN, batch norm", INTERVAL, (1, 2, 3, 5, 8, 11, 15, 30, 60)),
@@ -62,30 +62,30 @@ class Noise:
     profiles: int
 
 
-def measure(course: NoiseCase, path: Path, seed: int) -> Iterator[Noise]:
+def measure(case: NoiseCase, path: Path, seed: int) -> Iterator[Noise]:
     """Train a task exactly, and measure its noise on the way."""
-    subject = Subject(course.task, path, course.interval, max(course.marks), seed)
+    subject = Subject(case.task, path, case.interval, max(case.marks), seed)
     meters = {precision: Meter(subject.exact, precision, MAX_REPLAYS) for precision in TAU}
     state = subject.start
-    for segment in range(1, max(course.marks) + 1):
+    for segment in range(1, max(case.marks) + 1):
         job = subject.segment(segment)
         end = replay(subject.exact, job, state)
-        for precision, meter in meters.items() if segment in course.marks else ():
+        for precision, meter in meters.items() if segment in case.marks else ():
             first, *others = (meter.replay_noisily(job, state, segment * REPLAYS + at) for at in range(REPLAYS))
-            figures = np.frombuffer(meter.compare((state, first, end, *others)), "<f4").reshape(-1, 1 + REPLAYS)
-            yield judge(figures, precision, segment)
+            squares = np.frombuffer(meter.compare((state, first, end, *others)), "<f4").reshape(-1, 1 + REPLAYS)
+            yield judge(squares, precision, segment)
         state = end
 
 
-def judge(figures: np.ndarray, precision: str, segment: int) -> Noise:
+def judge(squares: np.ndarray, precision: str, segment: int) -> Noise:
     """Return the chain's verdict on each replay, and on two profiles."""
-    tensors, most = len(figures) - 1, TAU[precision]
+    tensors, tolerance = len(squares) - 1, TAU[precision]
 
     def choose(first: int) -> bytes:
-        return figures[:, [0, *(1 + (first + at) % REPLAYS for at in range(3))]].tobytes()
+        return squares[:, [0, *(1 + (first + at) % REPLAYS for at in range(3))]].tobytes()
 
-    judged = [judge_figures(choose(at), tensors, 2, most) for at in range(REPLAYS)]
-    profiles = [judge_noise(choose(at), tensors, 2, most) for at in range(0, REPLAYS - 2, 3)]
+    judged = [judge_figures(choose(at), tensors, 2, tolerance) for at in range(REPLAYS)]
+    profiles = [judge_noise(choose(at), tensors, 2, tolerance) for at in range(0, REPLAYS - 2, 3)]
     fit = sum(is_fit(profile, DEV_MARKET.profile_limit) for profile in profiles)
     return Noise(
         precision, segment, tuple(verdict.distance / verdict.threshold for verdict in judged), fit, len(profiles)
@@ -116,21 +116,21 @@ def summarise(noises: Sequence[Noise]) -> dict[str, Any]:
 
 def run(quick: bool, progress: Progress) -> Report:
     """Measure every task; a quick run takes one, from one start, and few segments."""
-    courses, seeds = ((NoiseCase("MLP", INTERVAL, (1, 3)),), (1,)) if quick else (COURSES, SEEDS)
+    cases, seeds = ((NoiseCase("MLP", INTERVAL, (1, 3)),), (1,)) if quick else (CASES, SEEDS)
     figures: dict[str, Any] = {}
     rows = []
-    for course in courses:
-        progress(f"{course.task}, segments of {course.interval} steps")
-        noises = [noise for seed in seeds for noise in measure(course, TASKS[course.task], seed)]
+    for case in cases:
+        progress(f"{case.task}, segments of {case.interval} steps")
+        noises = [noise for seed in seeds for noise in measure(case, TASKS[case.task], seed)]
         for precision in TAU:
             summary = summarise([noise for noise in noises if noise.precision == precision])
-            figures.setdefault(f"{course.task}, {course.interval} steps", {})[precision] = summary
+            figures.setdefault(f"{case.task}, {case.interval} steps", {})[precision] = summary
             shown = (short(summary[name]) for name in ("first_median", "later_median", "later_farthest"))
             fit, beyond = (
                 f"{summary[part]} of {summary[whole]}"
                 for part, whole in (("profiles_fit", "profiles"), ("later_beyond", "later_ends"))
             )
-            rows.append((course.task, str(course.interval), precision, *shown, fit, beyond))
+            rows.append((case.task, str(case.interval), precision, *shown, fit, beyond))
     columns = (
         "task",
         ">steps",

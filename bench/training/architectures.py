@@ -120,8 +120,8 @@ class VisionTransformer(nn.Module):
         self.norm, self.output = nn.LayerNorm(width), nn.Linear(width, 10)
 
     def forward(self, x: Tensor) -> Tensor:
-        places = self.patches(x).flatten(2).transpose(1, 2) + self.place
-        scores: Tensor = self.output(self.norm(self.blocks(places)).mean(dim=1))
+        embedded = self.patches(x).flatten(2).transpose(1, 2) + self.place
+        scores: Tensor = self.output(self.norm(self.blocks(embedded)).mean(dim=1))
         return scores
 
 
@@ -167,8 +167,8 @@ def _images(channels: int, size: int, count: int = 256) -> Dataset:
     return Dataset({"image": image, "label": generator.integers(0, 10, count, dtype=np.int32)})
 
 
-def _texts(length: int, words: int = 96) -> Dataset:
-    tokens = np.random.default_rng(0).integers(0, words, (256, length + 1), dtype=np.int32)
+def _texts(length: int, vocabulary: int = 96) -> Dataset:
+    tokens = np.random.default_rng(0).integers(0, vocabulary, (256, length + 1), dtype=np.int32)
     return Dataset({"tokens": tokens[:, :-1].copy(), "next": tokens[:, 1:].copy()})
 
 

@@ -17,46 +17,46 @@ from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime.crypto import derive_seed
 
-WIDTH, BLOCKS, WORDS, PLACES = 768, 12, 50257, 1024
+WIDTH, BLOCKS, VOCABULARY, POSITIONS = 768, 12, 50257, 1024
 """GPT-2 small: 124 million parameters."""
-KEPT = ("model", "optimizer.mean", "optimizer.square")
+STATE_PREFIXES = ("model", "optimizer.mean", "optimizer.square")
 """A parameter, and its two Adam moments."""
 
 
-def gpt2_layout(blocks: int = BLOCKS, words: int = WORDS) -> Layout:
+def gpt2_layout(blocks: int = BLOCKS, vocabulary: int = VOCABULARY) -> Layout:
     """Return the state of GPT-2 small, or of one with fewer blocks and a smaller vocabulary."""
-    shapes: dict[str, tuple[int, ...]] = {"wte": (words, WIDTH), "wpe": (PLACES, WIDTH), "norm": (2, WIDTH)}
-    products = {"attention": (1, 3), "projection": (1, 1), "wide": (1, 4), "narrow": (4, 1)}
+    shapes: dict[str, tuple[int, ...]] = {"wte": (vocabulary, WIDTH), "wpe": (POSITIONS, WIDTH), "norm": (2, WIDTH)}
+    linear_layers = {"attention": (1, 3), "projection": (1, 1), "wide": (1, 4), "narrow": (4, 1)}
     for block in range(blocks):
         shapes |= {f"{block}.norm{number}.{kind}": (WIDTH,) for number in (1, 2) for kind in ("weight", "bias")}
-        for name, (inputs, outputs) in products.items():
+        for name, (inputs, outputs) in linear_layers.items():
             shapes[f"{block}.{name}.weight"] = (inputs * WIDTH, outputs * WIDTH)
             shapes[f"{block}.{name}.bias"] = (outputs * WIDTH,)
-    return {f"{kept}.{name}": ("f32", shape) for kept in KEPT for name, shape in shapes.items()}
+    return {f"{kept}.{name}": ("f32", shape) for kept in STATE_PREFIXES for name, shape in shapes.items()}
 
 
 def measure_parts(client: Blobs, node: int, folder: Path, layout: Layout) -> tuple[int, dict[str, Spent]]:
     """Return the file's bytes, and each stage's time. ``node`` is the process of the client's node."""
     generator = np.random.default_rng(1)
     resident = {name: generator.random(shape, np.float32) for name, (_, shape) in layout.items()}
-    picture, parts = FileImage(layout, ()), dict[str, Spent]()
+    image, parts = FileImage(layout, ()), dict[str, Spent]()
     path = folder / "checkpoint.safetensors"
 
-    def read(room: Tensors) -> Tensors:
+    def read(buffer: Tensors) -> Tensors:
         for name, array in resident.items():
-            np.copyto(room[name], array)
-        return room
+            np.copyto(buffer[name], array)
+        return buffer
 
-    picture.take(resident)
+    image.take(resident)
     with timing(parts, "copy", node):
-        picture.take(read(picture.tensors))
+        image.take(read(image.tensors))
     with timing(parts, "hashes", node):
-        _, blob = picture.hash()
+        _, blob = image.hash()
     with timing(parts, "file", node):
-        picture.write(path)
+        image.write(path)
     with timing(parts, "upload", node):
         client.put_blob(path, derive_seed("//Solver"), blob)
-    return len(picture.content), parts
+    return len(image.content), parts
 
 
 TIMED_PARTS: dict[str, tuple[str, str]] = {

@@ -43,7 +43,7 @@ SEGMENT_STEPS = 64
 FLIP = 1 << 21
 """The bits in which a misread operand differs."""
 TARGET_MOVES = 25
-LARGE, LARGE_PLACES = 5_000_000, 4
+LARGE, LARGE_FAULT_COUNT = 5_000_000, 4
 """For models with this many parameters only a few games are played: each side replays the segment."""
 SEARCHED = 24
 """Elements of a value that are tried."""
@@ -181,7 +181,7 @@ class Played:
     """A finished game: the moves with their kinds, bytes, and the CPU seconds that the chain took for each."""
 
     model: str
-    place: str
+    location: str
     kinds: tuple[str, ...]
     sizes: tuple[int, ...]
     seconds: tuple[float, ...]
@@ -192,7 +192,7 @@ class Played:
         return len(self.kinds)
 
 
-def play(model: str, place: str, expected: int, cheat: ExecutorTracer, honest: ExecutorTracer) -> Played:
+def play(model: str, location: str, expected: int, cheat: ExecutorTracer, honest: ExecutorTracer) -> Played:
     """Play a false claim out. The challenger must win, in exactly as many moves as expected."""
     start = time.perf_counter()
     claim = Claim(cheat.job, cheat.state_roots()[-1])
@@ -203,7 +203,7 @@ def play(model: str, place: str, expected: int, cheat: ExecutorTracer, honest: E
     while not isinstance(game, Verdict):
         mover = turn(game)
         move = players[mover](game)
-        assert move is not None, f"{place}: the {mover} has no move in {game.phase}"
+        assert move is not None, f"{location}: the {mover} has no move in {game.phase}"
         gc.disable()  # the players' memory is none of the chain's
         before = time.thread_time()
         game = apply_move(game, cheat.checked, move, mover)
@@ -211,13 +211,13 @@ def play(model: str, place: str, expected: int, cheat: ExecutorTracer, honest: E
         gc.enable()
         moves.append(move)
     total = time.perf_counter() - start
-    assert game.winner is Party.CHALLENGER, f"{place}: the cheat won by {game.reason}"
-    assert len(moves) == expected, f"{place}: {len(moves)} moves, but the tree widths predict {expected}"
+    assert game.winner is Party.CHALLENGER, f"{location}: the cheat won by {game.reason}"
+    assert len(moves) == expected, f"{location}: {len(moves)} moves, but the tree widths predict {expected}"
     kinds, sizes = tuple(type(move).__name__ for move in moves), tuple(len(encode(move)) for move in moves)
-    return Played(model, place, kinds, sizes, tuple(seconds), total)
+    return Played(model, location, kinds, sizes, tuple(seconds), total)
 
 
-def play_model(shape: Shape, steps: int, places: int) -> list[Played]:
+def play_model(shape: Shape, steps: int, fault_count: int) -> list[Played]:
     """Games about the longest value, some other values, and the pack of the last step."""
     segment = build_segment(shape, steps)
     checked, job = segment.checked, segment.job
@@ -225,14 +225,14 @@ def play_model(shape: Shape, steps: int, places: int) -> list[Played]:
     honest = ExecutorTracer(segment.runner, job, segment.start)
     before = replay(segment.runner, describe_prefix(job), segment.start) if job.steps > 1 else segment.start
     games = []
-    for value in choose_values(checked, places):
+    for value in choose_values(checked, fault_count):
         runner = plant(segment, last, value, before)
         if runner is None or runner.fault is None:
             continue
         node, _ = checked.producer(value)
         expected = count_moves(checked, job, last, value, runner.fault.element)
-        place = f"{checked.program.nodes[node].op} {checked.values[value]}"
-        games.append(play(shape.name, place, expected, MisreadingTracer(runner, job, segment.start), honest))
+        location = f"{checked.program.nodes[node].op} {checked.values[value]}"
+        games.append(play(shape.name, location, expected, MisreadingTracer(runner, job, segment.start), honest))
     packer = ExecutorTracer(MispackingRunner(segment.runner, last), job, segment.start)
     games.append(play(shape.name, "pack", count_pack_moves(checked, job), packer, honest))
     return games
@@ -244,7 +244,7 @@ def describe_prefix(job: Job) -> Job:
     return Job(**{**fields, "steps": job.steps - 1})
 
 
-def choose_values(checked: CheckedProgram, places: int) -> list[int]:
+def choose_values(checked: CheckedProgram, fault_count: int) -> list[int]:
     """Return the longest value and, spread over the program, others that operators compute from values."""
     inputs = len(checked.program.inputs)
 
@@ -258,20 +258,22 @@ def choose_values(checked: CheckedProgram, places: int) -> list[int]:
         if reads_values(value) and checked.program.nodes[checked.producer(value)[0]].op != "cast"
     ]
     longest = longest_value(checked)
-    spread = able[:: max(1, len(able) // max(places - 1, 1))][: max(places - 1, 0)]
+    spread = able[:: max(1, len(able) // max(fault_count - 1, 1))][: max(fault_count - 1, 0)]
     return [longest, *(value for value in spread if value != longest)]
 
 
 # --- reporting
 
 
-def run(quick: bool = False, progress: Progress = silent, played: int = 0, places: int = 0) -> Report:
-    """Play on the first ``played`` models at ``places`` values each, and count for all."""
-    played, places = played or (2 if quick else 4), places or (6 if quick else 16)
+def run(quick: bool = False, progress: Progress = silent, played: int = 0, fault_count: int = 0) -> Report:
+    """Play on the first ``played`` models at ``fault_count`` values each, and count for all."""
+    played, fault_count = played or (2 if quick else 4), fault_count or (6 if quick else 16)
     games: list[Played] = []
     for shape in SHAPES[:played]:
         progress(f"{shape.name}: playing")
-        games += play_model(shape, SEGMENT_STEPS, places if shape.parameters < LARGE else min(places, LARGE_PLACES))
+        games += play_model(
+            shape, SEGMENT_STEPS, fault_count if shape.parameters < LARGE else min(fault_count, LARGE_FAULT_COUNT)
+        )
     progress("counting")
     counts = [count_model(shape) for shape in SHAPES]
     figures = {
@@ -295,7 +297,7 @@ def count_model(shape: Shape) -> dict[str, Any]:
     checked = capture_step(shape)
     job = describe_job(shape, checked, 1000)
     value = longest_value(checked)
-    place = f"{checked.program.nodes[checked.producer(value)[0]].op} {checked.values[value]}"
+    location = f"{checked.program.nodes[checked.producer(value)[0]].op} {checked.values[value]}"
     recipe = element_recipe(checked, job, 0, value, 0)
     moves = maximum_moves(checked, job)
     assert moves == count_moves(checked, job, 0, value, 0)
@@ -306,7 +308,7 @@ def count_model(shape: Shape) -> dict[str, Any]:
         "values": len(checked.values),
         "gas": checked.gas,
         "moves": moves,
-        "longest_at": place,
+        "longest_at": location,
         "operations_of_element": recipe.length,
     }
 
@@ -314,7 +316,7 @@ def count_model(shape: Shape) -> dict[str, Any]:
 def _summary(game: Played) -> dict[str, Any]:
     return {
         "model": game.model,
-        "place": game.place,
+        "place": game.location,
         "moves": game.moves,
         "bytes": sum(game.sizes),
         "largest_move_bytes": max(game.sizes),
@@ -353,7 +355,7 @@ def _tables(figures: dict[str, Any], games: list[Played]) -> tuple[Table, ...]:
     rows = tuple(
         (
             name,
-            game.place,
+            game.location,
             f"{game.moves}",
             f"{sum(game.sizes):,}",
             f"{max(game.sizes):,}",

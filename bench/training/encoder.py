@@ -28,7 +28,7 @@ CHAPTERS = ("compound", "specialnames", "string-methods", "types")
 TOKENS = 16
 SPREAD = 0.55
 """The standard deviation of the logarithm of a text's length."""
-LONGEST = 4
+MAX_LENGTH_FACTOR = 4
 """Texts are cut at this many times the median length."""
 
 
@@ -51,7 +51,7 @@ def draw_samples(tokenizer: Any, count: int, median_tokens: int, seed: int) -> l
     for _ in range(count):
         label = generator.randrange(len(chapters))
         length = round(generator.lognormvariate(math.log(median_tokens), SPREAD))
-        length = min(max(length, 4), LONGEST * median_tokens)
+        length = min(max(length, 4), MAX_LENGTH_FACTOR * median_tokens)
         first = generator.randrange(len(chapters[label]) - length)
         excerpt = " ".join(chapters[label][first : first + length])  # a word has at least one token
         samples.append({**tokenizer(excerpt, truncation=True, max_length=length), "labels": label})

@@ -145,8 +145,8 @@ class TorchSide:
     def __init__(
         self, architecture: Architecture, data: Dataset, compiled: bool, device: str = "cpu", autocast: bool = False
     ) -> None:
-        self.on_card = device == "cuda" and torch.cuda.is_available()
-        if self.on_card:
+        self.on_gpu = device == "cuda" and torch.cuda.is_available()
+        if self.on_gpu:
             torch.set_default_device("cuda")
         model = architecture.build()
 
@@ -169,7 +169,7 @@ class TorchSide:
         self.optimizer.zero_grad()
         torch.autograd.backward(self.loss_of(self.given[rows], self.target[rows]))
         self.optimizer.step()
-        if self.on_card:
+        if self.on_gpu:
             torch.cuda.synchronize()
 
     def facts(self) -> dict[str, int]:
@@ -197,7 +197,7 @@ def open_side(side: str, architecture: Architecture, device: str) -> ExactSide |
     return TorchSide(architecture, data, side.endswith("compiled"), device, side in AUTOCAST_SIDES)
 
 
-def forget_peak() -> int:
+def reset_peak() -> int:
     """Release freed memory, reset the peak, and return the bytes that are now resident."""
     gc.collect()
     try:
@@ -223,9 +223,9 @@ class _Worker:
     """The request handlers of a side's process. Mutable: step numbers continue across requests."""
 
     def __init__(self, side: str, architecture: Architecture, device: str) -> None:
-        self.before = forget_peak() if side in (*ALL_SIDES[1:], *AUTOCAST_SIDES) else 0
+        self.before = reset_peak() if side in (*ALL_SIDES[1:], *AUTOCAST_SIDES) else 0
         self.side = open_side(side, architecture, device)
-        self.before = self.before or forget_peak()
+        self.before = self.before or reset_peak()
         self.number = 0
 
     def use(self, threads: int, warmup: int = 2) -> dict[str, int]:
@@ -253,7 +253,7 @@ class _Worker:
 
     def matmuls(self) -> dict[str, Matmul]:
         assert isinstance(self.side, TorchSide)
-        return probe_matmuls("cuda" if self.side.on_card else "cpu")
+        return probe_matmuls("cuda" if self.side.on_gpu else "cpu")
 
     def proof(self) -> dict[str, float]:
         assert isinstance(self.side, ExactSide)

@@ -27,7 +27,7 @@ from solvent.runtime.crypto import derive_seed
 TENSORS, ROWS = 50, 100
 TRAINED = 420
 """Frozen parameters for each that is trained: as with adapters of rank 8 on the attention of GPT-2 small."""
-KEPT = ("model.adapter", "mean.adapter", "square.adapter")
+TRAINED_TENSORS = ("model.adapter", "mean.adapter", "square.adapter")
 KINDS = {"whole": (False, False), "lean": (True, False), "whole, sealed": (False, True), "lean, sealed": (True, True)}
 """Name -> whether checkpoints are partial, and whether they are encrypted."""
 
@@ -38,7 +38,7 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
     draw, seed, keys = np.random.default_rng(parameters), derive_seed("//Solver"), (make_key(),)
     shape = ROWS, max(1, parameters // TENSORS // ROWS)
     frozen = {f"model.{number}": draw.random(shape, np.float32) for number in range(TENSORS)}
-    places = _download(frozen, folder)
+    locations = _download(frozen, folder)
 
     def find(wanted: Sequence[Elsewhere]) -> Tensors:
         return {
@@ -47,23 +47,23 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
         }
 
     results = {}
-    for kind, (is_lean, is_sealed) in KINDS.items():
-        state = frozen | {name: draw.random(parameters // TRAINED, np.float32) for name in KEPT}
-        picture, parts = FileImage(layout_of(state), frozen, places if is_lean else ()), dict[str, Spent]()
-        path, sealed = folder / "state", SealedBlobs(client, lambda: keys)
-        picture.take(state)
-        picture.hash()
+    for kind, (is_partial, is_encrypted) in KINDS.items():
+        state = frozen | {name: draw.random(parameters // TRAINED, np.float32) for name in TRAINED_TENSORS}
+        image, parts = FileImage(layout_of(state), frozen, locations if is_partial else ()), dict[str, Spent]()
+        path, encrypted = folder / "state", SealedBlobs(client, lambda: keys)
+        image.take(state)
+        image.hash()
         with timing(parts, "save", node):
-            picture.take(state)
-            root, blob = picture.hash()
-            picture.write(path)
+            image.take(state)
+            root, blob = image.hash()
+            image.write(path)
         with timing(parts, "name", node):
-            blob = sealed.name(path, blob) if is_sealed else blob
+            blob = encrypted.name(path, blob) if is_encrypted else blob
         with timing(parts, "send", node):
-            (sealed.bring if is_sealed else client.put_blob)(path, seed, blob)
+            (encrypted.bring if is_encrypted else client.put_blob)(path, seed, blob)
         with timing(parts, "fetch", node):
             stored = StoredState(0, root, blob, path.stat().st_size)
-            fetch_state(sealed if is_sealed else client, stored, layout_of(state), find)
+            fetch_state(encrypted if is_encrypted else client, stored, layout_of(state), find)
         results[kind] = stored.size, parts
     return results
 

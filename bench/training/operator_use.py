@@ -20,7 +20,7 @@ from solvent.ml.capture.user_step.objective import find_logits, own_loss
 from solvent.ml.capture.user_step.wrappers import widen
 from solvent.runtime.vm.program import Input
 
-ALONE = ""
+POSITIONAL = ""
 """The name that marks a positional input."""
 
 
@@ -86,8 +86,8 @@ class _Steps:
         """Return the predictions. An input without a name is positional."""
         pairs = zip(self.inputs.items(), values, strict=True)
         inputs = {name: value.to(example.dtype) for (name, example), value in pairs}
-        places = (inputs.pop(ALONE),) if ALONE in inputs else ()
-        result = functional_call(self.model, state, places, inputs)
+        positional = (inputs.pop(POSITIONAL),) if POSITIONAL in inputs else ()
+        result = functional_call(self.model, state, positional, inputs)
         logits = find_logits(result)
         return own_loss(result) if logits is None else logits
 

@@ -35,9 +35,13 @@ FITTED = (64, 512, 2048)
 
 def collate(lengths: Sequence[int]) -> dict[str, torch.Tensor]:
     """Return a batch of chats, padded to its longest. The second half of each has labels."""
-    places, ends = torch.arange(max(lengths)), torch.tensor(lengths)[:, None]
-    mask = (places < ends).long()
-    return {"input_ids": mask, "attention_mask": mask, "labels": mask.where((places >= ends // 2) & (mask > 0), -100)}
+    positions, ends = torch.arange(max(lengths)), torch.tensor(lengths)[:, None]
+    mask = (positions < ends).long()
+    return {
+        "input_ids": mask,
+        "attention_mask": mask,
+        "labels": mask.where((positions >= ends // 2) & (mask > 0), -100),
+    }
 
 
 @cache

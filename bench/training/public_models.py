@@ -80,7 +80,7 @@ SMALL: dict[str, Any] = {
 """Small sizes, and the settings of layer drop and audio masking. Each configuration takes the fields that it has."""
 
 
-OWN: dict[str, dict[str, Any]] = {
+OVERRIDES: dict[str, dict[str, Any]] = {
     "gpt_neo": {"attention_types": [[["global"], 1]]},
     **{key: {"rotary_dim": 4} for key in ("gptj", "codegen")},
     "deepseek_v2": {"num_key_value_heads": 4},
@@ -114,19 +114,19 @@ MASKED = """
     bert roberta xlm-roberta albert distilbert electra mpnet deberta deberta-v2 modernbert esm fnet funnel
     longformer big_bird mobilebert squeezebert convbert nystromformer roformer rembert xlm ibert megatron-bert
 """
-TWO_TEXTS = "t5 mt5 switch_transformers longt5 bart mbart pegasus marian m2m_100 blenderbot prophetnet led"
-PICTURES = """
+SEQ2SEQ = "t5 mt5 switch_transformers longt5 bart mbart pegasus marian m2m_100 blenderbot prophetnet led"
+VISION = """
     vit beit swin swinv2 convnext convnextv2 resnet regnet bit cvt dinov2 focalnet mobilenet_v1 mobilenet_v2
     mobilevit poolformer pvt pvt_v2 segformer siglip swiftformer
 """
-SOUNDS = "wav2vec2 hubert wavlm sew unispeech data2vec-audio"
+AUDIO = "wav2vec2 hubert wavlm sew unispeech data2vec-audio"
 
 
 def _tokens() -> Tensor:
     return torch.arange(SAMPLES * LENGTH).reshape(SAMPLES, LENGTH) % (VOCABULARY - 8) + 4
 
 
-def _picture(side: int = SIDE) -> Tensor:
+def _image(side: int = SIDE) -> Tensor:
     return torch.linspace(0, 1, SAMPLES * 3 * side * side).reshape(SAMPLES, 3, side, side)
 
 
@@ -144,7 +144,7 @@ def _small(kind: str) -> Any:
     configurations = importlib.import_module("transformers").CONFIG_MAPPING
     known = configurations[kind]().to_dict()
     parts = {name: _sizes(part) for name, part in known.items() if name in ("text_config", "vision_config")}
-    return configurations[kind](**_sizes(known) | parts | OWN.get(kind, {}))
+    return configurations[kind](**_sizes(known) | parts | OVERRIDES.get(kind, {}))
 
 
 def _from_transformers(kind: str, task: str, inputs: Callable[[], Mapping[str, Tensor]]) -> PublicModel:
@@ -160,13 +160,13 @@ def _transformers() -> Iterator[PublicModel]:
     for kinds, task, inputs in (
         (CAUSAL, "AutoModelForCausalLM", lambda: {"input_ids": _tokens()}),
         (MASKED, "AutoModelForMaskedLM", lambda: {"input_ids": _tokens()}),
-        (TWO_TEXTS, "AutoModelForSeq2SeqLM", lambda: {"input_ids": _tokens(), "decoder_input_ids": _tokens()}),
-        (PICTURES, "AutoModelForImageClassification", lambda: {"pixel_values": _picture()}),
-        (SOUNDS, "AutoModelForCTC", lambda: {"input_values": torch.linspace(-1, 1, 2 * 4000).reshape(2, 4000)}),
-        ("vit_mae", "AutoModelForPreTraining", lambda: {"pixel_values": _picture()}),
-        ("dpt", "AutoModelForSemanticSegmentation", lambda: {"pixel_values": _picture()}),
-        ("yolos", "AutoModelForObjectDetection", lambda: {"pixel_values": _picture()}),
-        ("clip", "AutoModel", lambda: {"input_ids": _tokens(), "pixel_values": _picture()}),
+        (SEQ2SEQ, "AutoModelForSeq2SeqLM", lambda: {"input_ids": _tokens(), "decoder_input_ids": _tokens()}),
+        (VISION, "AutoModelForImageClassification", lambda: {"pixel_values": _image()}),
+        (AUDIO, "AutoModelForCTC", lambda: {"input_values": torch.linspace(-1, 1, 2 * 4000).reshape(2, 4000)}),
+        ("vit_mae", "AutoModelForPreTraining", lambda: {"pixel_values": _image()}),
+        ("dpt", "AutoModelForSemanticSegmentation", lambda: {"pixel_values": _image()}),
+        ("yolos", "AutoModelForObjectDetection", lambda: {"pixel_values": _image()}),
+        ("clip", "AutoModel", lambda: {"input_ids": _tokens(), "pixel_values": _image()}),
         (
             "whisper",
             "AutoModelForSpeechSeq2Seq",
@@ -208,8 +208,8 @@ def _from_torchvision(name: str) -> PublicModel:
             options = {"weights_backbone": None}
         model = importlib.import_module("torchvision").models.get_model(name, weights=None, **options)
         side = 299 if name == "inception_v3" else 224
-        picture = _picture(side)
-        return model, {"": picture.unsqueeze(2).expand(-1, -1, 16, -1, -1) if name in VIDEOS else picture}
+        image = _image(side)
+        return model, {"": image.unsqueeze(2).expand(-1, -1, 16, -1, -1) if name in VIDEOS else image}
 
     return PublicModel("torchvision", name, build)
 
@@ -217,7 +217,7 @@ def _from_torchvision(name: str) -> PublicModel:
 def _from_timm(name: str) -> PublicModel:
     def build() -> Built:
         model = importlib.import_module("timm").create_model(name, pretrained=False)
-        return model, {"": _picture(model.default_cfg["input_size"][-1])}
+        return model, {"": _image(model.default_cfg["input_size"][-1])}
 
     return PublicModel("timm", name, build)
 
@@ -227,7 +227,7 @@ def _from_segmentation(name: str) -> PublicModel:
         library, options = importlib.import_module("segmentation_models_pytorch"), {"encoder_weights": None}
         encoder = "tu-vit_tiny_patch16_224" if name == "DPT" else "resnet18"
         return getattr(library, name)(encoder, classes=3, **options), {
-            "": _picture({"DPT": 224, "PAN": 128}.get(name, 64))
+            "": _image({"DPT": 224, "PAN": 128}.get(name, 64))
         }
 
     return PublicModel("segmentation", name, build)

@@ -24,7 +24,7 @@ from solvent.runtime.errors import SolventError
 
 PYTORCH, SUBMITTER = "PyTorch", "submitter"
 LOGGERS = (NODE, *WORKERS)
-PATIENCE = 120.0
+START_SECONDS = 120.0
 """The seconds in which the node, and then the workers, must start."""
 BLOCK_BYTES = 512
 """The unit in which the system counts the writes of a process that has exited."""
@@ -86,13 +86,13 @@ class Case:
         return str(self.ask("submit", *arguments)["task"])
 
     def _await_node(self) -> None:
-        with Client(self.url, patience=PATIENCE) as client:
+        with Client(self.url, patience=START_SECONDS) as client:
             client.head()
 
     def await_workers(self, children: ChildProcesses) -> None:
         """Wait until the workers have registered, because the default price limit follows their asks."""
         self._await_node()
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + START_SECONDS
         with Client(self.url) as client:
             while market_price(client) is None:
                 if children.dead() or time.monotonic() > deadline:
@@ -111,9 +111,9 @@ class Case:
             commands = list_children(node)
             self.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})
 
-    def count_in_log(self, words: str) -> int:
+    def count_in_log(self, text: str) -> int:
         """Return how often the development chain and its workers have logged this text."""
-        return sum(path.read_text("utf-8").count(words) for path in self._list_logs())
+        return sum(path.read_text("utf-8").count(text) for path in self._list_logs())
 
     def _list_logs(self) -> list[Path]:
         return [path for path in self.folder.rglob("*.log") if path.stem in LOGGERS]

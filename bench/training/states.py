@@ -29,7 +29,7 @@ from solvent.runtime.crypto import derive_seed
 
 SIZES = {"1M": 10**6, "10M": 10**7, "124M": 124 * 10**6}
 SEGMENTS, DRAWN = 10, 3
-KEPT = ("model.weight", "optimizer.mean", "optimizer.square")
+STATE_TENSORS = ("model.weight", "optimizer.mean", "optimizer.square")
 """A weight, and its two Adam moments."""
 ROWS = 1000
 
@@ -39,7 +39,7 @@ def measure(client: Client, node: int, parameters: int, folder: Path) -> tuple[i
     it to a node, to fetch it from there, and to read it on the same disk; both with all checks. ``node`` is the process
     of the client's node."""
     generator, parts = np.random.default_rng(parameters), dict[str, Spent]()
-    state = {name: generator.random((ROWS, parameters // ROWS), np.float32) for name in KEPT}
+    state = {name: generator.random((ROWS, parameters // ROWS), np.float32) for name in STATE_TENSORS}
     store = CheckpointStore(folder, layout_of(state))
     with timing(parts, "save", node):
         root = store.save(0, state)
@@ -90,43 +90,45 @@ def compare(size: int, costs: dict[str, Spent]) -> dict[str, TransferCost]:
 def compare_frozen(measured: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, TransferCost]:
     """Return the cost of a mostly frozen task, from `measure_frozen`. CPU seconds include saving, which partial
     checkpoints also reduce. A result that release 0.1.0 can read is also uploaded as a full file."""
-    ways = {}
+    strategies = {}
     for kind, (size, costs) in measured.items():
-        way, saving = compare(size, costs)["all" if kind == "whole, sealed" else "needed"], costs["save"]
-        ways[kind] = TransferCost(way.bytes, way.waited + saving.wall, way.processor + (SEGMENTS + 1) * saving.cpu)
-    (size, costs), lean = measured["whole"], ways["lean"]
+        cost, saving = compare(size, costs)["all" if kind == "whole, sealed" else "needed"], costs["save"]
+        strategies[kind] = TransferCost(
+            cost.bytes, cost.waited + saving.wall, cost.processor + (SEGMENTS + 1) * saving.cpu
+        )
+    (size, costs), partial = measured["whole"], strategies["lean"]
     once = [costs["save"], costs["send"]]
-    waited, processor = (sum(figures) for figures in zip(*once, strict=True))
-    return ways | {
-        "lean, the result whole": TransferCost(lean.bytes + size, lean.waited + waited, lean.processor + processor)
+    waited, cpu = (sum(column) for column in zip(*once, strict=True))
+    return strategies | {
+        "lean, the result whole": TransferCost(partial.bytes + size, partial.waited + waited, partial.processor + cpu)
     }
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure every size, on a development chain."""
     figures, rows, adapters = dict[str, Any](), [], []
-    with tempfile.TemporaryDirectory() as made, ChildProcesses(Path(made) / "logs") as family:
+    with tempfile.TemporaryDirectory() as made, ChildProcesses(Path(made) / "logs") as children:
         folder = Path(made)
-        child = family.start("node", "dev", "--base-path", str(folder / "chain"), *ANY_RPC_PORT, "--quiet")
+        child = children.start("node", "dev", "--base-path", str(folder / "chain"), *ANY_RPC_PORT, "--quiet")
         node = child.process.pid
         with Client(child.wait_for_url(), patience=60.0) as client:
             measure(client, node, ROWS, folder / "first")  # so that both programs have begun
             for label, parameters in list(SIZES.items())[: 1 if quick else None]:
                 progress(f"{label} parameters")
                 size, costs = measure(client, node, parameters, folder / label)
-                ways = compare(size, costs)
+                strategies = compare(size, costs)
                 figures[label] = {
                     "state_bytes": size,
                     "one": {name: spent._asdict() for name, spent in costs.items()},
-                    "task": {name: way._asdict() for name, way in ways.items()},
+                    "task": {name: cost._asdict() for name, cost in strategies.items()},
                 }
-                rows.append((label, f"{size / 1e6:,.0f} MB", *map(str, ways.values())))
+                rows.append((label, f"{size / 1e6:,.0f} MB", *map(str, strategies.values())))
                 progress(f"{label} frozen parameters")
                 frozen_costs = measure_frozen(client, node, parameters, folder / label / "frozen")
-                ways = compare_frozen(frozen_costs)
-                figures[label]["frozen"] = {name: way._asdict() for name, way in ways.items()}
+                strategies = compare_frozen(frozen_costs)
+                figures[label]["frozen"] = {name: cost._asdict() for name, cost in strategies.items()}
                 sizes = " or ".join(f"{frozen_costs[kind][0] / 1e6:,.2f}" for kind in ("whole", "lean"))
-                adapters.append((label, f"{sizes} MB", *map(str, ways.values())))
+                adapters.append((label, f"{sizes} MB", *map(str, strategies.values())))
             progress("a checkpoint, part by part")
             whole, parts = measure_parts(client, node, folder, gpt2_layout(1, ROWS) if quick else gpt2_layout())
     figures["checkpoint"] = {"bytes": whole, **{name: spent._asdict() for name, spent in parts.items()}}

@@ -34,7 +34,7 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 SEED = 1
 SHARDS = 4
 """The number of shards in the trainings whose rounds are timed."""
-AIMS = {"faster": (1, 0.0), "3 x, by mean": (3, 0.0), "3 x, with momentum": (3, ALONE)}
+TARGETS = {"faster": (1, 0.0), "3 x, by mean": (3, 0.0), "3 x, with momentum": (3, ALONE)}
 """Target speed-ups over a single trainer, each with the fraction of steps that a single trainer does first."""
 PUBLISHED = {2: 0.007, 4: 0.02, 8: 0.039}
 """The excess loss over a single trainer at 35 million parameters, by the number of shards (arXiv 2503.09799, table
@@ -46,17 +46,17 @@ UNDISTURBED = 0.1
 
 
 class Case(NamedTuple):
-    """A task file, the steps to train, how often shards are merged, how many there are, and overrides (``figures``)."""
+    """A task file, the steps to train, how often shards are merged, how many there are, and its ``overrides``."""
 
     file: str
     steps: int
     rounds: int
     shards: tuple[int, ...] = (1, 2, 4, 8)
-    figures: tuple[str, ...] = ()
+    overrides: tuple[str, ...] = ()
 
     @property
     def title(self) -> str:
-        return " ".join((self.file, *self.figures))
+        return " ".join((self.file, *self.overrides))
 
 
 class Timed(NamedTuple):
@@ -89,33 +89,33 @@ def measure(case: Case, shards: int, scorer: Bundle | None, folder: Path) -> tup
     """Train in ``shards`` shards; ``scorer`` has the test set as one trainer's batches cut it."""
 
     def compile_for(target: Path, count: int) -> Bundle:
-        return capture(EXAMPLES / case.file, target, case.steps, shards=count, figures=case.figures)
+        return capture(EXAMPLES / case.file, target, case.steps, shards=count, figures=case.overrides)
 
     if shards == 1:
         scorer = compile_for(folder, 1)
         state, timed = _train(scorer, SEED)
         rounds, waited = [[timed]], {name: seconds_of_round(network) for name, network in WAITS.items()}
     else:
-        course = plan_rounds(compile_for, folder, shards, case.rounds)
-        state, rounds = train_in_turn(course)
-        scorer = scorer or course.whole
-        waited = {name: seconds_waited(network, course.scheme) for name, network in WAITS.items()}
+        schedule = plan_rounds(compile_for, folder, shards, case.rounds)
+        state, rounds = train_in_turn(schedule)
+        scorer = scorer or schedule.whole
+        waited = {name: seconds_waited(network, schedule.scheme) for name, network in WAITS.items()}
     figures = {"loss": scorer.held_out_loss(state) or 0.0, "accuracy": scorer.accuracy(state) or 0.0}
     return figures | add_up(rounds)._asdict() | waited, scorer
 
 
-def train_in_turn(course: RoundSchedule) -> tuple[Tensors, list[list[Timed]]]:
+def train_in_turn(schedule: RoundSchedule) -> tuple[Tensors, list[list[Timed]]]:
     """Do all rounds of a training, one shard after the other. Returns the last mean, and the times round by round."""
-    scheme, ends, rounds = course.scheme, list[dict[int, Tensors]](), []
+    scheme, ends, rounds = schedule.scheme, list[dict[int, Tensors]](), []
     for number in scheme.numbers:
         read = [ends[task] for task in scheme.read_by(number)]
         trained = {
-            shard: _train(course.bundle(number, shard, *read), scheme.seed(SEED, number, shard))
+            shard: _train(schedule.bundle(number, shard, *read), scheme.seed(SEED, number, shard))
             for shard in scheme.shards_of(number)
         }
         ends.append({shard: end for shard, (end, _) in trained.items()})
         rounds.append([timed for _, timed in trained.values()])
-    return course.merged(ends[-1]), rounds
+    return schedule.merged(ends[-1]), rounds
 
 
 def _train(bundle: Bundle, seed: int) -> tuple[Tensors, Timed]:
@@ -162,14 +162,14 @@ def length_for(speed: float, alone: dict[str, float], shared: dict[str, float]) 
 def time_round(width: int, blocks: int, folder: Path) -> dict[str, float]:
     """Seconds of a GPT's step for one trainer and for one of several, and of what a round adds to its steps: the merge,
     and hashing the state."""
-    figures = [f"WIDTH={width}", f"LAYERS={blocks}", "STEPS=2"]
+    overrides = [f"WIDTH={width}", f"LAYERS={blocks}", "STEPS=2"]
     alone, shared = (
-        capture(EXAMPLES / "gpt.py", folder / str(shards), shards=shards, figures=figures) for shards in (1, SHARDS)
+        capture(EXAMPLES / "gpt.py", folder / str(shards), shards=shards, figures=overrides) for shards in (1, SHARDS)
     )
     steps = [time_step(bundle, *programs(bundle)) for bundle in (alone, shared)]
-    course = RoundSchedule(shared, Scheme(SHARDS, 2, momentum=1.0), folder / "course")
+    schedule = RoundSchedule(shared, Scheme(SHARDS, 2, momentum=1.0), folder / "course")
     ends = dict.fromkeys(range(SHARDS), shared.blank_state())
-    _, timed = _train(course.bundle(1, 0, ends, ends), SEED)
+    _, timed = _train(schedule.bundle(1, 0, ends, ends), SEED)
     blank = shared.blank_state()
     return {
         "parameters": sum(tensor.size for name, tensor in blank.items() if name.startswith(MODEL)),
@@ -219,7 +219,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
 def _table_of_rounds(results: Sequence[dict[str, float]]) -> Table:
     rows = []
     for result in results:
-        needed = [steps_for(speed, result, alone) for speed, alone in AIMS.values()]
+        needed = [steps_for(speed, result, alone) for speed, alone in TARGETS.values()]
         minutes = [count and count * result["shard_step_s"] / 60 for count in needed]
         rows.append(
             (
@@ -234,7 +234,7 @@ def _table_of_rounds(results: Sequence[dict[str, float]]) -> Table:
                 ),
             )
         )
-    wanted = [f">{aim}" for aim in AIMS]
+    wanted = [f">{aim}" for aim in TARGETS]
     columns = ("parameters", ">step, s", ">shard step, s", ">merge and hashes, s", ">state, MB", *wanted)
     wait = seconds_of_round(TESTNET, SHARDS)
     return Table(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from solvent.bench.weights import fat_task as fat
-from solvent.bench.weights.groups import MEMBERS, seal
+from solvent.bench.weights.groups import MEMBERS, key_boxes
 from solvent.bench.weights.reports import FEW, LAST, MANY, put_reporter, roots_of
 from solvent.bench.weights.weighing import (
     FINALIZED,
@@ -56,7 +56,7 @@ CHUNK = b"c" * CHUNK_BYTES
 PATH = tuple(hash_tagged(b"bench:path", bytes([height])) for height in range(depth_of(CHUNKS)))
 
 
-def keeping(world: World) -> Iterator[Case]:
+def availability(world: World) -> Iterator[Case]:
     """Yield the cases of data availability, which this turns on. It ends with full rosters."""
     world.write(lambda state: system.PARAMETERS.put(state, replace(system.parameters(state), blobs=LIVE_AVAILABILITY)))
     world.write(lambda state: put_holders(state, LIVE_AVAILABILITY.receipts))
@@ -205,8 +205,8 @@ def rejection(world: World) -> Iterator[Case]:
     drawn = Node("uniform", (0, fat.MINUS_ONE, fat.ONE, *shape), (0,))
     init = Program(1, (Input("key", "key", "u32", (2,)),), (drawn,), (Named("w", 1),), ())
     task = fat.put_audited(world, 163, "auditing", ("opened",), program, init=init)
-    sealed = seal_tensor(fat.SECRET, placement, 0, bytes(2 * CHUNK_BYTES))
-    wrong = bytes(CHUNK_BYTES) + sealed[CHUNK_BYTES:]
+    encrypted = seal_tensor(fat.SECRET, placement, 0, bytes(2 * CHUNK_BYTES))
+    wrong = bytes(CHUNK_BYTES) + encrypted[CHUNK_BYTES:]
 
     def prepare(state: State) -> None:
         put_readers(state, task)
@@ -221,7 +221,7 @@ def rejection(world: World) -> Iterator[Case]:
 
 def put_readers(state: State, task: bytes) -> None:
     """Store the maximum number of readers, including the last verifier."""
-    boxes = (*seal(len(MEMBERS) - 1, filling=0), groups.SealedKeys(LAST, bytes(groups.MAXIMUM_BOX)))
+    boxes = (*key_boxes(len(MEMBERS) - 1, filling=0), groups.SealedKeys(LAST, bytes(groups.MAXIMUM_BOX)))
     groups.READERS.put(state, task, groups.Readers(fat.SUBMITTER, "", boxes, (), (public_key(fat.SECRET),)))
 
 

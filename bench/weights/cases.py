@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from solvent.bench.weights import fat_task as fat
-from solvent.bench.weights.blobs import keeping
+from solvent.bench.weights.blobs import availability
 from solvent.bench.weights.consensus import consensus
 from solvent.bench.weights.disputes import moves
 from solvent.bench.weights.governance import governing
@@ -96,7 +96,7 @@ def simple(world: World) -> Iterator[Case]:
 
 def market_workers(world: World) -> Iterator[Case]:
     """Yield the workers pallet's cases: long rosters, workers with 64 jobs, and sixteen waiting withdrawals."""
-    novice, busy, leaving, gone = (account(number) for number in range(20, 24))
+    newcomer, busy, leaving, gone = (account(number) for number in range(20, 24))
     chunks = tuple(workers.Chunk(TOKEN, number) for number in range(1, MAXIMUM_CHUNKS + 1))
     world.write(fat.fill_rosters)
 
@@ -113,7 +113,7 @@ def market_workers(world: World) -> Iterator[Case]:
     world.write(lambda state: workers.KNOWLEDGE.put(state, (gone, "solver"), workers.Knowledge(2, 1)))
     world.write(lambda state: workers.LIMITS.put(state, (gone, "solver"), fat.LIMITS))
     members = (*(account(fat.FIRST_OTHER + number) for number in range(fat.ROSTER_SIZE - 2)), leaving)
-    yield Case("workers.register", call(novice, workers.Register("solver", fat.BOND, 1, 64)))
+    yield Case("workers.register", call(newcomer, workers.Register("solver", fat.BOND, 1, 64)))
     world.write(lambda state: workers.ROSTER.put(state, "solver", members))
     yield Case("workers.set_ask", call(busy, workers.SetAsk("solver", 2, 64)))
     yield Case("workers.declare", call(busy, workers.Declare("solver", 2)))
@@ -147,7 +147,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     yield Case("tasks.cancel", call(fat.SUBMITTER, tasks.Cancel(names["assigned"])))
     world.write(lambda state: _let_deadline_pass(state, names["assigned"]))
     yield Case("tasks.deadline", due_turn(names["assigned"]))
-    yield Case("tasks.look", look)
+    yield Case("tasks.look", draw_without_candidates)
     yield Case("tasks.deadline.draw", due_turn(names["pooled"]))
     yield Case("system.stale", stale_turn(names["pooled"]))
     urls = (tasks.Location(bytes(32), "u" * MAXIMUM_URL),) * MAXIMUM_LOCATIONS
@@ -159,7 +159,7 @@ def _let_deadline_pass(state: State, task_id: bytes) -> None:
     tasks.TASKS.put(state, task_id, replace(tasks.require_task(state, task_id), deadline=FINALIZED))
 
 
-def look(ctx: Context) -> None:
+def draw_without_candidates(ctx: Context) -> None:
     """Run the hook with a task that no worker takes."""
     schedule_alone(ctx, LOOKS, Look(bytes(32), 1, workers.SOLVER, 1, 0, 2**40))
     ctx.lowest_asks[workers.SOLVER] = 10
@@ -237,8 +237,8 @@ def due_appointment(task_id: bytes, status: str) -> Action:
         kept = audits[:56] if status == "searching" else audits
         changed = replace(board, audits=kept, since=NUMBER - 10, window=min(board.window, FINALIZED))
         proofs.AUDITS.put(ctx.state, task_id, changed)
-        place = NUMBER - 10 if status == "searching" else fat.BOARD - 1
-        schedule_alone(ctx, proofs.APPOINTMENTS, proofs.Appointment(task_id, 1, place, status))
+        index = NUMBER - 10 if status == "searching" else fat.BOARD - 1
+        schedule_alone(ctx, proofs.APPOINTMENTS, proofs.Appointment(task_id, 1, index, status))
         before = len(ctx.events)
         proofs.process_appointments(ctx)
         assert len(ctx.events) > before, f"nothing happened to an audit that is {status}"
@@ -290,7 +290,7 @@ GROUPS = (
     witnesses,
     reporting,
     profiling,
-    keeping,
+    availability,
     governing,
     consensus,
     lineages,

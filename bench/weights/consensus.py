@@ -22,7 +22,7 @@ LIMITS = MAINNET.consensus
 MEMBERS, CANDIDATES = LIMITS.maximum_validators, LIMITS.maximum_candidates
 FIRST_VALIDATOR = 20_000
 STAKE = 2 * LIMITS.minimum_stake
-LONELY, PRESENT = 39, 40
+FIRST_SESSION, CURRENT_SESSION = 39, 40
 """Two sessions: the first had one member, the second has the largest set."""
 ERA = 5
 OUTPUT = bytes([1]) * session.VRF_OUTPUT_BYTES
@@ -69,21 +69,21 @@ def put_sessions(state: State) -> None:
         staking.LEDGERS.put(state, who, staking.Ledger(stake, chunks, 0))
         give_held(state, who, 10 * STAKE, {staking.REASON: STAKE + staking.MAXIMUM_CHUNKS * TOKEN})
     staking.CANDIDATES.put(state, tuple(map(validator, range(CANDIDATES))))
-    first = PRESENT + 1 - LIMITS.era_sessions
-    for index, present in ((LONELY, members(0, 1)), (PRESENT, members(0, MEMBERS))):
-        figures = (index, index - 1, index, ERA, first, index, index, NUMBER, *commit_members(present))
-        session.SESSIONS.put(state, index, session.Session(*figures))
+    first = CURRENT_SESSION + 1 - LIMITS.era_sessions
+    for index, present in ((FIRST_SESSION, members(0, 1)), (CURRENT_SESSION, members(0, MEMBERS))):
+        fields = (index, index - 1, index, ERA, first, index, index, NUMBER, *commit_members(present))
+        session.SESSIONS.put(state, index, session.Session(*fields))
         session.MEMBERS.put(state, present)
-    session.INDEX.put(state, PRESENT)
-    session.OLDEST.put(state, LONELY)
+    session.INDEX.put(state, CURRENT_SESSION)
+    session.OLDEST.put(state, FIRST_SESSION)
     session.QUEUED.put(state, members(MEMBERS, MEMBERS))
-    session.SLOT.put(state, PRESENT * LIMITS.epoch_slots)
+    session.SLOT.put(state, CURRENT_SESSION * LIMITS.epoch_slots)
     session.CHANGED.put(state, 1)
 
 
 def keys_and_stakes(world: World) -> Iterator[Case]:
     """Yield the cases of keys and stakes, for the last candidate and for one more account that wants to be one."""
-    last, novice = validator(CANDIDATES - 1), validator(CANDIDATES)
+    last, newcomer = validator(CANDIDATES - 1), validator(CANDIDATES)
     genesis = list[bytes]()
     world.write(lambda state: genesis.append(system.GENESIS_HASH.get(state)))
     fresh = seed(CANDIDATES + 1)
@@ -92,7 +92,7 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
     yield Case("session.purge_keys", call(last, session.PurgeKeys()))
     yield Case("staking.bond", call(fat.CHALLENGER, staking.Bond(STAKE)))
     yield Case("staking.bond_more", call(last, staking.BondMore(STAKE)))
-    yield Case("staking.validate", call(novice, staking.Validate()))
+    yield Case("staking.validate", call(newcomer, staking.Validate()))
     yield Case("staking.chill", call(last, staking.Chill()))
 
     def free(state: State) -> None:
@@ -100,20 +100,20 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
         assert ledger is not None
         staking.LEDGERS.put(state, last, replace(ledger, chunks=ledger.chunks[1:]))
         over = tuple(replace(chunk, release=ERA) for chunk in ledger.chunks)
-        staking.LEDGERS.put(state, novice, replace(ledger, stake=0, chunks=over))
+        staking.LEDGERS.put(state, newcomer, replace(ledger, stake=0, chunks=over))
 
     world.write(free)
     yield Case("staking.unbond", call(last, staking.Unbond(STAKE)))
-    yield Case("staking.withdraw", call(novice, staking.Withdraw()))
+    yield Case("staking.withdraw", call(newcomer, staking.Withdraw()))
 
 
 def equivocations(world: World) -> Iterator[Case]:
     """Yield the cases of two headers for one slot: by a session's only member, and by the last of all offenders."""
     earlier = tuple(offences.Offender(validator(number), STAKE, 0) for number in range(MEMBERS - 1))
-    world.write(lambda state: offences.OFFENDERS.put(state, PRESENT, earlier))
+    world.write(lambda state: offences.OFFENDERS.put(state, CURRENT_SESSION, earlier))
     for name, index, count in (
-        ("offences.report_equivocation", LONELY, 1),
-        ("offences.report_equivocation.all", PRESENT, MEMBERS),
+        ("offences.report_equivocation", FIRST_SESSION, 1),
+        ("offences.report_equivocation.all", CURRENT_SESSION, MEMBERS),
     ):
         signer, slot = seed(count - 1), index * LIMITS.epoch_slots
         evidence = offences.HeaderEquivocation(*(seal(signer, slot, number) for number in range(2)))
@@ -155,6 +155,6 @@ def reward(ctx: Context) -> None:
 
 def rotate(ctx: Context) -> None:
     """Run the first block of an era in which every member changes."""
-    ctx.slot, ctx.output, ctx.author = (PRESENT + 1) * LIMITS.epoch_slots, OUTPUT, public_key(seed(MEMBERS))
+    ctx.slot, ctx.output, ctx.author = (CURRENT_SESSION + 1) * LIMITS.epoch_slots, OUTPUT, public_key(seed(MEMBERS))
     begin_block(ctx)
-    assert session.INDEX.get(ctx.state) == PRESENT + 1
+    assert session.INDEX.get(ctx.state) == CURRENT_SESSION + 1

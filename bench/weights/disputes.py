@@ -40,11 +40,11 @@ OTHERS = 64
 """Other disputes about the task."""
 SEGMENT = 1
 DISPUTE_BOND = 10 * TOKEN
-PRODUCT, LOG_TOTAL = 1, 3
+MATMUL, LOG_TOTAL = 1, 3
 """Values of the step whose elements take several groups: fused multiply-adds, and exponentials."""
 
 FAULTS: dict[str, Fault] = {
-    "product": WrongOperand(step=fat.INTERVAL, value=PRODUCT, element=0, operand=400, flip=1 << 30),
+    "product": WrongOperand(step=fat.INTERVAL, value=MATMUL, element=0, operand=400, flip=1 << 30),
     "exponential": WrongOperand(step=fat.INTERVAL, value=LOG_TOTAL, element=0, operand=300, flip=1 << 22),
     "result": WrongResult(step=fat.INTERVAL, value=LOG_TOTAL, element=0, flip=1 << 22),
     "pack": WrongPack(step=fat.INTERVAL, tensor=0, element=0),
@@ -107,8 +107,8 @@ def moves(world: World) -> Iterator[Case]:
         played = disputes.Play(number, position.number, position.move)
         executes = int(weigh_play(played) > CALLS["disputes.play"])
         yield Case(f"disputes.play.{kind}", call(mover, played), unit="disputes.play.group", units=executes)
-    yield Case("disputes.timeout", silence(1))
-    yield Case("disputes.stale", pass_over(1))
+    yield Case("disputes.timeout", defender_timeout(1))
+    yield Case("disputes.stale", stale_deadline(1))
 
 
 def put_disputed_task(world: World) -> bytes:
@@ -168,7 +168,7 @@ def put_record(state: State, task_id: bytes, number: int, challenger: bytes, gam
     give_held(state, challenger, 10**6 * TOKEN, {disputes.bond_reason(number): DISPUTE_BOND})
 
 
-def silence(number: int) -> Action:
+def defender_timeout(number: int) -> Action:
     """Return the action of the hook in which the defender's clock has run out, so that it loses."""
 
     def run(ctx: Context) -> None:
@@ -181,7 +181,7 @@ def silence(number: int) -> Action:
     return run
 
 
-def pass_over(number: int) -> Action:
+def stale_deadline(number: int) -> Action:
     """Return the action of the hook with one deadline that a move has made stale."""
 
     def run(ctx: Context) -> None:

@@ -36,7 +36,7 @@ LOCK = 1_000 * TOKEN
 BOARD = 64
 LIMITS = workers.Limits(2**62, 2**62)
 """The limits that every worker declares. They exclude it from no draw."""
-NEEDED_RULES = 2
+REQUIRED_VERSION = 2
 """The runtime version that tasks need, so that each draw checks the workers' versions."""
 SECRET, MANIFEST = hash_tagged(b"bench:secret", b""), hash_tagged(b"bench:manifest", b"")
 WITNESS, OTHER = bytes([1]) * 32, bytes([2]) * 32
@@ -155,19 +155,19 @@ def fill_rosters(state: State, size: int = ROSTER_SIZE - 1, roles: tuple[str, ..
             workers.WORKERS.put(
                 state, (who, role), workers.Worker(who, role, 1, 64, BOND, 63 * LOCK, 1, other_jobs(63), 0, 0, 0)
             )
-            workers.KNOWLEDGE.put(state, (who, role), workers.Knowledge(NEEDED_RULES, 1))
+            workers.KNOWLEDGE.put(state, (who, role), workers.Knowledge(REQUIRED_VERSION, 1))
             workers.LIMITS.put(state, (who, role), LIMITS)
             workers.STAKES[role].update(state, 0, who, BOND, 1)
 
 
-def fat_task(spec: tasks.TaskSpec, status: str, figures: tasks.Estimate) -> tasks.Task:
+def fat_task(spec: tasks.TaskSpec, status: str, estimate: tasks.Estimate) -> tasks.Task:
     """Return a task with a long history: earlier attempts, their reviewers, and all their payments and slashes."""
     reviewers = tuple(account(FIRST_REVIEWER + number) for number in range(5 * BOARD))
     past = tuple(tasks.Payment(reviewer, "audit_repaid", 10**9) for reviewer in reviewers)
     return tasks.Task(
         submitter=SUBMITTER,
         spec=spec,
-        estimate=replace(figures, solver_lock=LOCK, verifier_lock=LOCK),
+        estimate=replace(estimate, solver_lock=LOCK, verifier_lock=LOCK),
         status=status,
         attempt=1,
         turn=1,
@@ -178,7 +178,7 @@ def fat_task(spec: tasks.TaskSpec, status: str, figures: tasks.Estimate) -> task
         deadline=FINALIZED + 10_000,
         excluded=reviewers[:4],
         reviewers=reviewers,
-        escrow=figures.escrow,
+        escrow=estimate.escrow,
         final_root=b"",
         payments=past[:100],
         slashes=past,
@@ -207,7 +207,7 @@ def put_task(
     work = audit_work(derived, market.noise_replays)
     task = fat_task(spec, status, tasks.estimate(spec, checked(program), checked(init), market, work))
     tasks.TASKS.put(state, name, task)
-    tasks.NEEDS.put(state, name, NEEDED_RULES)
+    tasks.NEEDS.put(state, name, REQUIRED_VERSION)
     tasks.FOOTPRINTS.put(state, name, tasks.compute_footprint(spec, (checked(program), checked(init))))
     for root, data in named.items():
         tasks.PROGRAMS.put(state, root, data)

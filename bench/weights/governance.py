@@ -48,11 +48,11 @@ from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 
 FIRST = 50_000
-VOTER, DELEGATE, TRUSTING, NOVICE, ASKER = (account(FIRST + number) for number in range(5))
+VOTER, DELEGATE, DELEGATOR, NEWCOMER, REQUESTER = (account(FIRST + number) for number in range(5))
 COUNCIL = tuple(account(FIRST + 100 + number) for number in range(31))
 CANDIDATES = (*COUNCIL, *(account(FIRST + 200 + number) for number in range(MAXIMUM_CANDIDATES - len(COUNCIL))))
 BACKERS = tuple(account(FIRST + 400 + number) for number in range(MAXIMUM_BACKERS))
-PAYMENT = Pay(ASKER, (Part(TOKEN, 7),) * MAXIMUM_PARTS, "p" * MAXIMUM_LENGTH)
+PAYMENT = Pay(REQUESTER, (Part(TOKEN, 7),) * MAXIMUM_PARTS, "p" * MAXIMUM_LENGTH)
 DEPOSIT = 1_000 * TOKEN
 RUNNING = tuple(range(MAXIMUM_REFERENDA))
 OVER = tuple(range(MAXIMUM_REFERENDA, 2 * MAXIMUM_REFERENDA))
@@ -77,9 +77,9 @@ def put_votes(state: State) -> None:
         democracy.VOTERS.put(state, who, Voter(votes, b"", 0, 0, stakes_of(TOKEN, 3)))
         governance.LOCKS.put(state, who, locks)
         give_held(state, who, 10**6 * TOKEN, {governance.REASON: 99 * TOKEN})
-    democracy.VOTERS.put(state, TRUSTING, Voter((), DELEGATE, 3, TOKEN, NOTHING))
-    governance.LOCKS.put(state, TRUSTING, (*served, Lock("delegation", 99 * TOKEN, 0)))
-    give_held(state, TRUSTING, 10**6 * TOKEN, {governance.REASON: 99 * TOKEN})
+    democracy.VOTERS.put(state, DELEGATOR, Voter((), DELEGATE, 3, TOKEN, NOTHING))
+    governance.LOCKS.put(state, DELEGATOR, (*served, Lock("delegation", 99 * TOKEN, 0)))
+    give_held(state, DELEGATOR, 10**6 * TOKEN, {governance.REASON: 99 * TOKEN})
 
 
 def put_proposals(state: State) -> None:
@@ -101,7 +101,7 @@ def put_council(state: State) -> None:
     council.RUNNERS_UP.put(state, CANDIDATES[len(COUNCIL) :])
     for number, who in enumerate(CANDIDATES):
         council.SUPPORT.put(state, who, (1 + number) * TOKEN)
-    council.SUPPORT.put(state, NOVICE, 10**6 * TOKEN)
+    council.SUPPORT.put(state, NEWCOMER, 10**6 * TOKEN)
     council.BALLOTS.put(state, VOTER, Ballot(CANDIDATES[:MAXIMUM_NAMES], TOKEN))
     actions: tuple[council.Action, ...] = (council.PutToVote(PAYMENT, False), council.ApprovePayment(REQUESTS[-1]))
     for number, action in enumerate(actions):
@@ -111,10 +111,10 @@ def put_council(state: State) -> None:
     council.storage.MOTION_COUNT.put(state, MAXIMUM_MOTIONS)
     payments.pin_request(state, REQUESTS[-1])
     for number in REQUESTS:
-        payments.REQUESTS.put(state, number, Request(ASKER, PAYMENT, TOKEN, 0))
+        payments.REQUESTS.put(state, number, Request(REQUESTER, PAYMENT, TOKEN, 0))
     payments.WAITING.put(state, REQUESTS)
     payments.COUNT.put(state, MAXIMUM_REQUESTS)
-    give_held(state, ASKER, 10**6 * TOKEN, {payments.bond_reason(number): TOKEN for number in REQUESTS})
+    give_held(state, REQUESTER, 10**6 * TOKEN, {payments.bond_reason(number): TOKEN for number in REQUESTS})
     give_held(state, treasury.ACCOUNT, 10**6 * TOKEN, {})
 
 
@@ -173,18 +173,18 @@ def governing(world: World) -> Iterator[Case]:
     """Yield the cases of votes, the council, and treasury payments."""
     for prepare in (put_votes, put_proposals, put_council):
         world.write(prepare)
-    world.write(lambda state: give_held(state, NOVICE, 10**8 * TOKEN, {}))
-    yield Case("democracy.propose", call(NOVICE, democracy.Propose(PAYMENT, 10**6 * TOKEN)))
-    yield Case("democracy.back", call(NOVICE, democracy.Back(0)))
+    world.write(lambda state: give_held(state, NEWCOMER, 10**8 * TOKEN, {}))
+    yield Case("democracy.propose", call(NEWCOMER, democracy.Propose(PAYMENT, 10**6 * TOKEN)))
+    yield Case("democracy.back", call(NEWCOMER, democracy.Back(0)))
     yield Case("democracy.vote", call(VOTER, democracy.Vote(0, False, 6, 10**3 * TOKEN)))
     yield Case("democracy.take_back", call(VOTER, democracy.TakeBack(0)))
-    yield Case("democracy.delegate", call(NOVICE, democracy.Delegate(DELEGATE, 6, TOKEN)))
-    yield Case("democracy.end_delegation", call(TRUSTING, democracy.EndDelegation()))
+    yield Case("democracy.delegate", call(NEWCOMER, democracy.Delegate(DELEGATE, 6, TOKEN)))
+    yield Case("democracy.end_delegation", call(DELEGATOR, democracy.EndDelegation()))
     yield Case("democracy.unlock", call(VOTER, democracy.Unlock()))
     yield Case("democracy.launch", launch)
     yield Case("democracy.due", due(VOTING))
     yield Case("democracy.due.effect", due(PASSED))
-    yield Case("council.stand", call(NOVICE, council.Stand()))
+    yield Case("council.stand", call(NEWCOMER, council.Stand()))
     yield Case("council.retire", call(COUNCIL[0], council.Retire()))
     yield Case("council.elect", call(VOTER, council.Elect(CANDIDATES[-MAXIMUM_NAMES:], 10**3 * TOKEN)))
     yield Case("council.election.candidate", hold_election, parts=MAXIMUM_CANDIDATES)
@@ -196,8 +196,10 @@ def governing(world: World) -> Iterator[Case]:
     yield Case("council.due.payment", due_motion(1))
     world.write(put_council_of_one)
     yield Case("council.move.alone", call(COUNCIL[0], council.Move(council.ApprovePayment(REQUESTS[-1]))))
-    yield Case("payments.ask", call(NOVICE, payments.Ask(replace(PAYMENT, parts=(Part(DEPOSIT, 7),) * MAXIMUM_PARTS))))
-    yield Case("payments.withdraw", call(ASKER, payments.Withdraw(0)))
+    yield Case(
+        "payments.ask", call(NEWCOMER, payments.Ask(replace(PAYMENT, parts=(Part(DEPOSIT, 7),) * MAXIMUM_PARTS)))
+    )
+    yield Case("payments.withdraw", call(REQUESTER, payments.Withdraw(0)))
     yield Case("payments.due", due_part)
     world.write(put_pledge)
     yield Case("governance.reduce", lose_pledge)

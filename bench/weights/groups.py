@@ -13,12 +13,12 @@ from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 
 FIRST = 70_000
-OWNER, NOVICE, ASKING = (account(FIRST + number) for number in range(3))
+OWNER, NEWCOMER, ASKING = (account(FIRST + number) for number in range(3))
 MEMBERS = tuple(account(FIRST + 10 + number) for number in range(groups.MAXIMUM_MEMBERS))
 FULL, FREE = "f" * 32, "r" * 32
 
 
-def seal(count: int, filling: int = 1) -> tuple[groups.SealedKeys, ...]:
+def key_boxes(count: int, filling: int = 1) -> tuple[groups.SealedKeys, ...]:
     """Return key boxes for the submitter and a number of readers."""
     box = bytes([filling]) * groups.MAXIMUM_BOX
     return tuple(groups.SealedKeys(who, box) for who in (OWNER, *MEMBERS[:count]))
@@ -33,17 +33,17 @@ def grouping(world: World) -> Iterator[Case]:
         groups.GROUPS.put(state, FREE, groups.Group(OWNER, MEMBERS[1:]))
         groups.REQUESTS.put(state, groups.Request(FREE, ASKING), 1)
         publics = (bytes(32),) * (MAXIMUM_KEYS - 1)
-        groups.READERS.put(state, task, groups.Readers(OWNER, FULL, seal(len(MEMBERS), filling=0), (), publics))
+        groups.READERS.put(state, task, groups.Readers(OWNER, FULL, key_boxes(len(MEMBERS), filling=0), (), publics))
         give_held(state, OWNER, 10**6 * TOKEN, {group_reason(name): DEPOSIT for name in (FULL, FREE)})
         give_held(state, ASKING, TOKEN, {request_reason(FREE): DEPOSIT})
-        give_held(state, NOVICE, 10**6 * TOKEN, {})
+        give_held(state, NEWCOMER, 10**6 * TOKEN, {})
 
     world.write(prepare)
     yield Case("groups.create", call(OWNER, groups.Create("n" * 32)))
-    yield Case("groups.ask", call(NOVICE, groups.Ask(FULL)))
+    yield Case("groups.ask", call(NEWCOMER, groups.Ask(FULL)))
     yield Case("groups.admit", call(OWNER, groups.Admit(FREE, ASKING)))
     yield Case("groups.remove", call(OWNER, groups.Remove(FULL, MEMBERS[-1])))
     yield Case("groups.disband", call(OWNER, groups.Disband(FULL)))
     for name, count in (("groups.change_keys", 1), ("groups.change_keys.wide", len(MEMBERS))):
-        changing = call(OWNER, groups.ChangeKeys(task, seal(count), bytes(32)))
+        changing = call(OWNER, groups.ChangeKeys(task, key_boxes(count), bytes(32)))
         yield Case(name, changing, unit="groups.key", units=count + 1)

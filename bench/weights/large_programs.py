@@ -15,7 +15,7 @@ from solvent.runtime.vm.blocks import VISITS_PER_SOFTMAX
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
 
-DISTINCT_NODES, ALIKE_NODES, TENSORS = 2_000, 12_000, 4_000
+DISTINCT_NODES, IDENTICAL_NODES, TENSORS = 2_000, 12_000, 4_000
 SIDE = 60
 """Columns f32[n, 1] and rows f32[1, m] that nodes combine: SIDE * SIDE pairs of types."""
 
@@ -37,7 +37,7 @@ DISTINCT: dict[str, Maker] = {
     "short_map": lambda number, column, row: Node("map", (0, 1, 2, 0, 0, 1), (column, row)),
 }
 """From the number of a node, a column and a row: a node that is unlike the others."""
-ALIKE = {
+IDENTICAL = {
     "fill": Node("fill", (0,), ()),
     "neg": Node("neg", (), (1,)),
     "matmul": Node("matmul", (0, 1), (1, 1)),
@@ -58,10 +58,10 @@ def of_distinct_nodes(make: Maker) -> Program:
     return Program(1, inputs, tuple(body), (Named("w", 0),), ())
 
 
-def of_alike_nodes(node: Node) -> Program:
+def of_identical_nodes(node: Node) -> Program:
     """Build a program that repeats one node, up to an ordinary program's length."""
     inputs = (Input("state", "w", "f32", (1, fat.COLUMNS)),)
-    count = min(ALIKE_NODES, 200_000 // len(encode(node)))
+    count = min(IDENTICAL_NODES, 200_000 // len(encode(node)))
     return Program(1, inputs, (Node("fill", (0, 1, 1), ()), *(node,) * count), (Named("w", 0),), ())
 
 
@@ -76,7 +76,7 @@ def of_tensors() -> tuple[Program, Program]:
 
 def of_activations() -> Program:
     """Build a program whose whole forward pass is dropped and computed again."""
-    count, side = ALIKE_NODES // 4, 1 << 9
+    count, side = IDENTICAL_NODES // 4, 1 << 9
     body = [Node("fill", (0, side, side), ()), *(Node("neg", (), (1 + number,)) for number in range(count))]
     body += [Node("add", (), (1 + count + number, count - number)) for number in range(count)]
     return _around(body, 1 + count)
@@ -84,7 +84,7 @@ def of_activations() -> Program:
 
 def of_setup() -> Program:
     """Build a program whose every node quantizes a frozen weight."""
-    return _around([Node("quantize_int8", (0,), (0,))] * (ALIKE_NODES // 2), 1)
+    return _around([Node("quantize_int8", (0,), (0,))] * (IDENTICAL_NODES // 2), 1)
 
 
 def of_loops() -> Program:
@@ -112,8 +112,8 @@ def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCou
     for name, make in DISTINCT.items():
         counted = _counted(of_distinct_nodes(make), fat.init_program())
         yield f"tasks.submit.distinct_{name}", "tasks.submit.node", counted.distinct_nodes, counted
-    for name, node in ALIKE.items():
-        counted = _counted(of_alike_nodes(node), fat.init_program())
+    for name, node in IDENTICAL.items():
+        counted = _counted(of_identical_nodes(node), fat.init_program())
         yield f"tasks.submit.alike_{name}", "tasks.submit.byte", len(counted.submission.program), counted
     counted = _counted(*of_tensors())
     length = len(counted.submission.program) + len(counted.submission.init_program)

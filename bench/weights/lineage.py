@@ -40,8 +40,8 @@ def lineages(world: World) -> Iterator[Case]:
     world.write(prepare)
     for name, count in (("proofs.trace_start", FEW), ("proofs.trace_start.wide", MANY)):
         shared = tuple(
-            proofs.Shared(names[place], *KIND, fat.SECRET, place, start.path(place), place, end.path(place))
-            for place in range(WIDTH - count, WIDTH)
+            proofs.Shared(names[index], *KIND, fat.SECRET, index, start.path(index), index, end.path(index))
+            for index in range(WIDTH - count, WIDTH)
         )
         args = proofs.TraceStart(task_ids[0], task_ids[1], "0/", WIDTH, WIDTH, shared)
         yield Case(name, call(fat.SUBMITTER, args), unit="proofs.trace_start.tensor", units=count)

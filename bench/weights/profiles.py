@@ -48,13 +48,13 @@ def profiling(world: World) -> Iterator[Case]:
     yield Case("profiles.decline", call(LAST, profiles.Decline(drawn)))
     for salt, name, tensors in ((161, "profiles.submit", FEW), (162, "profiles.submit.wide", MANY)):
         task, ends = put_profile(world, salt, tensors, profiles.OPENED).task, roots(b"end", tensors)
-        figures = pack("<4f", TINY, HUGE, HUGE, HUGE) * (tensors + 1)
-        report = profiles.Submit(task, roots(b"start", tensors), ends, (ends,) * (REPLAYS + 1), figures)
+        squares = pack("<4f", TINY, HUGE, HUGE, HUGE) * (tensors + 1)
+        report = profiles.Submit(task, roots(b"start", tensors), ends, (ends,) * (REPLAYS + 1), squares)
         yield Case(name, call(LAST, report), unit="profiles.submit.root", units=(3 + REPLAYS) * tensors)
-    heard, part = put_profile(world, 163, FEW, profiles.REPORTED), REPLAYS + 3
-    hidden = profiles.challenge_of(heard.task, LAST, part, fat.SECRET, fat.CHALLENGER)
-    world.write(lambda state: begin_disputes(state, heard.task, 5 * 10**6))
-    world.write(lambda state: commit(state, heard.task, 163, hidden))
+    in_hearing, part = put_profile(world, 163, FEW, profiles.REPORTED), REPLAYS + 3
+    hidden = profiles.challenge_of(in_hearing.task, LAST, part, fat.SECRET, fat.CHALLENGER)
+    world.write(lambda state: begin_disputes(state, in_hearing.task, 5 * 10**6))
+    world.write(lambda state: commit(state, in_hearing.task, 163, hidden))
     yield Case("profiles.reveal", call(fat.CHALLENGER, profiles.Reveal(163, LAST, part, fat.SECRET)))
     yield Case("profiles.deadline", refute(put_profile(world, 164, FEW, profiles.REPORTED)))
 

@@ -54,32 +54,32 @@ def list_shapes(length: int) -> Iterator[Shape]:
     for pallet in PALLETS:
         for definition in pallet.calls.values():
             name = f"{pallet.name}.{definition.name}"
-            room = min(LONGEST_ARGUMENTS.get(name, SHORT_ARGUMENTS), length) - OTHER_FIELDS
-            for path, arguments, items in _fill(definition.arguments, room):
+            capacity = min(LONGEST_ARGUMENTS.get(name, SHORT_ARGUMENTS), length) - OTHER_FIELDS
+            for path, arguments, items in _fill(definition.arguments, capacity):
                 yield Shape(name + path, Call(pallet.name, definition.name, encode(arguments)), items)
 
 
-def _fill(kind: Any, room: int) -> Iterator[tuple[str, Any, int]]:
-    """Yield each way to fill ``room`` bytes with a value of a type: the field's path, the value, and its items."""
+def _fill(kind: Any, capacity: int) -> Iterator[tuple[str, Any, int]]:
+    """Yield each way to fill ``capacity`` bytes with a value of a type: the field's path, the value, and its items."""
     origin = get_origin(kind)
     inner = get_args(kind)
     if origin in (Union, UnionType):
         for choice in inner:
-            yield from _fill(choice, room)
+            yield from _fill(choice, capacity)
     elif origin is tuple:
         item = _build_shortest(inner[0])
-        count = room // len(encode(item))
+        count = capacity // len(encode(item))
         yield "[]", (item,) * count, count
-        for path, value, items in _fill(inner[0], room):
+        for path, value, items in _fill(inner[0], capacity):
             yield f"[0]{path}", (value,), items
     elif kind is bytes:
-        yield "", bytes(room), 0
+        yield "", bytes(capacity), 0
     elif kind is str:
         # One wide character makes Python store four bytes for each of the others.
-        yield "", "\x00" * room + "\U0001f600", 0
+        yield "", "\x00" * capacity + "\U0001f600", 0
     elif isinstance(kind, type) and issubclass(kind, Record):
         for field, hint in _list_fields(kind).items():
-            for path, value, items in _fill(hint, room):
+            for path, value, items in _fill(hint, capacity):
                 yield f".{field}{path}", replace(_build_shortest(kind), **{field: value}), items
 
 

@@ -51,8 +51,8 @@ def witnesses(world: World) -> Iterator[Case]:
     waiting = put_bets(world, 101, "revealing", exposed)
     key = jackpot.RoundKey(waiting, 1, fat.BOARD - 1)
     world.write(lambda state: jackpot.ROUNDS.put(state, key, bets(exposed)))
-    yield Case("jackpot.look", look(waiting))
-    yield Case("jackpot.clear", look(put_bets(world, 102, "void", bets(exposed))), parts=VERIFIERS)
+    yield Case("jackpot.look", due_board(waiting))
+    yield Case("jackpot.clear", due_board(put_bets(world, 102, "void", bets(exposed))), parts=VERIFIERS)
     world.write(lambda state: give_held(state, treasury.POT, 10**6 * TOKEN, {}))
     winners = tuple(bettor(0, number) for number in range(MAXIMUM_COMMITMENTS))
     rounds = {"jackpot.deadline": bets(EMPTY), "jackpot.deadline.stood": replace(exposed, winners=winners)}
@@ -60,11 +60,13 @@ def witnesses(world: World) -> Iterator[Case]:
         for count in (1, VERIFIERS):
             task = put_bets(world, salt + 10 * count, "revealing", ending, count=count)
             world.write(lambda state, task=task: fat.change_board(state, task, window=FINALIZED))  # type: ignore[misc]
-            yield Case(f"{name}.{count}" if count > 1 else name, look(task), unit="jackpot.deadline.audit", units=count)
+            yield Case(
+                f"{name}.{count}" if count > 1 else name, due_board(task), unit="jackpot.deadline.audit", units=count
+            )
 
 
-def bettor(place: int, number: int) -> bytes:
-    return account(FIRST_BETTOR + place * MAXIMUM_COMMITMENTS + number)
+def bettor(index: int, number: int) -> bytes:
+    return account(FIRST_BETTOR + index * MAXIMUM_COMMITMENTS + number)
 
 
 def bets(round_: jackpot.Round, count: int = MAXIMUM_COMMITMENTS) -> jackpot.Round:
@@ -92,9 +94,9 @@ def put_bets(
         )
         window = FINALIZED + 3_000  # verifiers open, and those who bet have their time after it
         proofs.AUDITS.put(state, name, replace(board, audits=audits, window=window))
-        for place in range(fat.BOARD - count, fat.BOARD):
-            key = jackpot.RoundKey(name, 1, place)
-            sealed = tuple(replace(bet, account=bettor(place, at)) for at, bet in enumerate(round_.sealed))
+        for index in range(fat.BOARD - count, fat.BOARD):
+            key = jackpot.RoundKey(name, 1, index)
+            sealed = tuple(replace(bet, account=bettor(index, at)) for at, bet in enumerate(round_.sealed))
             jackpot.ROUNDS.put(state, key, replace(round_, sealed=sealed))
             for bet in sealed:
                 give_held(state, bet.account, TOKEN, {jackpot.bond_reason(key): bet.bond})
@@ -126,7 +128,7 @@ def prepare_reveal(state: State, task_id: bytes) -> None:
         join(state, task_id, number)
 
 
-def look(task_id: bytes) -> Action:
+def due_board(task_id: bytes) -> Action:
     """Return the action of the hook with one board to process."""
 
     def run(ctx: Context) -> None:

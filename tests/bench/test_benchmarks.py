@@ -81,7 +81,7 @@ def test_a_chain_is_imported_and_warped_to(monkeypatch: pytest.MonkeyPatch) -> N
 def test_dispute_games_have_exactly_the_length_that_the_widths_predict(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.training.disputes, "SHAPES", solvent.bench.training.disputes.SHAPES[:1])
     monkeypatch.setattr(solvent.bench.training.disputes, "SEGMENT_STEPS", 3)
-    figures = require_document(solvent.bench.training.disputes.run(played=1, places=5), "disputes")
+    figures = require_document(solvent.bench.training.disputes.run(played=1, fault_count=5), "disputes")
     assert figures["games_played"] >= 4  # type: ignore[operator]
     assert figures["longest_moves"] <= solvent.bench.training.disputes.TARGET_MOVES  # type: ignore[operator]
 
@@ -95,7 +95,7 @@ def test_the_longest_game_of_every_model_is_within_the_target() -> None:
 
 @pytest.mark.extended
 def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, few in (("DISTINCT_NODES", 120), ("ALIKE_NODES", 400), ("TENSORS", 40)):
+    for name, few in (("DISTINCT_NODES", 120), ("IDENTICAL_NODES", 400), ("TENSORS", 40)):
         monkeypatch.setattr(f"solvent.bench.weights.large_programs.{name}", few)
     monkeypatch.setattr("solvent.bench.weights.disputes.PADDING", 20)
     monkeypatch.setattr("solvent.bench.weights.sortition.LARGEST", 300)
@@ -159,7 +159,7 @@ def test_calls_are_measured_over_every_transport() -> None:
     rows = figures["rows"]
     assert isinstance(rows, list)
     assert [row["method"] for row in rows] == list(solvent.bench.network.rpc.METHODS)
-    for transport, batch in solvent.bench.network.rpc.WAYS:
+    for transport, batch in solvent.bench.network.rpc.MODES:
         assert all(row[f"{transport}_{batch}"]["per_second"] > 0 for row in rows)
     assert figures["heads"]["blocks"] > 0
     assert figures["heads"]["told_share"] > 0

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from solvent.bench.market.adversary_cases import EXACT, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.adversary_cases import ACCOUNT_NAMES, EXACT, HONEST_NAMES
 from solvent.bench.market.adversary_scenarios import small_bundle, submit
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.network import START, VALIDATORS, NetworkMarket, NetworkSnapshot, build_genesis
@@ -49,7 +49,7 @@ class MixedReleaseMarket(NetworkMarket):
     """A market whose first nodes run today's code, and ``released`` more of its validators a release. Mutable."""
 
     def __init__(self, folder: Path, released: int, name: str = "0.1.0", genesis: dict[str, Any] | None = None) -> None:
-        genesis = genesis or {**build_genesis(PEOPLE, {}, VALIDATORS + released), "upgrades": {}}
+        genesis = genesis or {**build_genesis(ACCOUNT_NAMES, {}, VALIDATORS + released), "upgrades": {}}
         disk = MemoryDatabase("genesis")
         open_ledger(disk, genesis, is_primary=slots.is_primary)
         super().__init__(folder / "market", NetworkSnapshot(genesis, (disk,) * VALIDATORS, START, {}))
@@ -143,7 +143,7 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
     (old,) = market.released
     bundle = small_bundle(tmp_path / "bundle")
     disputed = begin_dispute(market, bundle)
-    market.join(HONEST_PEOPLE[SOLVER][0], SOLVER)
+    market.join(HONEST_NAMES[SOLVER][0], SOLVER)
     trained = submit(market, bundle, "in training", EXACT)
     market.run(lambda: tasks.require_task(market.state, trained).solver != b"")
     assert not market.blamed, "a node of 0.1.0 and those of today disagree under the same rules"
@@ -215,7 +215,7 @@ def test_if_too_many_validators_stay_behind_nothing_is_final_until_one_of_them_f
 def genesis_with_short_votes(preset: str) -> dict[str, Any]:
     """A raw genesis of four validators under version 2, whose referenda take blocks instead of weeks."""
     figures = {"consensus": {"epoch_slots": 8}, "blobs": {"receipts": 0}}
-    config = {**build_genesis(PEOPLE, figures, VALIDATORS + 1), "preset": preset}
+    config = {**build_genesis(ACCOUNT_NAMES, figures, VALIDATORS + 1), "preset": preset}
     state = build_state(config)
     rules_of_block(state, 1, {2: 1})
     short = codec.replace(governance.figures(state), launch_blocks=4, voting_blocks=10, enactment_blocks=2)
@@ -251,7 +251,7 @@ def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_adv
             market.run(lambda height=rehearsed: old.node.heads.final > height)
             assert (market.version(), old.node.stopped) == (3, "")
         for role in (SOLVER, VERIFIER):
-            market.join(HONEST_PEOPLE[role][0], role)
+            market.join(HONEST_NAMES[role][0], role)
         height = vote_for(market, votes[-1])
         task = submit(market, small_bundle(tmp_path / "bundle"), "in training", EXACT)
         assert market.version() < 4
@@ -275,7 +275,9 @@ def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_adv
 def test_a_network_upgrades_in_a_dispute_and_its_released_validator_stops_there(tmp_path: Path, version: int) -> None:
     release = f"0.{version}.0"
     height = 33  # in the middle of the dispute
-    genesis = build_genesis(PEOPLE, {}, VALIDATORS + 1) | {"upgrades": {str(version): 1, str(draft_version()): height}}
+    genesis = build_genesis(ACCOUNT_NAMES, {}, VALIDATORS + 1) | {
+        "upgrades": {str(version): 1, str(draft_version()): height}
+    }
     with MixedReleaseMarket(tmp_path, 1, release, genesis) as market:
         (old,) = market.released
         ledger = market.machines[0].ledger

@@ -13,7 +13,7 @@ from torch import nn
 
 from solvent.bench.kernels import cublas, gpu_assembly, gpu_cases, gpu_counts, gpu_process
 from solvent.bench.kernels import gpu as benchmark
-from solvent.bench.kernels.gpu_process import CardProcess, CardWorker, TimeUp
+from solvent.bench.kernels.gpu_process import GpuProcess, GpuWorker, TimeUp
 from solvent.bench.training import architectures
 from solvent.bench.training.architectures import Architecture
 from solvent.cli.bench import command
@@ -29,7 +29,7 @@ STEP = Placement([0, 0, 0], schedule=[Instruction("matmul", (512, 768, 768), (0,
 
 @pytest.fixture(autouse=True)
 def _short(gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gpu_process, "SHORTEST_SECONDS", 0.01)
+    monkeypatch.setattr(gpu_process, "MIN_SECONDS", 0.01)
     monkeypatch.setattr(gpu_counts, "list_steps", lambda: {"small": STEP})
 
 
@@ -42,7 +42,7 @@ def test_gpu_faults_are_reported_per_kernel_and_saved(
     gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(benchmark, "CASE_SECONDS", 5.0)
-    monkeypatch.setattr(benchmark, "PRODUCTS", ((33, 65, 70),))
+    monkeypatch.setattr(benchmark, "MATMULS", ((33, 65, 70),))
     monkeypatch.setattr(benchmark, "ARCHITECTURES", ())
     gpu.controls.wrong, gpu.controls.crashing = b"solvent_softmax", b"solvent_layer_norm"
     gpu.controls.hanging = b"solvent_pad"
@@ -50,7 +50,7 @@ def test_gpu_faults_are_reported_per_kernel_and_saved(
     cases = [one for one in enumerate(gpu_cases.all_cases()) if one[1].kernel in wanted]
     monkeypatch.setattr(benchmark, "number_cases", lambda: cases)
     lines: list[str] = []
-    report = benchmark.run(True, lines.append, tmp_path, CardProcess(200))
+    report = benchmark.run(True, lines.append, tmp_path, GpuProcess(200))
     rows = {row["kernel"]: row for row in report.figures["kernels"]}
     assert benchmark.faults(report.figures) == ["layer_norm", "pad", "softmax"]
     assert benchmark.describe(rows["softmax"]).startswith(
@@ -60,9 +60,9 @@ def test_gpu_faults_are_reported_per_kernel_and_saved(
     assert rows["layer_norm"]["error"] == "cuda:0 Stand-in sm_85: an illegal memory access was encountered"
     assert rows["pad"]["error"] == "timed out after 5 seconds"
     assert any(line.startswith("pad: pad of sizes") for line in lines)
-    (product,) = report.figures["products"]
-    assert product["result"] == benchmark.SAME
-    assert min(product["solvent_gflops"], product["int8_gflops"]) > 0
+    (matmul,) = report.figures["products"]
+    assert matmul["result"] == benchmark.SAME
+    assert min(matmul["solvent_gflops"], matmul["int8_gflops"]) > 0
     assert {table.title for table in report.tables} == {
         "Bit-exactness of the GPU against the CPU",
         "Matmuls on the GPU",
@@ -77,7 +77,7 @@ def test_a_matmul_is_timed_against_cublas(gpu: StandIn, tmp_path: Path, monkeypa
     library = tmp_path / "libcublas.so"
     source = Path(__file__).with_name("cublas.c")
     subprocess.run(["gcc", "-O1", "-fPIC", "-shared", "-o", str(library), source, gpu.library], check=True, timeout=60)
-    worker = CardWorker()
+    worker = GpuWorker()
     monkeypatch.setattr(cublas, "find_libraries", lambda name: ["libnothing.so", str(library)])
     found = worker.multiply((7, 20, 33))
     assert found.pop("solvent_s") > 0
@@ -101,14 +101,14 @@ def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatc
         steps=1,
     )
     monkeypatch.setattr(architectures, "ARCHITECTURES", (small,))
-    found = CardWorker().train("small")
+    found = GpuWorker().train("small")
     assert found.pop("card_s") > 0
     assert found.pop("cpu_s") > 0
     assert found == {"torch_s": None, "difference": None}
 
 
 def test_no_request_is_sent_after_the_time_limit() -> None:
-    with CardProcess(0) as process, pytest.raises(TimeUp, match="not tried"):
+    with GpuProcess(0) as process, pytest.raises(TimeUp, match="not tried"):
         process.describe()
 
 

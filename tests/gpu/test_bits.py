@@ -57,7 +57,7 @@ def test_every_case_of_the_benchmark_has_the_bits_of_the_cpu(backend: CudaBacken
     """Each operator's example, each operation of a map, awkward broadcasts and awkward matmuls."""
     for case in [case for case in all_cases() if not case.is_self_test][part::4]:
         found, wanted = ([array.tobytes() for array in case.compute(one)] for one in (backend, CPU))
-        assert found == wanted, case.words
+        assert found == wanted, case.description
 
 
 @pytest.mark.parametrize("flags", [(0, 0), (0, 1), (1, 0), (1, 1)], ids=str)

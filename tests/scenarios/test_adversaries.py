@@ -15,7 +15,7 @@ from solvent.bench.market.adversary_cases import (
     ADVERSARIES,
     CASES,
     HOLDERS,
-    HONEST_PEOPLE,
+    HONEST_NAMES,
     LONG,
     MIDDLE,
     SUBMITTER,
@@ -62,9 +62,9 @@ def require_fair_outcome(stage: SharedSetup, outcome: Outcome) -> None:
     assert outcome.loss > 0
     assert -outcome.loss < expected(outcome, honest_gains(stage))
     assert set(outcome.slashes) <= set(ADVERSARIES.values())
-    for name in (*(name for names in HONEST_PEOPLE.values() for name in names), *HOLDERS):
+    for name in (*(name for names in HONEST_NAMES.values() for name in names), *HOLDERS):
         assert outcome.gains[name] > -FEES, name
-    solver = max(outcome.gains[name] for name in HONEST_PEOPLE[SOLVER])
+    solver = max(outcome.gains[name] for name in HONEST_NAMES[SOLVER])
     assert solver > stage.honest["Solver"] - FEES, "an honest solver was paid in full"
     assert outcome.gains[SUBMITTER] > stage.honest[SUBMITTER] - FEES, "the submitter paid for one training"
 
@@ -105,7 +105,7 @@ def test_training_in_tf32_is_paid_and_a_segment_that_was_left_out_is_found(scena
     case = Case(SOLVER, "skip", setting=MIDDLE)
     outcome = scenarios.outcome_of(case)
     assert scenarios.stage(case).honest["Solver"] > 20 * FEES
-    assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
+    assert outcome.caught_by in HONEST_NAMES[VERIFIER]
     assert outcome.reason == "accusation stood"
 
 
@@ -121,23 +121,25 @@ def test_every_strategy_has_a_scenario() -> None:
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_a_cheats_accomplice_comes_too_late_if_a_verifier_finds_the_error(scenarios: ScenarioCache) -> None:
-    outcome = scenarios.outcome_of(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
+    outcome = scenarios.outcome_of(Case(WHISTLEBLOWER, "sham", accomplices=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[ADVERSARIES[SOLVER]]
-    assert outcome.caught_by in HONEST_PEOPLE[VERIFIER]
+    assert outcome.caught_by in HONEST_NAMES[VERIFIER]
     assert ADVERSARIES[WHISTLEBLOWER] not in outcome.rewards
     assert stake < outcome.loss < stake + FEES
 
 
 @pytest.mark.slow
 def test_a_cheats_accomplice_shares_with_the_whistleblower_that_found_the_same(scenarios: ScenarioCache) -> None:
-    outcome = scenarios.outcome_of(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"), (VERIFIER, "accomplice"))))
+    outcome = scenarios.outcome_of(
+        Case(WHISTLEBLOWER, "sham", accomplices=((SOLVER, "corrupt"), (VERIFIER, "accomplice")))
+    )
     solver_stake = outcome.slashes[ADVERSARIES[SOLVER]]
     verifier_stake = outcome.slashes[ADVERSARIES[VERIFIER]]
     # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
     share = solver_stake // 4 + verifier_stake // 4
     assert outcome.rewards == {ADVERSARIES[WHISTLEBLOWER]: share, "Whistleblower": share}
     # The accomplice may be drawn again, and then earns the fee for auditing the honest solver in place of the others.
-    honest_verifiers = HONEST_PEOPLE[VERIFIER]
+    honest_verifiers = HONEST_NAMES[VERIFIER]
     later_fee = 0
     if all(outcome.gains[name] <= 0 for name in honest_verifiers):
         later_fee = max(scenarios.stage(outcome.case).honest[name] for name in honest_verifiers)

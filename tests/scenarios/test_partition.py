@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.adversary_cases import ADVERSARIES, PEOPLE
+from solvent.bench.market.adversary_cases import ACCOUNT_NAMES, ADVERSARIES
 from solvent.bench.market.adversary_scenarios import small_bundle
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
@@ -44,7 +44,7 @@ class PartitionedMarket(NetworkMarket):
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
     """The solver speaks to the validator that is alone for a while, the verifier to another one. Invariants and the
     money are checked after every block, those of the fork that is left included."""
-    market = PartitionedMarket(tmp_path / "market", initial_snapshot(PEOPLE))
+    market = PartitionedMarket(tmp_path / "market", initial_snapshot(ACCOUNT_NAMES))
     name = begin_dispute(market, small_bundle(tmp_path / "bundle"))
     market.run(lambda: market.dispute().moves >= 4 and market.dispute().waits_for == "defender")
 

@@ -180,7 +180,7 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
 @pytest.mark.thorough
 def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bundle) -> None:
     play = play_fault("a cheat in a merge", whole, tmp_path)
-    verdict, task = play.verdict(), tasks.require_task(play.market.state, play.hers)
+    verdict, task = play.verdict(), tasks.require_task(play.market.state, play.faulty_task)
     assert verdict is not None
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "ADD_F32"), "of a sum of weighted models"
     assert play.lost() == task.estimate.solver_lock
@@ -194,12 +194,12 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
     verdict = play.verdict()
     assert verdict is not None
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "FMA_F32")
-    assert play.lost() == tasks.require_task(play.market.state, play.hers).estimate.solver_lock
+    assert play.lost() == tasks.require_task(play.market.state, play.faulty_task).estimate.solver_lock
     assert len(play.rounds) > ROUNDS
     state, journal = play.market.state, play.workload.journal
     wasted = sum(paid_for(tasks.require_task(state, one.task)) for one in journal.entries if one.is_dropped)
-    repaid = next(one.amount for one in tasks.require_task(state, play.hers).payments if one.role == "refund")
-    assert 0 < wasted <= repaid == tasks.options_of(state, play.hers).value, (
+    repaid = next(one.amount for one in tasks.require_task(state, play.faulty_task).payments if one.role == "refund")
+    assert 0 < wasted <= repaid == tasks.options_of(state, play.faulty_task).value, (
         "the cheat pays for the rounds on its proof"
     )
 
@@ -209,11 +209,11 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
 def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path, whole: Bundle) -> None:
     play = play_fault("a solver vanishes", whole, tmp_path)
     first, second = play.rounds
-    late = next(shard for shard, name in first.tasks.items() if name == play.hers)
+    late = next(shard for shard, name in first.tasks.items() if name == play.faulty_task)
     assert late not in first.arrived
     assert len(first.arrived) == 3
     assert late in second.tasks, "its samples are somebody else's in the next round"
-    assert tasks.require_task(play.market.state, play.hers).solver == account(f"//{MALLORY}")
+    assert tasks.require_task(play.market.state, play.faulty_task).solver == account(f"//{MALLORY}")
 
 
 @pytest.mark.extended

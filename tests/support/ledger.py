@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from solvent.bench.market.harness.ledger import carry_out
+from solvent.bench.market.harness.ledger import apply_effects
 from solvent.chain.author import BlockBuilder
 from solvent.chain.effects import Effect
 from solvent.chain.execution import Execution
@@ -72,7 +72,7 @@ class DevChain:
         return layer
 
     def dispatch(self, effects: list[Effect]) -> None:
-        carry_out(effects, self.database, self.ledger, self.pool)
+        apply_effects(effects, self.database, self.ledger, self.pool)
 
     def execute(self, block: Block) -> Layer:
         execution = Execution(self.ledger, block)

@@ -1,7 +1,7 @@
 """An agent-based market in which participants play best responses to observed behaviour, over many tasks.
 
 Solvers may skip any part of a task. Verifiers may pass audits without a replay, and claim their own jackpots through
-Sybil accounts (puppets). Whistleblowers may stay out, join, or use several accounts. In each round the runtime's
+Sybil accounts. Whistleblowers may stay out, join, or use several accounts. In each round the runtime's
 functions draw the workers, the audited segments and the forced errors, and fill and empty the pot. Then one participant
 of each role updates its strategy (fictitious play, Brown 1951). If no pure strategy is best, the frequencies converge
 to the mixed equilibrium.
@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from solvent.bench.market.economics.incentives import (
     Beliefs,
-    Job,
+    TaskKind,
     cheating_gain,
     checking_income,
     count_chances,
@@ -27,9 +27,9 @@ from solvent.runtime.pallets.proofs.witness import is_forced
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver, choose_verifiers
 from solvent.runtime.trees import hash_tagged
 
-MEMORY = 1 / 150
+AVERAGING_WEIGHT = 1 / 150
 """The latest round's weight in the moving averages of observed behaviour."""
-PUPPETS = (0, 1, 2)
+SYBILS = (0, 1, 2)
 IDENTITIES = (0, 1, 2)
 PRICE = 1_000_000
 """The price limit per unit of gas; asks are below it."""
@@ -39,7 +39,7 @@ PRICE = 1_000_000
 class Participant:
     """A participant. ``cost`` is a share of the most that its work pays. Mutable: ``plan`` changes.
 
-    ``plan`` is a solver's number of false segments, a verifier's puppets, or a whistleblower's accounts. ``shown`` is
+    ``plan`` is a solver's number of false segments, a verifier's sybils, or a whistleblower's accounts. ``shown`` is
     how often others have recently seen it work.
     """
 
@@ -53,7 +53,7 @@ class Participant:
 
 
 @dataclass
-class Round:
+class TaskResult:
     """The result of one task."""
 
     cheated: bool
@@ -68,26 +68,26 @@ class Round:
 class Market:
     """The participants, the pot and the random seed. Mutable."""
 
-    job: Job
+    job: TaskKind
     seed: int
     solvers: list[Participant] = field(default_factory=list)
     verifiers: list[Participant] = field(default_factory=list)
     checkers: list[Participant] = field(default_factory=list)
     pot: int = 0
     stamped: float = 0.5
-    puppets: list[float] = field(default_factory=lambda: [1.0, 0.0, 0.0])
+    sybils: list[float] = field(default_factory=lambda: [1.0, 0.0, 0.0])
 
     @classmethod
-    def open(cls, job: Job, seed: int, people: int = 12) -> Market:
+    def open(cls, job: TaskKind, seed: int, population: int = 12) -> Market:
         """Open a new chain with an empty pot, half of whose verifiers and solvers begin by cheating."""
         rng = random.Random(seed)
 
         def crowd(kind: str, low: float, high: float) -> list[Participant]:
-            names = (hash_tagged(b"solvent:bench", f"{kind} {number}".encode()) for number in range(people))
+            names = (hash_tagged(b"solvent:bench", f"{kind} {number}".encode()) for number in range(population))
             return [Participant(name, rng.uniform(low, high), 0) for name in names]
 
         market = cls(job, seed, crowd("solver", 0.4, 0.95), crowd("verifier", 0.4, 0.95), crowd("checker", 0.5, 1.0))
-        for number in range(0, people, 2):
+        for number in range(0, population, 2):
             market.solvers[number].plan = job.segments // 2
             market.verifiers[number].replays = False
         return market
@@ -95,9 +95,9 @@ class Market:
     def beliefs(self, without: Participant | None = None) -> Beliefs:
         """Return what a participant expects of all others."""
         others = [checker.shown for checker in self.checkers if checker is not without and checker.shown > 0.001]
-        return Beliefs(self.stamped, count_chances(others), self.puppets)
+        return Beliefs(self.stamped, count_chances(others), self.sybils)
 
-    def play(self, number: int) -> Round:
+    def play(self, number: int) -> TaskResult:
         """Simulate one task, from the solver's draw to the last payment, then update strategies."""
         job = self.job
         market = job.market
@@ -130,7 +130,7 @@ class Market:
             solver.income += paid - job.fee * solver.cost + saved
         solver.jobs += 1
         self._update_strategies(beacon)
-        return Round(bool(false_segments), caught, stamped, len(active), jackpot, self.pot)
+        return TaskResult(bool(false_segments), caught, stamped, len(active), jackpot, self.pot)
 
     def _settle_audit(self, verifier: Participant, active: list[Participant], jackpot: int, forced: bool) -> None:
         """Pay or slash a verifier, and the whistleblowers that replayed its audit."""
@@ -160,13 +160,13 @@ class Market:
     def _update_strategies(self, beacon: bytes) -> None:
         """Update the observed behaviour, and let one participant of each role choose its strategy again."""
         stamping = [verifier for verifier in self.verifiers if not verifier.replays]
-        self.stamped += MEMORY * (len(stamping) / len(self.verifiers) - self.stamped)
+        self.stamped += AVERAGING_WEIGHT * (len(stamping) / len(self.verifiers) - self.stamped)
         plans = [verifier.plan for verifier in self.verifiers]
-        for count in PUPPETS:
-            self.puppets[count] += MEMORY * (plans.count(count) / len(plans) - self.puppets[count])
+        for count in SYBILS:
+            self.sybils[count] += AVERAGING_WEIGHT * (plans.count(count) / len(plans) - self.sybils[count])
         for checker in self.checkers:
             activity = 1.0 if checker.plan else 0.0
-            checker.shown += MEMORY * (activity - checker.shown)
+            checker.shown += AVERAGING_WEIGHT * (activity - checker.shown)
         rng = random.Random(beacon + b"second thoughts")
         self._choose_cheat(rng.choice(self.solvers))
         self._choose_audit(rng.choice(self.verifiers))
@@ -184,7 +184,7 @@ class Market:
         beliefs = self.beliefs()
         jackpot = offered_jackpot(job.audit_fee, self.pot, job.market)
         cost = verifier.cost * job.audit_fee
-        options = [(replays, puppets) for replays in (True, False) for puppets in PUPPETS]
+        options = [(replays, sybils) for replays in (True, False) for sybils in SYBILS]
         best = max(options, key=lambda plan: verifying_income(job, cost, plan[0], plan[1], jackpot, beliefs))
         verifier.replays, verifier.plan = best
 
@@ -223,9 +223,9 @@ def drawn_share(identities: int, draws: int = 2000, others: int = 11) -> tuple[f
 class Outcome:
     """A simulation's averages over its second half. Shares are fractions of 1, and amounts are in audit fees."""
 
-    job: Job
+    job: TaskKind
     beliefs: Beliefs
-    rounds: list[Round]
+    rounds: list[TaskResult]
     cheated: float
     stamped: float
     checkers: float

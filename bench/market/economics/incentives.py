@@ -2,7 +2,7 @@
 
 Rewards, stakes and shares come from the runtime; only probabilities are computed here. Assumptions favour the cheater:
 an accomplice of a caught worker is one of two challengers and gets that share of the stake, and verifiers have Sybil
-accounts (puppets) that know both witnesses and share every jackpot. Whistleblowers and honest verifiers are credited
+accounts that know both witnesses and share every jackpot. Whistleblowers and honest verifiers are credited
 with none of a solver's stake, although they get the other share.
 """
 
@@ -20,21 +20,21 @@ from solvent.runtime.parameters import TOKEN
 
 
 @dataclass(frozen=True)
-class Job:
+class TaskKind:
     """A kind of task. ``fee`` is the solver's pay, in units. No worker's cost exceeds its pay."""
 
     market: MarketParameters
     segments: int = 100
     verifiers: int = 1
     fee: int = 100 * TOKEN
-    most_audits: int = 0
+    max_audits: int = 0
     """Audited segments per verifier. 0 means three, or as many as the default stake requires."""
     tolerant: bool = False
     """Whether verifiers report distances instead of comparing bits (docs/guides/tolerance.md)."""
 
     @cached_property
     def audits(self) -> int:
-        return self.most_audits or max(3, enough_audits(self.segments, self.verifiers, self.market))
+        return self.max_audits or max(3, enough_audits(self.segments, self.verifiers, self.market))
 
     @cached_property
     def audit_fee(self) -> int:
@@ -68,13 +68,13 @@ class Job:
 class Beliefs:
     """The observed behaviour of the other participants.
 
-    ``rivals[k]`` is the probability that k whistleblowers replay an audit, and ``puppets[k]`` that k Sybil accounts of
+    ``rivals[k]`` is the probability that k whistleblowers replay an audit, and ``sybils[k]`` that k Sybil accounts of
     its verifier share a jackpot. ``stamped`` is the share of audits passed without a replay.
     """
 
     stamped: float
     rivals: Sequence[float]
-    puppets: Sequence[float]
+    sybils: Sequence[float]
 
     @property
     def checked(self) -> float:
@@ -82,20 +82,20 @@ class Beliefs:
         return 1 - self.rivals[0]
 
 
-def meeting_chance(job: Job, bad: int) -> float:
+def sampling_chance(job: TaskKind, bad: int) -> float:
     """Return the probability that one verifier draws at least one of ``bad`` false segments."""
     return 1 - comb(job.segments - bad, job.audits) / comb(job.segments, job.audits)
 
 
-def detection_chance(job: Job, bad: int, beliefs: Beliefs, colluding: float = 0.0) -> float:
+def detection_chance(job: TaskKind, bad: int, beliefs: Beliefs, colluding: float = 0.0) -> float:
     """Return the probability that a verifier or a whistleblower detects one of ``bad`` false segments."""
-    meets, looks = meeting_chance(job, bad), (1 - beliefs.stamped) * (1 - colluding)
+    meets, looks = sampling_chance(job, bad), (1 - beliefs.stamped) * (1 - colluding)
     by_verifiers = 1 - (1 - looks * meets) ** job.verifiers
     by_anybody = 1 - (1 - meets) ** job.verifiers
     return beliefs.checked * by_anybody + (1 - beliefs.checked) * by_verifiers
 
 
-def cheating_gain(job: Job, bad: int, beliefs: Beliefs, gain: float = 0.0, colluding: float = 0.0) -> float:
+def cheating_gain(job: TaskKind, bad: int, beliefs: Beliefs, gain: float = 0.0, colluding: float = 0.0) -> float:
     """Return the expected gain over honest work from skipping ``bad`` segments, in units.
 
     ``gain`` is an off-chain benefit. ``colluding`` is the share of verifier stake that passes everything for this
@@ -106,12 +106,12 @@ def cheating_gain(job: Job, bad: int, beliefs: Beliefs, gain: float = 0.0, collu
     return job.fee * bad / job.segments + gain - caught * lost
 
 
-def verifying_income(job: Job, cost: float, replays: bool, puppets: int, jackpot: int, beliefs: Beliefs) -> float:
+def verifying_income(job: TaskKind, cost: float, replays: bool, sybils: int, jackpot: int, beliefs: Beliefs) -> float:
     """Return a verifier's expected income from an audit, with a replay that costs ``cost`` or without one."""
     forced = 1 / job.market.forced_rarity
-    bets = forced * puppets * job.market.witness_fee
+    bets = forced * sybils * job.market.witness_fee
     rivals = range(len(beliefs.rivals))
-    alone = [puppets * jackpot_share(jackpot, puppets + others) if puppets else 0 for others in rivals]
+    alone = [sybils * jackpot_share(jackpot, sybils + others) if sybils else 0 for others in rivals]
     if replays:
         shared = sum(chance * share for chance, share in zip(beliefs.rivals, alone, strict=True))
         return job.audit_fee - cost + forced * shared - bets
@@ -119,20 +119,20 @@ def verifying_income(job: Job, cost: float, replays: bool, puppets: int, jackpot
     return passes * (job.audit_fee + forced * alone[0]) - bets - beliefs.checked * job.verifier_stake
 
 
-def checking_income(job: Job, cost: float, identities: int, jackpot: int, beliefs: Beliefs) -> float:
+def checking_income(job: TaskKind, cost: float, identities: int, jackpot: int, beliefs: Beliefs) -> float:
     """Return a whistleblower's expected income from replaying one audit, if it commits with ``identities`` accounts."""
     if identities == 0:
         return 0.0
     forced = (1 - beliefs.stamped) / job.market.forced_rarity
     won = 0.0
     for others, chance in enumerate(beliefs.rivals):
-        for puppets, likely in enumerate(beliefs.puppets):
-            won += chance * likely * forced * identities * jackpot_share(jackpot, identities + others + puppets)
+        for sybils, likely in enumerate(beliefs.sybils):
+            won += chance * likely * forced * identities * jackpot_share(jackpot, identities + others + sybils)
         won += chance * beliefs.stamped * identities * job.refuting_reward(identities + others)
     return won - cost - (forced + beliefs.stamped) * identities * job.market.witness_fee
 
 
-def collusion_needed(job: Job, beliefs: Beliefs) -> float:
+def collusion_needed(job: TaskKind, beliefs: Beliefs) -> float:
     """Return the share of verifier stake from which a solver that owns it gains by cheating, or 1 if there is none."""
     for parts in range(1001):
         if any(cheating_gain(job, bad, beliefs, colluding=parts / 1000) > 0 for bad in (1, job.segments)):
@@ -152,6 +152,6 @@ def count_chances(chances: Sequence[float]) -> list[float]:
     return distribution
 
 
-def pot_needed(job: Job) -> int:
+def pot_needed(job: TaskKind) -> int:
     """Return the pot balance from which jackpots are paid in full."""
     return 10 * parts_of(job.audit_fee, job.market.jackpot)

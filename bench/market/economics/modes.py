@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from solvent.bench.market.economics.incentives import Job
+from solvent.bench.market.economics.incentives import TaskKind
 from solvent.bench.report import Table
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import parts_of
@@ -44,7 +44,7 @@ def compare(outcome: Outcome) -> dict[str, float]:
     }
 
 
-def silence_needed(job: Job) -> float:
+def silence_needed(job: TaskKind) -> float:
     """Return the share of honest solvers that must fail to answer before false accusations pay.
 
     A verifier gets half of the solver's stake if its accusation stands, and loses its own if it is refuted.
@@ -52,7 +52,7 @@ def silence_needed(job: Job) -> float:
     return job.verifier_stake / (job.verifier_stake + compute_winner_share(job.stake, 1))
 
 
-def checks_needed(job: Job) -> float:
+def checks_needed(job: TaskKind) -> float:
     """Return the probability of a second replay from which a verifier loses by copying another report's noisy replays.
     It is 0 in exact mode."""
     if not job.tolerant:
@@ -61,7 +61,7 @@ def checks_needed(job: Job) -> float:
     return saved / (job.audit_fee + job.verifier_stake)
 
 
-def lasting_jackpots(job: Job) -> list[dict[str, float]]:
+def sustainable_jackpots(job: TaskKind) -> list[dict[str, float]]:
     """Return a whistleblower's long-run income per replay, in audit fees, by pot share and number of whistleblowers.
 
     A pot that pays more than it receives shrinks until it can sustain its jackpots.

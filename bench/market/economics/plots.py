@@ -6,7 +6,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
-from solvent.bench.market.economics.incentives import Beliefs, Job, cheating_gain, pot_needed
+from solvent.bench.market.economics.incentives import Beliefs, TaskKind, cheating_gain, pot_needed
 from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_figure, save_figure, style
 from solvent.runtime.market_parameters import parts_of
 
@@ -54,7 +54,7 @@ def _draw_pot(panel: Any, outcome: Outcome) -> None:
 def _draw_cheating(panel: Any, outcome: Outcome) -> None:
     careless = Beliefs(0.2, [1.0], [1.0])
     for segments, colour in ((10, GREY), (100, BLUE), (1000, ORANGE)):
-        job = Job(outcome.job.market, segments)
+        job = TaskKind(outcome.job.market, segments)
         gain = parts_of(job.fee, job.market.outside_gain)
         counts = sorted({max(1, round(segments * percent / 100)) for percent in range(101)})
         gains = [100 * cheating_gain(job, bad, careless, gain) / job.fee for bad in counts]

@@ -16,13 +16,13 @@ from typing import Any
 from solvent.bench.market.economics.best_response import Market, Outcome, drawn_share
 from solvent.bench.market.economics.incentives import (
     Beliefs,
-    Job,
+    TaskKind,
     cheating_gain,
     checking_income,
     collusion_needed,
     pot_needed,
 )
-from solvent.bench.market.economics.modes import compare, extra_tables, lasting_jackpots
+from solvent.bench.market.economics.modes import compare, extra_tables, sustainable_jackpots
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, MarketParameters, parts_of
@@ -46,7 +46,7 @@ MARKET = with_margin(LIVE_MARKET)
 """The parameters of a live network: the preset, with the jackpot as runtime version 4 adjusts it."""
 
 
-def settle(job: Job, seed: int, rounds: int) -> Outcome:
+def settle(job: TaskKind, seed: int, rounds: int) -> Outcome:
     """Simulate ``rounds`` tasks from an empty pot, and return the averages of the second half."""
     market = Market.open(job, seed)
     warm_up = [market.play(number) for number in range(rounds // 2)]
@@ -73,7 +73,7 @@ def settle(job: Job, seed: int, rounds: int) -> Outcome:
     )
 
 
-def best_cheat(job: Job, beliefs: Beliefs, gain: float) -> tuple[int, float]:
+def best_cheat(job: TaskKind, beliefs: Beliefs, gain: float) -> tuple[int, float]:
     """Return the number of false segments that loses least, and its expected gain as a share of the fee."""
     bad = max(range(1, job.segments + 1), key=lambda count: cheating_gain(job, count, beliefs, gain))
     return bad, cheating_gain(job, bad, beliefs, gain) / job.fee
@@ -108,7 +108,7 @@ def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) 
             progress(f"{name} x {factor:g}")
             changes: dict[str, Any] = {name: value}
             market: MarketParameters = replace(MARKET, **changes)
-            properties = judge(settle(Job(market), SEED, rounds))
+            properties = judge(settle(TaskKind(market), SEED, rounds))
             rows.append(
                 {
                     "parameter": name,
@@ -130,10 +130,10 @@ def split_rows() -> list[dict[str, float]]:
     return rows
 
 
-def run(quick: bool = False, progress: Progress = silent, pictures: Path | None = None, rounds: int = 0) -> Report:
+def run(quick: bool = False, progress: Progress = silent, plot_folder: Path | None = None, rounds: int = 0) -> Report:
     """Simulate and check the default parameters, then sweep them."""
     rounds = rounds or (QUICK_ROUNDS if quick else ROUNDS)
-    job = Job(MARKET)
+    job = TaskKind(MARKET)
     progress(f"{rounds} tasks of {job.segments} segments, {job.audits} of them audited")
     outcome = settle(job, SEED, rounds)
     judged = judge(outcome)
@@ -156,16 +156,16 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
         "promises": {name: {"holds": holds, "figure": figure} for name, (holds, figure) in judged.items()},
         "split": split,
         "sweep": swept,
-        "lasting_jackpots": lasting_jackpots(job),
+        "lasting_jackpots": sustainable_jackpots(job),
     }
-    tolerant = settle(Job(MARKET, tolerant=True), SEED, rounds)
+    tolerant = settle(TaskKind(MARKET, tolerant=True), SEED, rounds)
     modes = {"exact": compare(outcome), "tolerant": compare(tolerant)}
     figures["modes"] = modes
-    if pictures is not None:
+    if plot_folder is not None:
         from solvent.bench.market.economics.plots import draw
 
-        draw(outcome, swept, pictures / "economics.svg")
-    tables = (*_tables(outcome, judged, split, swept, collusion), *extra_tables(modes, lasting_jackpots(job)))
+        draw(outcome, swept, plot_folder / "economics.svg")
+    tables = (*_tables(outcome, judged, split, swept, collusion), *extra_tables(modes, sustainable_jackpots(job)))
     return Report("economics", figures, tables, _remarks(bad, loss))
 
 

@@ -219,8 +219,8 @@ class MemoryChain(Books):
             due += [rules.council.TERM_END.get(state), rules.democracy.NEXT_LAUNCH.get(state)]
         return int(min(due, default=NEVER))
 
-    def jump(self, most: int) -> int:
-        """Pass up to ``most`` empty blocks without executing them, and return how many.
+    def jump(self, max_blocks: int) -> int:
+        """Pass up to ``max_blocks`` empty blocks without executing them, and return how many.
 
         It stops before the next deadline and before the next session. The result differs from executed blocks only in
         how far the queues have looked ahead, in the slot lottery's randomness, and in that nobody has authored them.
@@ -229,7 +229,7 @@ class MemoryChain(Books):
         parameters, clock = rules.system.parameters(state), system.CLOCK.get(state)
         has_slots, epoch = not parameters.block.instant_finality, parameters.consensus.epoch_slots
         is_steady = self.number > 2 and clock == system.FINALIZED.get(state) < system.CLOCK_LIMIT.get(state)
-        count = min(most, epoch - 1 - self.number % epoch) if has_slots else most
+        count = min(max_blocks, epoch - 1 - self.number % epoch) if has_slots else max_blocks
         count = min(count, self.next_deadline() - clock - 1) if is_steady and count > 0 else 0
         if count <= 0:
             return 0

@@ -22,7 +22,7 @@ from solvent.node.keystore import SeedSigner
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import blobs, groups, tasks
 
-LYING, DEAF = "lie", "deaf"
+LYING, UNRESPONSIVE = "lie", "deaf"
 """A holder that signs without fetching, and one that holds what it signs for. Neither posts a chunk."""
 
 _JUDGED: dict[tuple[object, ...], bool | None] = {}
@@ -106,8 +106,8 @@ class Holder(BlobHolder):
         if self.strategy == LYING:
             self._judged[name] = True
             return
-        is_closed, is_here = groups.is_private(self._connection.state, name), spec.data_blob in self.kept
-        key = (is_closed, is_here, spec.data, spec.data_blob, spec.scalar_names, spec.scalars_blob, spec.scalars_root)
+        is_closed, is_stored = groups.is_private(self._connection.state, name), spec.data_blob in self.kept
+        key = (is_closed, is_stored, spec.data, spec.data_blob, spec.scalar_names, spec.scalars_blob, spec.scalars_root)
         if key not in _JUDGED:
             trio.run(super()._judge, name, spec)
             _JUDGED[key] = self._judged[name]

@@ -40,9 +40,9 @@ class InProcessMarket(Market, Generic[C]):
     def pass_block(self) -> None:
         self.chain.skip(1)
 
-    def submit(self, tiny: TinyTask, brought: Tensors | None = None) -> bytes:
+    def submit(self, tiny: TinyTask, uploaded: Tensors | None = None) -> bytes:
         """Put a task on the market as `SUBMITTER`, with the state that it starts from; return its id."""
-        start = self.final_state(tiny.spec.base) if tiny.spec.base else brought or {}
+        start = self.final_state(tiny.spec.base) if tiny.spec.base else uploaded or {}
         order = build_order(Rules.of(system.RULES_VERSION), self.state, SUBMITTER, tiny, start)
         for blob in order.blobs:
             self.chain.put_blob(blob, seed(SUBMITTER))

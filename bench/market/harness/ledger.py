@@ -27,7 +27,7 @@ from solvent.runtime.releases.versions import draft_version, is_released
 from solvent.runtime.state import State
 
 
-def carry_out(effects: list[Effect], database: Database, ledger: Ledger, pool: Pool) -> None:
+def apply_effects(effects: list[Effect], database: Database, ledger: Ledger, pool: Pool) -> None:
     """Do what a node does with a ledger's effects: commit its batches, and notify the pool of included calls."""
     for effect in effects:
         if isinstance(effect, Commit):
@@ -93,5 +93,5 @@ class LedgerConnection(InstantConnection):
         while builder.step():
             pass
         layer = builder.finish(development_signer("Alice"))
-        carry_out(self.ledger.on_executed(layer, finalize), self.database, self.ledger, self.pool)
+        apply_effects(self.ledger.on_executed(layer, finalize), self.database, self.ledger, self.pool)
         return layer

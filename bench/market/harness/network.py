@@ -74,18 +74,18 @@ class NetworkSnapshot:
 
 
 def build_genesis(
-    people: tuple[str, ...], parameters: dict[str, dict[str, Any]], validators: int = VALIDATORS
+    names: tuple[str, ...], parameters: dict[str, dict[str, Any]], validators: int = VALIDATORS
 ) -> dict[str, Any]:
     """Return a genesis that funds these accounts."""
     genesis = validator_genesis(Plan(1, (100_000,) * validators, 0))
-    rich = {to_ss58(account(name)): str(BALANCE) for name in people}
-    figures = {group: PARAMETERS.get(group, {}) | parameters.get(group, {}) for group in PARAMETERS | parameters}
-    return {**genesis, "balances": genesis["balances"] | rich, "parameters": figures}
+    rich = {to_ss58(account(name)): str(BALANCE) for name in names}
+    overrides = {group: PARAMETERS.get(group, {}) | parameters.get(group, {}) for group in PARAMETERS | parameters}
+    return {**genesis, "balances": genesis["balances"] | rich, "parameters": overrides}
 
 
-def initial_snapshot(people: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> NetworkSnapshot:
+def initial_snapshot(names: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> NetworkSnapshot:
     """Return the snapshot of a new network."""
-    genesis, disk = build_genesis(people, parameters or {}), MemoryDatabase("genesis")
+    genesis, disk = build_genesis(names, parameters or {}), MemoryDatabase("genesis")
     open_ledger(disk, genesis, is_primary=slots.is_primary)
     return NetworkSnapshot(genesis, (disk,) * VALIDATORS, START, {})
 
@@ -149,7 +149,7 @@ class NetworkMarket(SimulatedWorld, Market):
             worker.session.log.warn("refused", error=str(error))
             return False
 
-    def dawn(self) -> NetworkSnapshot:
+    def take_snapshot(self) -> NetworkSnapshot:
         """Return a snapshot of this network."""
         return NetworkSnapshot(
             self.genesis, tuple(machine.disk for machine in self.machines), self.now, dict(self.blobs)

@@ -19,7 +19,7 @@ from solvent.runtime.pallets import system
 from solvent.runtime.state import State
 
 ERA_BLOCKS = 64
-PATIENCE = 60
+TIMEOUT_BLOCKS = 60
 """The timeout for a call's inclusion, in blocks."""
 
 
@@ -88,7 +88,7 @@ class NodeConnection(Connection):
 
     def wait(self, submitted: Sent, timeout: float = 60.0) -> Outcome:
         """Let time pass until a block includes an extrinsic; none with a ``timeout`` of 0."""
-        for _ in range(PATIENCE):
+        for _ in range(TIMEOUT_BLOCKS):
             if (included := self._find(submitted.raw, submitted.head)) is not None:
                 return included
             if not timeout:

@@ -39,9 +39,9 @@ from solvent.runtime.state import State
 
 MEMORY_DISK = Path("/dev/shm")
 """Where workers' folders go if it exists: they sync every file that they write."""
-LOOKS = 8
+MIN_TURNS = 8
 """The minimum number of turns that a player waiting for the clock gets within the shortest response deadline."""
-LONGEST_SKIP = 128
+MAX_SKIP = 128
 """Blocks that such a player may miss while no deadline is near: it skips half of the way to the next one."""
 CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
 
@@ -96,7 +96,7 @@ class PalletMarket(Market):
         shutil.copytree(self.folder, other.folder, copy_function=shutil.copyfile, dirs_exist_ok=True)
         for name, player in self.players.items():
             twin = other.players[name] = copy.copy(player)
-            twin.line = PlayerConnection(name, other.chain, other.hosts)
+            twin.connection = PlayerConnection(name, other.chain, other.hosts)
             twin.change()
             other._restart(name)
         return other
@@ -134,7 +134,7 @@ class PalletMarket(Market):
     # --- players
 
     def connection(self, name: str) -> PlayerConnection:
-        return self.players[name].line if name in self.players else PlayerConnection(name, self.chain, self.hosts)
+        return self.players[name].connection if name in self.players else PlayerConnection(name, self.chain, self.hosts)
 
     def use_proxy(self, *names: str, cap: int) -> None:
         """Give each account a worker key with this cap, in a block of its own. Its worker then has only that."""
@@ -196,7 +196,7 @@ class PalletMarket(Market):
     def due(self, name: str) -> list[Record]:
         """Return what a player would send next, the first call of each of its jobs. Nothing is sent."""
         player, calls = self.players[name], list[Record]()
-        player.line.conduct = replace(player.conduct, filter=lambda _, call: calls.append(call))
+        player.connection.conduct = replace(player.conduct, filter=lambda _, call: calls.append(call))
         player.turn()
         player.change()
         return calls
@@ -204,10 +204,10 @@ class PalletMarket(Market):
     def is_forced(self, name: str, task: bytes) -> bool | None:
         """Return whether a verifier must show a false witness; None before the beacon that decides it."""
         board = proofs.AUDITS.get(self.state, task)
-        place = None if board is None else proofs.find_audit(board, account(name))
-        if board is None or place is None or not board.audits[place].decider.strip(b"\0"):
+        index = None if board is None else proofs.find_audit(board, account(name))
+        if board is None or index is None or not board.audits[index].decider.strip(b"\0"):
             return None
-        return Witness(self.workers[name].session, task, board.attempt, ()).is_forced(board.audits[place])
+        return Witness(self.workers[name].session, task, board.attempt, ()).is_forced(board.audits[index])
 
     # --- tasks
 
@@ -225,9 +225,9 @@ class PalletMarket(Market):
 
     def publish(self, order: Order) -> None:
         """Let the submitter serve an order's blobs."""
-        line = self.connection(order.submitter)
+        connection = self.connection(order.submitter)
         for blob in order.blobs:
-            line.put_blob(blob, seed(order.submitter))
+            connection.put_blob(blob, seed(order.submitter))
 
     def submit(self, name: str, plan: TaskPlan) -> bytes:
         """Put a task on the market with the next block, and return its id."""
@@ -238,11 +238,11 @@ class PalletMarket(Market):
 
     def final_state(self, name: str, task: bytes) -> Tensors:
         """Return the state in which a task's proof ends, as an account fetches it. Raises `NoResult`, `BlobFailed`."""
-        line = PlayerConnection(name, self.chain, self.hosts)
-        end = find_end(cast(Client, line), task)
+        connection = PlayerConnection(name, self.chain, self.hosts)
+        end = find_end(cast(Client, connection), task)
         if end is None:
             raise NoResult(f"task {task.hex()} has no proof that stands")
-        return fetch_hashed(SealedBlobs(line, lambda: (key_of(name),)), end.manifest, task, end.root)[0]
+        return fetch_hashed(SealedBlobs(connection, lambda: (key_of(name),)), end.manifest, task, end.root)[0]
 
     # --- time
 
@@ -264,14 +264,16 @@ class PalletMarket(Market):
         """Skip the blocks in which nothing would happen, and make the next one, at height ``limit`` at most."""
         self._wake_readers()
         if not self._queued and not any(player.is_busy for player in self._present()):
-            most = limit - self.number - 1
+            max_blocks = limit - self.number - 1
             if any(player.retries for player in self._present()):
                 market = self.rules.workers.parameters(self.state)
-                halfway = min((self.chain.next_deadline() - self.clock) // 2, LONGEST_SKIP)
-                most = min(most, max(min(market.acceptance_blocks, market.reveal_blocks) // LOOKS, halfway))
+                halfway = min((self.chain.next_deadline() - self.clock) // 2, MAX_SKIP)
+                max_blocks = min(
+                    max_blocks, max(min(market.acceptance_blocks, market.reveal_blocks) // MIN_TURNS, halfway)
+                )
             if any(player.retries and isinstance(player.worker, Validator) for player in self._present()):
-                most = min(most, REPORT_BLOCKS // 2)
-            self.chain.jump(most)
+                max_blocks = min(max_blocks, REPORT_BLOCKS // 2)
+            self.chain.jump(max_blocks)
         return self.step()
 
     def pass_block(self) -> None:
@@ -288,6 +290,6 @@ class PalletMarket(Market):
         changed = self.chain.changed - CLOCKS
         self.chain.changed.clear()
         for player in self.players.values():
-            read = player.line.recorder.read
+            read = player.connection.recorder.read
             player.is_busy = player.is_busy or not changed.isdisjoint(read)
             player.retries = player.retries or not CLOCKS.isdisjoint(read)

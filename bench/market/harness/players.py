@@ -208,9 +208,9 @@ class Player(InlineJobs):
     worker: Worker
 
     def __init__(
-        self, line: PlayerConnection, role: str, build: Callable[..., Worker], options: dict[str, Any]
+        self, connection: PlayerConnection, role: str, build: Callable[..., Worker], options: dict[str, Any]
     ) -> None:
-        self.line, self.role, self.build, self.options = line, role, build, options
+        self.connection, self.role, self.build, self.options = connection, role, build, options
         self.conduct = Conduct()
         self.gas = 0
         """What it has trained, replayed and measured so far, without the replays for moves in disputes."""
@@ -221,20 +221,20 @@ class Player(InlineJobs):
 
     def turn(self) -> None:
         """Let the worker act in the open block."""
-        line, wake_timer = self.line, self.worker.session.wake_timer
-        line.recorder.read.clear()
-        line.has_tried = self.is_busy = self.retries = False
+        connection, wake_timer = self.connection, self.worker.session.wake_timer
+        connection.recorder.read.clear()
+        connection.has_tried = self.is_busy = self.retries = False
         wake_timer.begin()
         self.run(b"", self.worker.turn)
-        line.rewind()
-        self.retries |= line.has_tried or wake_timer.follows_blocks or wake_timer.due < inf
+        connection.rewind()
+        self.retries |= connection.has_tried or wake_timer.follows_blocks or wake_timer.due < inf
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
         if task in self.conduct.ignores:
             return False
-        calls = len(self.line.chain.sent)
-        self.line.rewind()
+        calls = len(self.connection.chain.sent)
+        self.connection.rewind()
         try:
             self.is_busy = work() or self.is_busy
         except (KeptSilent, HasLeft):
@@ -242,14 +242,14 @@ class Player(InlineJobs):
         except (SolventError, OSError) as error:
             self.retries = True
             self.worker.session.log.warn("refused", task=task.hex(), error=format_error(error))
-        self.is_busy |= len(self.line.chain.sent) > calls
+        self.is_busy |= len(self.connection.chain.sent) > calls
         return False
 
     def count(self, event: str, fields: dict[str, Field]) -> None:
         """Add the gas of what an event of the journal reports."""
         if event not in ("proof_registered", "segment_replayed", "segment_measured", "task_measured"):
             return
-        task = tasks.require_task(self.line.chain.state, bytes.fromhex(str(fields["task"])))
+        task = tasks.require_task(self.connection.chain.state, bytes.fromhex(str(fields["task"])))
         if event == "proof_registered":
             skipped = sum(tasks.segment_steps(task.spec, segment) for segment in self.conduct.skipped(task.spec))
             self.gas += task.estimate.gas - gas_units(skipped * task.estimate.program_gas.gas)
@@ -268,7 +268,7 @@ class Player(InlineJobs):
     def change(self, **fields: Any) -> bool:
         """Change its conduct; return whether the worker must be restarted for that."""
         before, self.conduct = self.conduct, replace(self.conduct, **fields)
-        self.line.conduct, self.is_busy = self.conduct, True
+        self.connection.conduct, self.is_busy = self.conduct, True
         return any(
             getattr(before, name) != fields[name]
             for name in fields.keys() - {"away", "filter", "shares", "shares_model", "declares", "ignores"}

@@ -75,7 +75,7 @@ def _widen(count: int) -> tuple[Program, Program]:
     names = [f"t{number:04}" for number in range(count)]
     inputs = tuple(Input("state", name, "f32", (1,)) for name in names)
     nodes = tuple(Node(node.op, node.attributes, tuple(at + count for at in node.inputs)) for node in TRAINING.nodes)
-    kept = tuple(Named(name, place) for place, name in enumerate(names))
+    kept = tuple(Named(name, index) for index, name in enumerate(names))
     training = Program(1, inputs + TRAINING.inputs, nodes, (*kept, Named("w", TRAINING.state[0].value + count)), ())
     zeros = tuple(Named(name, len(START.inputs) + len(START.nodes)) for name in names)
     return training, replace(START, nodes=(*START.nodes, Node("fill", (0, 1), ())), state=zeros + START.state)

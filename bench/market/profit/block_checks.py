@@ -73,7 +73,7 @@ class BlockChecks:
         self._changed.clear()
         faults += self._bounds.list_faults(events)
         numbers = list(disputes.GAMES.keys(chain.state))
-        self._generator.dice.shuffle(numbers)
+        self._generator.rng.shuffle(numbers)
         for index, number in enumerate(numbers):
             faults += self._try_timeouts(chain, number, looks_further=index == 0)
         return faults
@@ -103,7 +103,7 @@ class BlockChecks:
         fork.step(generate_reactions(self.world, self._generator, events, kinds, REACTION_CHANCE))
         self.counts["workers deleted on forks"] += was_worker and not _is_worker(fork, loser)
         if numbers := _list_disputes_of(fork, loser):
-            yield from self._try_timeouts(fork, self._generator.dice.choice(numbers), looks_further=False)
+            yield from self._try_timeouts(fork, self._generator.rng.choice(numbers), looks_further=False)
 
     def _count(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
         counts = self.counts

@@ -61,8 +61,8 @@ def fields_of(kind: type[Record]) -> dict[str, Any]:
 class Generator:
     """Generates calls for the members of a coalition. Mutable: it remembers the fields of events."""
 
-    def __init__(self, dice: Random, members: Sequence[bytes], others: Sequence[bytes]) -> None:
-        self.dice = dice
+    def __init__(self, rng: Random, members: Sequence[bytes], others: Sequence[bytes]) -> None:
+        self.rng = rng
         self.members = members
         self.others = others
         self._recent: dict[str, list[Any]] = defaultdict(list)
@@ -96,48 +96,48 @@ class Generator:
         """Return the call with one argument regenerated."""
         if not call.__struct_fields__:
             return call
-        name, hint = self.dice.choice(list(fields_of(type(call)).items()))
+        name, hint = self.rng.choice(list(fields_of(type(call)).items()))
         return replace(call, **{name: self._value(name, hint, sender)})
 
     def _value(self, name: str, hint: Any, sender: Sender) -> Any:
-        dice = self.dice
+        rng = self.rng
         kind = hint
         bounds = None
         if get_origin(hint) is Annotated:
             kind, bounds = get_args(hint)[:2]
         if kind is int and name in MONEY:
-            return dice.choice(sender.sums)
+            return rng.choice(sender.sums)
         related = (getattr(sender.event, name, None), self._own[sender.account].get(name))
-        for seen in (*related, dice.choice(self._recent[name] or [None])):
-            if type(seen) is kind and dice.random() < 0.85:
+        for seen in (*related, rng.choice(self._recent[name] or [None])):
+            if type(seen) is kind and rng.random() < 0.85:
                 return seen
         if get_origin(kind) in (Union, UnionType):
-            return self._value(name, dice.choice(get_args(kind)), sender)
+            return self._value(name, rng.choice(get_args(kind)), sender)
         if get_origin(kind) is Literal:
-            return dice.choice(get_args(kind))
+            return rng.choice(get_args(kind))
         if get_origin(kind) is tuple:
             return self._sequence(name, get_args(kind), bounds, sender)
         if issubclass(kind, Record):
             return self.generate(kind, sender)
         if _is_account(hint):
-            return dice.choice(self.members if dice.random() < 0.8 else self.others)
+            return rng.choice(self.members if rng.random() < 0.8 else self.others)
         if kind is bytes:
-            return dice.randbytes(getattr(bounds, "min_length", None) or dice.choice((0, 0, 32)))
+            return rng.randbytes(getattr(bounds, "min_length", None) or rng.choice((0, 0, 32)))
         if kind is bool:
-            return dice.random() < 0.8
+            return rng.random() < 0.8
         if kind is int:
-            return min(dice.choice((0, 0, 1, 1, 2, 3, 6, 64, 2**31)), getattr(bounds, "le", None) or 2**31)
-        return name if kind is str else dice.choice(list(kind))
+            return min(rng.choice((0, 0, 1, 1, 2, 3, 6, 64, 2**31)), getattr(bounds, "le", None) or 2**31)
+        return name if kind is str else rng.choice(list(kind))
 
     def _sequence(self, name: str, items: tuple[Any, ...], bounds: Any, sender: Sender) -> tuple[Any, ...]:
         if items[-1] is not Ellipsis:
             return tuple(self._value(name, item, sender) for item in items)
-        least = getattr(bounds, "min_length", None) or 0
-        most = getattr(bounds, "max_length", None) or 16
-        count = max(least, min(most, self.dice.choice((0, 1, 1, 2, most, most))))
+        min_length = getattr(bounds, "min_length", None) or 0
+        max_length = getattr(bounds, "max_length", None) or 16
+        count = max(min_length, min(max_length, self.rng.choice((0, 1, 1, 2, max_length, max_length))))
         if _is_account(items[0]):
             return tuple(self.members[:count])
-        return tuple(self._value(name, items[0], sender) for _ in range(max(least, min(count, 2))))
+        return tuple(self._value(name, items[0], sender) for _ in range(max(min_length, min(count, 2))))
 
 
 def generate_reactions(
@@ -147,7 +147,7 @@ def generate_reactions(
 
     Each kind whose first argument is a field of the event has that ``chance``, and so has one random kind.
     """
-    dice = generator.dice
+    rng = generator.rng
     for event in events:
         if type(event).__name__ == "FeePaid":  # or every call would cause further ones
             continue
@@ -155,10 +155,10 @@ def generate_reactions(
         values = [getattr(event, name) for name in fields]
         named = [name for who, name in world.accounts.items() if who in values]
         related = [kind for kind in kinds if kind.__struct_fields__ and kind.__struct_fields__[0] in fields]
-        for kind in (*related, *dice.sample(kinds, min(len(kinds), 1))):
-            if dice.random() >= chance:
+        for kind in (*related, *rng.sample(kinds, min(len(kinds), 1))):
+            if rng.random() >= chance:
                 continue
-            who = dice.choice(named if named and dice.random() < 0.8 else world.members)
+            who = rng.choice(named if named and rng.random() < 0.8 else world.members)
             if who != LEADER or "task" in kind.__struct_fields__:  # it must keep the tokens to cancel its tasks
                 yield who, generator.generate(kind, sender_for(world, who, event))
 

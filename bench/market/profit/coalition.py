@@ -84,9 +84,9 @@ class Coalition:
         self.world = world
         self.market = world.market
         self.tactics = strategy.tactics
-        self.dice = Random(strategy.seed)
+        self.rng = Random(strategy.seed)
         others = [account(name) for name in world.roles if name not in world.members]
-        self.generator = Generator(self.dice, list(world.accounts), others)
+        self.generator = Generator(self.rng, list(world.accounts), others)
         self.mixed = MixedPlay(world, strategy)
         self.is_mixed = strategy.is_mixed
         self.duties: set[Duty] = set()
@@ -235,14 +235,14 @@ class Coalition:
         if not triggers:
             return []
         self._fired[tactic] += 1
-        return self._fire(tactic, self.dice.choice(triggers))
+        return self._fire(tactic, self.rng.choice(triggers))
 
     def _fire(self, tactic: Tactic, event: Record) -> list[Act]:
         if tactic.kind == "flood":
             return self._flood(tactic)
         known = calls_of(self.world.rules)
         members = self.world.members
-        senders = self.dice.sample(members, min(tactic.size, len(members)))
+        senders = self.rng.sample(members, min(tactic.size, len(members)))
         return self._make(senders, [known[name] for name in tactic.calls if name in known], event)
 
     def _repeat_after(self, tactic: Tactic, events: Sequence[Record]) -> list[Act]:
@@ -355,7 +355,7 @@ class Coalition:
             kinds = [call.arguments for call in pallet.calls.values()]
             idle = [name for name in self.world.members if name not in self.world.roles]
             while True:
-                yield self._make(idle, self.dice.sample(kinds, self.dice.randint(2, len(kinds))))
+                yield self._make(idle, self.rng.sample(kinds, self.rng.randint(2, len(kinds))))
         role = DRAWS[type(contest).__name__]
         names = self.world.staff[role]
         if role not in self._levers:
@@ -363,7 +363,7 @@ class Coalition:
             self._levers[role] = [kind for kind, calls in trials if calls and self._changes(calls, coming)]
         offers = [self._make(names, [kind]) for kind in self._levers[role]]
         for _ in range(len(offers) << len(names)):
-            yield [call for call in self.dice.choice(offers) if self.dice.random() < 1 / 3]
+            yield [call for call in self.rng.choice(offers) if self.rng.random() < 1 / 3]
 
     def _changes(self, calls: Sequence[Act], coming: Sequence[Record]) -> bool:
         """Return whether the calls change anything about the draws that are coming."""

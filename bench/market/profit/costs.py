@@ -18,7 +18,7 @@ KINDS = {"exact": ("exact", False), "exact, kept by holders": ("exact", True), "
 SOLVER = "//Solver"
 VERIFIER = "//Verifier"
 HOLDERS = numbered("Holder", 5)
-LONGEST = 10_000
+MAX_BLOCKS = 10_000
 
 
 def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
@@ -42,7 +42,7 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
         locks = {SOLVER: 0, VERIFIER: 0}
         task = market.task(task_id)
         while task.status != "settled":
-            assert market.number < began + LONGEST, f"an honest task is still {task.status}"
+            assert market.number < began + MAX_BLOCKS, f"an honest task is still {task.status}"
             fees += sum(sent.fee for sent in market.advance())
             locks = {who: max(locks[who], rules.workers.locked(market.state, account(who), task_id)) for who in locks}
             if version > 1:

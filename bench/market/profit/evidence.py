@@ -27,14 +27,14 @@ MAX_GAMES = 120
 """Games of one test."""
 IDLE_GAMES = 12
 """Games without a draw, a gain or a loss, after which a test is given up."""
-FEWEST_LOSING = 3
+MIN_LOSING_GAMES = 3
 """Games after which a strategy that has lost money on the whole is cleared."""
-FEWEST_GAINING = 20
+MIN_GAINING_GAMES = 20
 """Games with a gain or a loss that a finding takes. A run of luck has no variance, so no t-test sees through it: a
 cheat that is caught every other time wins this many games in a row once in a million."""
-FEWEST_AT_THE_END = 6
+MIN_GAINING_GAMES_AT_END = 6
 """The lower minimum after the last game of a test, so that a gain that comes in few games is a finding too."""
-ERRORS = 4.0
+STANDARD_ERRORS = 4.0
 """Standard errors by which the mean gain must exceed the slack."""
 
 
@@ -53,8 +53,8 @@ def confirm(play: Play, strategy: Strategy, suspicion: Fault) -> Fault | None:
     """Return the fault as measured, or None if it may be luck."""
     if suspicion.kind not in BY_CHANCE:
         return suspicion
-    dice = Random(f"confirm {strategy.seed}")
-    games = (play(strategy._replace(seed=dice.getrandbits(32))) for _ in range(MAX_GAMES))
+    rng = Random(f"confirm {strategy.seed}")
+    games = (play(strategy._replace(seed=rng.getrandbits(32))) for _ in range(MAX_GAMES))
     if suspicion.kind == RICHER:
         return _confirm_gain(games, suspicion)
     return _confirm_draws(games, suspicion)
@@ -88,11 +88,11 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
         # Until a jackpot has been offered, members might collect all of them, or none.
         at_best = _list_gains(outcomes, 1 if taken is None else taken)
         is_idle = all(abs(game.gain) <= SLACK for game in outcomes)
-        if fmean(at_best) <= SLACK and played >= (IDLE_GAMES if is_idle else FEWEST_LOSING):
+        if fmean(at_best) <= SLACK and played >= (IDLE_GAMES if is_idle else MIN_LOSING_GAMES):
             break
         gains = [gain for gain in _list_gains(outcomes, taken or 0) if abs(gain) > SLACK]
-        fewest = FEWEST_GAINING if played < MAX_GAMES else FEWEST_AT_THE_END
-        if len(gains) >= fewest and fmean(gains) - ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
+        min_games = MIN_GAINING_GAMES if played < MAX_GAMES else MIN_GAINING_GAMES_AT_END
+        if len(gains) >= min_games and fmean(gains) - STANDARD_ERRORS * stdev(gains) / sqrt(len(gains)) > SLACK:
             return suspicion._replace(amount=int(sum(gains) / played), detail=f"the mean of {played} games")
     return None
 

@@ -26,7 +26,7 @@ PAY_PER_DEMAND_FEE = 4
 or else the listing fee. The workers have their own constant, so that they do not set their own limit."""
 
 
-class Job(NamedTuple):
+class AccountTask(NamedTuple):
     """An account's name, and a task that it sends calls about."""
 
     name: str
@@ -41,12 +41,12 @@ class FeeLedger:
         self.market = world.market
         self.paid = Counter[str]()
         """Name -> the units that it has paid for its own calls."""
-        self._tabs = Counter[Job]()
+        self._tabs = Counter[AccountTask]()
         """The chain's count of a tab's calls after the last block."""
-        self._owed = Counter[Job]()
+        self._owed = Counter[AccountTask]()
         """The part of a tab that the worker's own calls have added."""
-        self._demand_costs = Counter[Job]()
-        self._demanded: dict[Job, set[int]] = defaultdict(set)
+        self._demand_costs = Counter[AccountTask]()
+        self._demanded: dict[AccountTask, set[int]] = defaultdict(set)
         """The segments whose states a verifier has demanded."""
 
     def observe(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
@@ -74,7 +74,7 @@ class FeeLedger:
         task = getattr(call, "task", None)
         if task is None:
             return
-        job = Job(name, task)
+        job = AccountTask(name, task)
         tab = self._read_tab(job)
         deferred = max(tab - self._tabs[job], 0)
         self._tabs[job] = tab
@@ -94,7 +94,7 @@ class FeeLedger:
                 return min(int(move.amount), quoted)
         return 0
 
-    def _read_tab(self, job: Job) -> int:
+    def _read_tab(self, job: AccountTask) -> int:
         tab = TABS.get(self.market.state, (account(job.name), job.task)) or Tab()
         return tab.calls
 

@@ -24,9 +24,9 @@ from solvent.ml.submitter.errors import NoResult
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets.tasks.storage import OVER
 
-LONGEST = 500_000
+MAX_BLOCKS = 500_000
 """Blocks after which every task must have ended: eleven days."""
-PATIENCE = 100
+MAX_WAIT_BLOCKS = 100
 """Blocks for which a submitter lets a task wait for a worker."""
 WAITING = ("pooled", "profiling")
 STAGGER = 3
@@ -109,11 +109,11 @@ class Game:
                 self._submit(who, kind)
                 for _ in range(STAGGER):
                     self._block(wait=False)
-        self._run(self._is_over, LONGEST)
+        self._run(self._is_over, MAX_BLOCKS)
         if self.setting.election and self.world.voters:
-            figures = self.rules.governance.figures(self.market.state)
-            vote = figures.launch_blocks + figures.voting_blocks + figures.enactment_blocks
-            self._run(lambda: False, max(vote, 2 * figures.term_blocks) + figures.spend_blocks)
+            parameters = self.rules.governance.figures(self.market.state)
+            vote = parameters.launch_blocks + parameters.voting_blocks + parameters.enactment_blocks
+            self._run(lambda: False, max(vote, 2 * parameters.term_blocks) + parameters.spend_blocks)
         self._wind_up()
         return self.judge.conclude()
 
@@ -168,7 +168,7 @@ class Game:
             task = self.world.find(task_id)
             if task is None or task.status not in WAITING or not task.deadline:
                 continue
-            if self.market.clock > task.pooled + PATIENCE:
+            if self.market.clock > task.pooled + MAX_WAIT_BLOCKS:
                 call = (self.market.names[task.submitter], self.rules.tasks.Cancel(task_id))
                 if self.market.chain.foresee(*call) is None:
                     self._cancelled.add(task_id)

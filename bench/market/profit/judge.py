@@ -43,7 +43,7 @@ class Rival(NamedTuple):
     stake: int
     locked: int
 
-    def has_room(self, lock: int, is_private_audit: bool) -> bool:
+    def can_back_job(self, lock: int, is_private_audit: bool) -> bool:
         """Return whether its bond can back a job. A private audit must leave half of it free."""
         lockable = self.stake // 2 if is_private_audit else self.stake
         return self.locked + lock <= lockable
@@ -63,7 +63,7 @@ class Judge:
         self.checks = BlockChecks(world)
         self._before = self._wealth()
         self._fees = FeeLedger(world)
-        self._wages = Counter[str]()
+        self._earnings = Counter[str]()
         self._sums = Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
         self._audited: dict[tuple[bytes, bytes], Sequence[int]] = {}
@@ -89,8 +89,8 @@ class Judge:
         state = self.market.state
         treasury = self.rules.treasury
         funds = {"the pot": treasury.POT, "the treasury": treasury.ACCOUNT}
-        people = {name: self.market.wealth(name) for name in (SUBMITTER, *world.roles, *world.members)}
-        return people | {name: self.rules.balances.free(state, fund) for name, fund in funds.items()}
+        accounts = {name: self.market.wealth(name) for name in (SUBMITTER, *world.roles, *world.members)}
+        return accounts | {name: self.rules.balances.free(state, fund) for name, fund in funds.items()}
 
     # --- block by block
 
@@ -179,7 +179,7 @@ class Judge:
                 lock = 0 if role == "holder" else reservation_of(state, self.market.task(task), role).total
                 is_private_audit = role == "verifier" and groups.is_private(state, task)
                 rivals = (rival for who, rival in self._rivals[role].items() if who not in drawn)
-                others = [rival.stake for rival in rivals if rival.has_room(lock, is_private_audit)]
+                others = [rival.stake for rival in rivals if rival.can_back_job(lock, is_private_audit)]
                 chance = warranted_chance(role, self._stakes[role], others)
                 self._draws.append(Draw(DRAWN, role, chance, drawn_by(event) in self.world.accounts))
                 drawn.append(drawn_by(event))
@@ -197,7 +197,7 @@ class Judge:
         if event.role not in WORK_PAYMENTS:
             return
         if name not in self.world.members:
-            self._wages[name] += event.amount
+            self._earnings[name] += event.amount
         elif event.task in self.honest_tasks:
             self._sums["earned"] += self._deserved(event)
 
@@ -262,7 +262,9 @@ class Judge:
         gain = sum(change[name] for name in members) - sums["earned"] - sums["collected"]
         unearned = sum(self._unearned())
         losses = {"the submitter": unearned, "the treasury": -change["the treasury"], "the pot": sums["jackpots"]}
-        losses["workers"] = sum(max(self._wages[name] - change[name], 0) for name in self.world.roles.keys() - members)
+        losses["workers"] = sum(
+            max(self._earnings[name] - change[name], 0) for name in self.world.roles.keys() - members
+        )
         source = max(losses, key=losses.__getitem__)
         faults = (*self.faults, *self._promises.faults, *self._harms(change))
         if self.coalition.is_mixed:  # the tests of gains and odds assume a known stake, and known cheats
@@ -284,7 +286,7 @@ class Judge:
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
         for name in workers:
             fees = self._fees.paid[name] + self._demand_fees[name]
-            loss = self._wages[name] - fees - change[name]
+            loss = self._earnings[name] - fees - change[name]
             if loss > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
         yield from self._fees.list_costly_demands()

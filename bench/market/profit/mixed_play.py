@@ -13,7 +13,7 @@ from typing import NamedTuple
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import NEVER, Act, Sent
 from solvent.bench.market.profit.calls import Generator, calls_of, generate_reactions, sender_for
-from solvent.bench.market.profit.shams import SHAM_SPEED, Chance, list_chances, order_sham_task
+from solvent.bench.market.profit.shams import SHAM_SPEED, Opportunity, list_opportunities, order_sham_task
 from solvent.bench.market.profit.strategies import LARGE_BOND, Strategy, Tactic
 from solvent.bench.market.profit.world import CAPACITY, LEADER, WHISTLEBLOWER, World
 from solvent.runtime.codec import Record
@@ -42,16 +42,16 @@ class MixedPlay:
         self.world = world
         self.market = world.market
         self.seed = strategy.seed
-        self.dice = Random(f"mixed {strategy.seed}")
+        self.rng = Random(f"mixed {strategy.seed}")
         self.tactics: dict[str, Tactic] = {tactic.kind: tactic for tactic in strategy.tactics}
         others = [account(name) for name in world.roles if name not in world.members]
-        self.generator = Generator(self.dice, list(world.accounts), others)
+        self.generator = Generator(self.rng, list(world.accounts), others)
         self.sham_tasks: list[bytes] = []
         self.next_moment = NEVER
         """The next clock height at which a member has planned a call."""
         self._bluffers = world.idle if "bluff" in self.tactics else []
         self._moments: dict[tuple[object, ...], int] = {}
-        """A chance -> the clock height at which it is taken."""
+        """An opportunity -> the clock height at which it is taken."""
         self._blocks = 0
         for name in (WHISTLEBLOWER, *(name for name in world.members if name in self.market.players)):
             self.market.set_conduct(name, ignores=self.sham_tasks)
@@ -60,41 +60,41 @@ class MixedPlay:
 
     def list_registrations(self) -> Iterator[Act]:
         """Yield the calls with which those who bluff become workers, with odd bonds and asks."""
-        dice = self.dice
+        rng = self.rng
         minimum_bond = workers.parameters(self.market.state).minimum_bond
         has_shams = "sham" in self.tactics
         ask = 1 if has_shams else self.world.ask
         for role in workers.ROLES:
-            count = len(self._bluffers) if role == workers.VERIFIER else dice.choice((1, 2) if has_shams else (0, 0, 1))
+            count = len(self._bluffers) if role == workers.VERIFIER else rng.choice((1, 2) if has_shams else (0, 0, 1))
             # Solvers and verifiers begin at different ends, so that the rich are different accounts.
             names = self._bluffers[:: 1 if role == workers.VERIFIER else -1][:count]
             for index, name in enumerate(names):
-                odd_bond = minimum_bond + _draw_amount(dice, self.world.setting.fee * TOKEN // 10, 100)
-                bond = dice.choice((minimum_bond + 1, minimum_bond + 1, odd_bond))
+                odd_bond = minimum_bond + _draw_amount(rng, self.world.setting.fee * TOKEN // 10, 100)
+                bond = rng.choice((minimum_bond + 1, minimum_bond + 1, odd_bond))
                 if index < self.world.setting.verifiers:  # or no task could begin
                     bond = LARGE_BOND * TOKEN // 2
-                yield name, workers.Register(role, bond, ask, dice.choice((1, CAPACITY, CAPACITY, CAPACITY)))
+                yield name, workers.Register(role, bond, ask, rng.choice((1, CAPACITY, CAPACITY, CAPACITY)))
                 yield name, workers.Declare(role, self.world.rules.version)
                 yield name, workers.SetTerms(role, 2**62, False, 0, SHAM_SPEED)
 
     def list_odd_funds(self) -> Iterator[Act]:
         """Yield the calls with which members unbond a tiny amount, add a tight proxy, and give most free tokens
         away."""
-        dice = self.dice
+        rng = self.rng
         state = self.market.state
         setting = self.world.setting
         dispute_bond = disputes.compute_bond(state, setting.fee * TOKEN // setting.segments)
         for name in self.world.members[1:]:
             bonds = {role: self.market.bond(name, role) for role in workers.ROLES}
             for role, bond in bonds.items():
-                if bond and dice.random() < 0.85:
+                if bond and rng.random() < 0.85:
                     yield name, workers.Unbond(role, 1)
-            if dice.random() < 0.25:
-                cap = int(sum(bonds.values()) * dice.choice((0.5, 1))) + _draw_amount(dice, dispute_bond // 4, 16)
+            if rng.random() < 0.25:
+                cap = int(sum(bonds.values()) * rng.choice((0.5, 1))) + _draw_amount(rng, dispute_bond // 4, 16)
                 yield name, proxy.AddProxy(account(f"{name}//key"), caps.WORKER, cap)
-            kept = _draw_amount(dice, dispute_bond // 4, 32)
+            kept = _draw_amount(rng, dispute_bond // 4, 32)
             spare = balances.spendable(state, account(name)) - kept
-            if spare > 0 and dice.random() < 0.8:
+            if spare > 0 and rng.random() < 0.8:
                 yield name, balances.Transfer(account(LEADER), spare)
 
     def is_silent(self, who: str, call: Record) -> bool:
@@ -119,9 +119,9 @@ class MixedPlay:
         for event in events:
             self.generator.observe(event)
         calls = [*self._bluff(), *self._mix(events, sent)]
-        self.dice.shuffle(calls)
+        self.rng.shuffle(calls)
         for call in calls:
-            self.dice.choice(moves).append(call)
+            self.rng.choice(moves).append(call)
         moves.first.extend(self._submit_sham())
         return moves
 
@@ -133,9 +133,9 @@ class MixedPlay:
 
     def _submit_sham(self) -> list[Act]:
         tactic = self.tactics.get("sham")
-        if tactic is None or len(self.sham_tasks) >= tactic.size or self.dice.random() < 0.5:
+        if tactic is None or len(self.sham_tasks) >= tactic.size or self.rng.random() < 0.5:
             return []
-        order = order_sham_task(self.world, self.dice, salt=2_000 + len(self.sham_tasks))
+        order = order_sham_task(self.world, self.rng, salt=2_000 + len(self.sham_tasks))
         self.market.publish(order)
         self.sham_tasks.append(order.task)
         return [(LEADER, call) for call in order.calls]
@@ -145,24 +145,24 @@ class MixedPlay:
         if not self._bluffers:
             return
         now = self.market.clock + 1
-        for chance in list_chances(self.world, self._bluffers, self.dice):
-            key = (chance.who, type(chance.call), chance.subject)
+        for opportunity in list_opportunities(self.world, self._bluffers, self.rng):
+            key = (opportunity.who, type(opportunity.call), opportunity.subject)
             if key not in self._moments:
-                self._moments[key] = self._draw_moment(chance, now)
+                self._moments[key] = self._draw_moment(opportunity, now)
             if self._moments[key] <= now:
                 self._moments[key] = NEVER
-                yield chance.who, chance.call
+                yield opportunity.who, opportunity.call
             self.next_moment = min(self.next_moment, self._moments[key])
 
-    def _draw_moment(self, chance: Chance, now: int) -> int:
+    def _draw_moment(self, opportunity: Opportunity, now: int) -> int:
         """Return when a member tries a call: never, at once, soon, or in the last block that allows it."""
-        dice = self.dice
-        is_unprompted = type(chance.call).__name__ in UNPROMPTED
+        rng = self.rng
+        is_unprompted = type(opportunity.call).__name__ in UNPROMPTED
         readiness = self.tactics["bluff"].size / 100 if is_unprompted else 1 - SILENCE
-        if dice.random() >= readiness:
+        if rng.random() >= readiness:
             return NEVER
-        first = max(now, chance.earliest)
-        return dice.choices((first, first + dice.randint(1, 20), chance.deadline - 1), (14, 5, 1))[0]
+        first = max(now, opportunity.earliest)
+        return rng.choices((first, first + rng.randint(1, 20), opportunity.deadline - 1), (14, 5, 1))[0]
 
     def _mix(self, events: Sequence[Record], sent: Sequence[Sent]) -> list[Act]:
         """Return random calls that succeed in a copy of the chain."""
@@ -183,10 +183,10 @@ class MixedPlay:
     def _list_repetitions(self, tactic: Tactic, sent: Sequence[Sent]) -> Iterator[Act]:
         """Yield some of the members' last calls again, with another argument."""
         for extrinsic in sent:
-            if extrinsic.ok and extrinsic.who in self.world.members and self.dice.randrange(100) < tactic.size:
+            if extrinsic.ok and extrinsic.who in self.world.members and self.rng.randrange(100) < tactic.size:
                 yield extrinsic.who, self.generator.alter(extrinsic.call, sender_for(self.world, extrinsic.who))
 
 
-def _draw_amount(dice: Random, least: int, spread: int) -> int:
-    """Draw between ``least`` and ``spread`` times that, each order of magnitude equally often."""
-    return int(least * spread ** dice.random())
+def _draw_amount(rng: Random, minimum: int, spread: int) -> int:
+    """Draw between ``minimum`` and ``spread`` times that, each order of magnitude equally often."""
+    return int(minimum * spread ** rng.random())

@@ -93,12 +93,12 @@ class Vocabulary:
     often."""
 
 
-def draw_baseline(dice: Random) -> Strategy:
+def draw_baseline(rng: Random) -> Strategy:
     """Draw a game in which the coalition fills every role of a task honestly. It shows the ordinary duties."""
-    return Strategy(dice.getrandbits(32), Setting(own_tasks=KINDS[:1], roles=ROLES, accounts=4, undercuts=True))
+    return Strategy(rng.getrandbits(32), Setting(own_tasks=KINDS[:1], roles=ROLES, accounts=4, undercuts=True))
 
 
-def list_openings(dice: Random) -> list[Strategy]:
+def list_openings(rng: Random) -> list[Strategy]:
     """Return plain games that try each of the coalition's choices about itself, in random order.
 
     They are every worker's cheat with and without a declaration and holders, every cheat against the poorest workers,
@@ -110,219 +110,221 @@ def list_openings(dice: Random) -> list[Strategy]:
     cheats = CHEATS["solver"] + CHEATS["verifier"]
     for cheat, preset, declares in product(cheats, ("mainnet", "testnet"), (None, 0)):
         setting = plain._replace(preset=preset, declares=declares)
-        openings.append(_staff(dice, setting, [Tactic("cheat", how=cheat)]))
+        openings.append(_staff(rng, setting, [Tactic("cheat", how=cheat)]))
     strained = plain._replace(balance=min(DIMENSIONS["balance"]), challengers=max(DIMENSIONS["challengers"]))
     for cheat in chain(*CHEATS.values()):
-        openings.append(_staff(dice, strained, [Tactic("cheat", how=cheat)]))
+        openings.append(_staff(rng, strained, [Tactic("cheat", how=cheat)]))
     for fee, full_audit in product(FEES[DEFAULT_BOND], (False, True)):
         setting = plain._replace(bond=DEFAULT_BOND, fee=fee, full_audit=full_audit)
-        tactics = [Tactic("cheat", how=dice.choice(CHEATS[role])) for role in ("solver", "verifier") if CHEATS[role]]
-        openings.append(_staff(dice, setting, tactics))
-    dice.shuffle(openings)
+        tactics = [Tactic("cheat", how=rng.choice(CHEATS[role])) for role in ("solver", "verifier") if CHEATS[role]]
+        openings.append(_staff(rng, setting, tactics))
+    rng.shuffle(openings)
     return openings
 
 
-def draw_setting(dice: Random, kind: str) -> Setting:
+def draw_setting(rng: Random, kind: str) -> Setting:
     """Draw a setting in which a tactic of that kind has something to act on."""
-    setting = Setting(**{name: dice.choice(values) for name, values in DIMENSIONS.items()})
-    bond = dice.choice(list(FEES))
-    setting = setting._replace(bond=bond, fee=dice.choice(FEES[bond]))
+    setting = Setting(**{name: rng.choice(values) for name, values in DIMENSIONS.items()})
+    bond = rng.choice(list(FEES))
+    setting = setting._replace(bond=bond, fee=rng.choice(FEES[bond]))
     if kind == "repeat":
-        tensors = dice.choices(list(LARGE_TENSORS), list(LARGE_TENSORS.values()))[0]
-        segments = min(dice.choice(LARGE_SEGMENTS), MAX_TENSORS // tensors)
+        tensors = rng.choices(list(LARGE_TENSORS), list(LARGE_TENSORS.values()))[0]
+        segments = min(rng.choice(LARGE_SEGMENTS), MAX_TENSORS // tensors)
         setting = setting._replace(tensors=tensors, segments=segments)
     if kind == "steer":
-        setting = setting._replace(accounts=max(setting.accounts, 8), percent=dice.choice((2, 10)))
+        setting = setting._replace(accounts=max(setting.accounts, 8), percent=rng.choice((2, 10)))
         if setting.preset == "dev":  # its draws are not meant to be secure
             setting = setting._replace(preset="mainnet")
-    subject = dice.choices(("honest", "own", "both", "election"), SUBJECTS.get(kind, (4, 5, 1, 0)))[0]
+    subject = rng.choices(("honest", "own", "both", "election"), SUBJECTS.get(kind, (4, 5, 1, 0)))[0]
     if subject == "election":
-        return setting._replace(election=True, outage=False, roles=ROLES[:2] if dice.random() < 0.2 else ())
+        return setting._replace(election=True, outage=False, roles=ROLES[:2] if rng.random() < 0.2 else ())
 
-    roles = _draw_roles(dice, kind, setting)
-    count = TASK_COUNTS.get(kind) or dice.choice((1, 1, 2))
-    honest_tasks = _draw_tasks(dice, count) if subject != "own" else ()
-    own_tasks = _draw_tasks(dice, count) if subject != "honest" else ()
-    if subject == "own" and kind in SENDS_CALLS and dice.random() < 0.7:  # honest workers take the coalition's tasks
+    roles = _draw_roles(rng, kind, setting)
+    count = TASK_COUNTS.get(kind) or rng.choice((1, 1, 2))
+    honest_tasks = _draw_tasks(rng, count) if subject != "own" else ()
+    own_tasks = _draw_tasks(rng, count) if subject != "honest" else ()
+    if subject == "own" and kind in SENDS_CALLS and rng.random() < 0.7:  # honest workers take the coalition's tasks
         setting = setting._replace(undercuts=False)
     elif subject == "own":
         setting = setting._replace(undercuts=True)
-        roles = ROLES if dice.random() < 0.8 else roles
+        roles = ROLES if rng.random() < 0.8 else roles
     return setting._replace(tasks=honest_tasks, own_tasks=own_tasks, roles=roles)
 
 
-def _draw_roles(dice: Random, kind: str, setting: Setting) -> tuple[str, ...]:
+def _draw_roles(rng: Random, kind: str, setting: Setting) -> tuple[str, ...]:
     if kind == "steer":
         has_holders = PRESETS[setting.preset].blobs.receipts > 0
-        return (dice.choice(ROLES[: 3 if has_holders else 2]),)
+        return (rng.choice(ROLES[: 3 if has_holders else 2]),)
     chance = 0.3 if kind in SENDS_CALLS else 0.7
-    return tuple(role for role in ROLES if dice.random() < chance)
+    return tuple(role for role in ROLES if rng.random() < chance)
 
 
-def _draw_tasks(dice: Random, count: int) -> tuple[str, ...]:
-    return tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=count))
+def _draw_tasks(rng: Random, count: int) -> tuple[str, ...]:
+    return tuple(rng.choices(KINDS, (12, 1, 1, 1, 1, 1), k=count))
 
 
-def draw_tactic(dice: Random, kind: str, setting: Setting, words: Vocabulary, others: Sequence[Tactic] = ()) -> Tactic:
+def draw_tactic(
+    rng: Random, kind: str, setting: Setting, vocabulary: Vocabulary, others: Sequence[Tactic] = ()
+) -> Tactic:
     """Draw a tactic of that kind. It mostly shares the trigger of one of the ``others``."""
     if kind == "cheat":
-        return Tactic(kind, how=dice.choice(list(chain(*CHEATS.values()))))
+        return Tactic(kind, how=rng.choice(list(chain(*CHEATS.values()))))
     if kind == "steer":
         return Tactic(kind)
-    if kind in ("omit", "delay", "alter") and words.duties:
-        condition = dice.choice(sorted({duty.condition for duty in words.duties}))
-        duty = dice.choice([duty for duty in words.duties if duty.condition == condition])
+    if kind in ("omit", "delay", "alter") and vocabulary.duties:
+        condition = rng.choice(sorted({duty.condition for duty in vocabulary.duties}))
+        duty = rng.choice([duty for duty in vocabulary.duties if duty.condition == condition])
         return Tactic(kind, (duty.call,), duty.condition)
 
-    trigger = _draw_trigger(dice, words.triggers[setting.election], others)
-    early = dice.random() < 0.15
+    trigger = _draw_trigger(rng, vocabulary.triggers[setting.election], others)
+    early = rng.random() < 0.15
     if kind == "flood":
-        return Tactic(kind, (), dice.choice(("served", "withheld")), trigger.event, early, dice.choice(FLOODS))
-    calls = _draw_calls(dice, trigger, setting, words)
+        return Tactic(kind, (), rng.choice(("served", "withheld")), trigger.event, early, rng.choice(FLOODS))
+    calls = _draw_calls(rng, trigger, setting, vocabulary)
     if kind == "repeat":
-        event = dice.choice(("", "", "", trigger.event))
-        return Tactic(kind, calls, dice.choice(("cheap", "cheap", "any")), event, early, dice.choice((16, 128, 128)))
-    count = dice.choice((4, 64, 64) if setting.election else (1, 1, 4, 64))
-    return Tactic("burst", calls, "", "" if dice.random() < 0.15 else trigger.event, early, count)
+        event = rng.choice(("", "", "", trigger.event))
+        return Tactic(kind, calls, rng.choice(("cheap", "cheap", "any")), event, early, rng.choice((16, 128, 128)))
+    count = rng.choice((4, 64, 64) if setting.election else (1, 1, 4, 64))
+    return Tactic("burst", calls, "", "" if rng.random() < 0.15 else trigger.event, early, count)
 
 
-def _draw_trigger(dice: Random, seen: Sequence[Trigger], others: Sequence[Tactic]) -> Trigger:
+def _draw_trigger(rng: Random, seen: Sequence[Trigger], others: Sequence[Tactic]) -> Trigger:
     taken = {tactic.trigger for tactic in others}
     shared = [trigger for trigger in seen if trigger.event in taken]
-    if shared and dice.random() < 0.8:
-        return dice.choice(shared)
-    return dice.choice(seen) if seen else Trigger("", ())
+    if shared and rng.random() < 0.8:
+        return rng.choice(shared)
+    return rng.choice(seen) if seen else Trigger("", ())
 
 
-def _draw_calls(dice: Random, trigger: Trigger, setting: Setting, words: Vocabulary) -> tuple[str, ...]:
+def _draw_calls(rng: Random, trigger: Trigger, setting: Setting, vocabulary: Vocabulary) -> tuple[str, ...]:
     """Draw most of the calls that are about what the trigger is about, or of those of some pallets."""
-    related = [call for call, names in words.calls.items() if names and names[0] in trigger.fields[:1]]
-    if setting.election or not related or dice.random() < 0.2:
-        pallets = dice.sample(GOVERNANCE, 2) if setting.election else [dice.choice(list(words.calls)).split(".")[0]]
-        related = [call for call in words.calls if call.split(".")[0] in pallets]
-    return tuple(dice.sample(related, ceil(len(related) * dice.choice((0.5, 0.75, 0.75)))))
+    related = [call for call, names in vocabulary.calls.items() if names and names[0] in trigger.fields[:1]]
+    if setting.election or not related or rng.random() < 0.2:
+        pallets = rng.sample(GOVERNANCE, 2) if setting.election else [rng.choice(list(vocabulary.calls)).split(".")[0]]
+        related = [call for call in vocabulary.calls if call.split(".")[0] in pallets]
+    return tuple(rng.sample(related, ceil(len(related) * rng.choice((0.5, 0.75, 0.75)))))
 
 
-def draw_options(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+def draw_options(rng: Random, strategy: Strategy, vocabulary: Vocabulary) -> Strategy:
     """Return the strategy with random options for its tasks, or with none, as most real tasks have."""
     setting = strategy.setting
-    if "tasks.submit_with_options" not in words.calls or dice.random() < 0.4:
+    if "tasks.submit_with_options" not in vocabulary.calls or rng.random() < 0.4:
         return strategy
     setting = setting._replace(
-        full_audit=dice.random() < 0.7,
-        deterred=ceil(setting.fee * dice.choice((0, 0, 0.2, 2))),
-        window=dice.choice((0, 0, 0, 0, 2_500)),
+        full_audit=rng.random() < 0.7,
+        deterred=ceil(setting.fee * rng.choice((0, 0, 0.2, 2))),
+        window=rng.choice((0, 0, 0, 0, 2_500)),
     )
     if setting.own_tasks:
         setting = setting._replace(
-            value=ceil(setting.fee * dice.choice((0, 0, 0.5, 10))),
-            fills_bond=dice.random() < 0.4,
-            needs_speed=dice.random() < 0.15,
+            value=ceil(setting.fee * rng.choice((0, 0, 0.5, 10))),
+            fills_bond=rng.random() < 0.4,
+            needs_speed=rng.random() < 0.15,
         )
     return strategy._replace(setting=setting)
 
 
-def _draw_further_kind(dice: Random, setting: Setting) -> str:
+def _draw_further_kind(rng: Random, setting: Setting) -> str:
     if setting.election:
         return "burst"
-    return dice.choices(list(TACTIC_WEIGHTS), list(TACTIC_WEIGHTS.values()))[0]
+    return rng.choices(list(TACTIC_WEIGHTS), list(TACTIC_WEIGHTS.values()))[0]
 
 
-def draw_strategy(dice: Random, kind: str, words: Vocabulary) -> Strategy:
+def draw_strategy(rng: Random, kind: str, vocabulary: Vocabulary) -> Strategy:
     """Draw a strategy around a tactic of that kind. A flood only uses something up, so another tactic follows it."""
-    setting = draw_setting(dice, kind)
-    tactics = [draw_tactic(dice, kind, setting, words)]
-    if kind == "flood" and dice.random() < 0.8:
-        tactics.append(draw_tactic(dice, "burst", setting, words, tactics))
-    if kind == "cheat" and dice.random() < 0.3:  # members of different roles can cover for each other
-        tactics.append(draw_tactic(dice, "cheat", setting, words))
-    while dice.random() < 0.2:
-        tactics.append(draw_tactic(dice, _draw_further_kind(dice, setting), setting, words, tactics))
-    return _staff(dice, setting, tactics)
+    setting = draw_setting(rng, kind)
+    tactics = [draw_tactic(rng, kind, setting, vocabulary)]
+    if kind == "flood" and rng.random() < 0.8:
+        tactics.append(draw_tactic(rng, "burst", setting, vocabulary, tactics))
+    if kind == "cheat" and rng.random() < 0.3:  # members of different roles can cover for each other
+        tactics.append(draw_tactic(rng, "cheat", setting, vocabulary))
+    while rng.random() < 0.2:
+        tactics.append(draw_tactic(rng, _draw_further_kind(rng, setting), setting, vocabulary, tactics))
+    return _staff(rng, setting, tactics)
 
 
-def draw_mixed(dice: Random, words: Vocabulary) -> Strategy:
+def draw_mixed(rng: Random, vocabulary: Vocabulary) -> Strategy:
     """Draw a game without a plan: a few shipped cheats, made-up work, sham tasks, and a random part of all calls."""
-    setting = Setting(**{name: dice.choice(values) for name, values in (DIMENSIONS | MIXED_DIMENSIONS).items()})
-    bond = dice.choice(list(FEES))
-    roles = tuple(role for role in ROLES if dice.random() < (0.7 if role == "solver" else 0.3))
+    setting = Setting(**{name: rng.choice(values) for name, values in (DIMENSIONS | MIXED_DIMENSIONS).items()})
+    bond = rng.choice(list(FEES))
+    roles = tuple(role for role in ROLES if rng.random() < (0.7 if role == "solver" else 0.3))
     setting = setting._replace(
         bond=bond,
-        fee=dice.choice(FEES[bond]),
-        undercuts="solver" in roles and dice.random() < 0.8,  # or nobody would take the coalition's tasks
-        tasks=_draw_tasks(dice, dice.choice((0, 0, 1, 2))),
-        own_tasks=_draw_tasks(dice, dice.choice((1, 2, 3))),
+        fee=rng.choice(FEES[bond]),
+        undercuts="solver" in roles and rng.random() < 0.8,  # or nobody would take the coalition's tasks
+        tasks=_draw_tasks(rng, rng.choice((0, 0, 1, 2))),
+        own_tasks=_draw_tasks(rng, rng.choice((1, 2, 3))),
         roles=roles,
     )
-    cheats = [dice.choice(CHEATS[role]) for role in setting.roles if dice.random() < 0.4]
+    cheats = [rng.choice(CHEATS[role]) for role in setting.roles if rng.random() < 0.4]
     tactics = [Tactic("cheat", how=cheat) for cheat in cheats]
     # Each game leaves out most calls: some, such as a withdrawal from the market, would end every game early.
-    part = dice.choice((0.1, 0.3, 0.6))
-    calls = tuple(call for call in words.calls if dice.random() < part)
-    tactics.append(Tactic("mix", calls, size=dice.choice((3, 10, 10, 30))))
-    if dice.random() < 0.85:
-        tactics.append(Tactic("bluff", size=dice.choice((10, 30, 60))))
-        if dice.random() < 0.4:
-            tactics.append(Tactic("sham", size=dice.choice((2, 4))))
-    return Strategy(dice.getrandbits(32), setting, tuple(tactics))
+    part = rng.choice((0.1, 0.3, 0.6))
+    calls = tuple(call for call in vocabulary.calls if rng.random() < part)
+    tactics.append(Tactic("mix", calls, size=rng.choice((3, 10, 10, 30))))
+    if rng.random() < 0.85:
+        tactics.append(Tactic("bluff", size=rng.choice((10, 30, 60))))
+        if rng.random() < 0.4:
+            tactics.append(Tactic("sham", size=rng.choice((2, 4))))
+    return Strategy(rng.getrandbits(32), setting, tuple(tactics))
 
 
-def _staff(dice: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:
+def _staff(rng: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:
     """Return the strategy with a fresh seed. The coalition takes the roles that it cheats in, and bids for the work."""
     cheating = [role for role in ROLES if any(tactic.how in CHEATS[role] for tactic in tactics)]
     if cheating and not setting.election:
         roles = tuple(role for role in ROLES if role in (*setting.roles, *cheating))
         percent = UNDER_A_FIFTH if setting.percent == UNDER_A_FIFTH else MINORITY
         setting = setting._replace(roles=roles, undercuts=True, percent=percent)
-    if "solver" in cheating and dice.random() < 0.8:  # or most games would end without a member having been drawn
+    if "solver" in cheating and rng.random() < 0.8:  # or most games would end without a member having been drawn
         setting = setting._replace(most_solvers=True, tasks=setting.tasks[:1], own_tasks=setting.own_tasks[:1])
-    return Strategy(dice.getrandbits(32), setting, tuple(dict.fromkeys(tactics)))
+    return Strategy(rng.getrandbits(32), setting, tuple(dict.fromkeys(tactics)))
 
 
-def mutate(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+def mutate(rng: Random, strategy: Strategy, vocabulary: Vocabulary) -> Strategy:
     """Return the strategy with another seed, and one tactic added, replaced or varied, or another setting."""
     setting = strategy.setting
     tactics = list(strategy.tactics)
-    change = dice.choice(("add", "replace", "vary", "vary", "setting")) if tactics else "add"
+    change = rng.choice(("add", "replace", "vary", "vary", "setting")) if tactics else "add"
     if change == "setting":
-        name = dice.choice(list(DIMENSIONS))
-        setting = setting._replace(**{name: dice.choice(DIMENSIONS[name])})
+        name = rng.choice(list(DIMENSIONS))
+        setting = setting._replace(**{name: rng.choice(DIMENSIONS[name])})
     elif change == "vary":
-        old = tactics.pop(dice.randrange(len(tactics)))
-        drawn = (draw_tactic(dice, old.kind, setting, words, tactics) for _ in range(100))
+        old = tactics.pop(rng.randrange(len(tactics)))
+        drawn = (draw_tactic(rng, old.kind, setting, vocabulary, tactics) for _ in range(100))
         similar = (new for new in drawn if new != old and set(new.calls) >= set(old.calls[:1]))
         tactics.append(next(similar, old))
     else:
         if change == "replace" or len(tactics) > 2:
-            tactics.pop(dice.randrange(len(tactics)))
-        tactics.append(draw_tactic(dice, _draw_further_kind(dice, setting), setting, words, tactics))
-    return _staff(dice, setting, tactics)
+            tactics.pop(rng.randrange(len(tactics)))
+        tactics.append(draw_tactic(rng, _draw_further_kind(rng, setting), setting, vocabulary, tactics))
+    return _staff(rng, setting, tactics)
 
 
-def omit_duty(dice: Random, strategy: Strategy, duty: Duty) -> Iterator[Strategy]:
+def omit_duty(rng: Random, strategy: Strategy, duty: Duty) -> Iterator[Strategy]:
     """Yield two games that omit a duty, with the task and cheats of the strategy in which it came up: on a task of the
     coalition, which fills every role there, and on an honest task, where it is a minority."""
     kinds = (strategy.setting.tasks + strategy.setting.own_tasks)[:1] or KINDS[:1]
     cheats = (tactic for tactic in strategy.tactics if tactic.kind == "cheat")
     tactics = (*cheats, Tactic("omit", (duty.call,), duty.condition))
     staffed = strategy.setting._replace(roles=ROLES, undercuts=True, percent=MINORITY, tensors=1)
-    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=(), own_tasks=kinds), tactics)
-    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=kinds, own_tasks=(), verifiers=3), tactics)
+    yield Strategy(rng.getrandbits(32), staffed._replace(tasks=(), own_tasks=kinds), tactics)
+    yield Strategy(rng.getrandbits(32), staffed._replace(tasks=kinds, own_tasks=(), verifiers=3), tactics)
 
 
-def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]:
+def vary_conditions(strategy: Strategy, vocabulary: Vocabulary) -> Iterator[Strategy]:
     """Yield each of a strategy's deviations from a duty alone, under every other condition that members can observe."""
-    for tactic, duty in product(strategy.tactics, words.duties):
+    for tactic, duty in product(strategy.tactics, vocabulary.duties):
         if tactic.kind not in SENDS_CALLS and duty.call in tactic.calls and duty.condition != tactic.how:
             yield strategy._replace(tactics=(tactic._replace(how=duty.condition),))
 
 
-def pair_cheats(dice: Random, strategy: Strategy) -> Iterator[Strategy]:
+def pair_cheats(rng: Random, strategy: Strategy) -> Iterator[Strategy]:
     """Yield a strategy that wins too many draws with each pair of a solver's and a verifier's cheat, to learn what the
     advantage is good for."""
     kept = [tactic for tactic in strategy.tactics if tactic.kind != "cheat"]
     for pair in product(CHEATS["solver"], CHEATS["verifier"]):
-        yield _staff(dice, strategy.setting, [*kept, *(Tactic("cheat", how=cheat) for cheat in pair)])
+        yield _staff(rng, strategy.setting, [*kept, *(Tactic("cheat", how=cheat) for cheat in pair)])
 
 
 def add_strain(strategy: Strategy) -> Iterator[Strategy]:

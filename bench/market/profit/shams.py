@@ -34,10 +34,10 @@ MATRIX_SIDES = (1, 2**10, 2**13, 2**13)
 STATE_FLOATS = (1, 1, 2**20, 2**31)
 
 
-class Chance(NamedTuple):
+class Opportunity(NamedTuple):
     """A call that a member can make from clock height ``earliest`` until ``deadline``.
 
-    With the kind of call, ``subject`` distinguishes it from the member's other chances.
+    With the kind of call, ``subject`` distinguishes it from the member's other opportunities.
     """
 
     who: str
@@ -47,20 +47,20 @@ class Chance(NamedTuple):
     earliest: int = 0
 
 
-def order_sham_task(world: World, dice: Random, salt: int) -> Order:
+def order_sham_task(world: World, rng: Random, salt: int) -> Order:
     """Return a task of a random size, from tiny to hours of replay and gigabytes of state, at the lowest price."""
-    segments = dice.choice((1, 2, 5))
+    segments = rng.choice((1, 2, 5))
     plan = TaskPlan(
         segments=segments,
-        interval=dice.choice((1, 7, 30)),
-        audits=dice.randint(1, segments),
-        verifiers=dice.choice((1, 1, 2)),
+        interval=rng.choice((1, 7, 30)),
+        audits=rng.randint(1, segments),
+        verifiers=rng.choice((1, 1, 2)),
         price_limit=1,
         salt=salt,
         training_blocks=10_000,
         minimum_speed=SHAM_SPEED,
     )
-    training, start = _enlarge(dice.choice(MATRIX_SIDES), dice.choice(STATE_FLOATS))
+    training, start = _enlarge(rng.choice(MATRIX_SIDES), rng.choice(STATE_FLOATS))
     task = build_task(plan._replace(program=training), {})
     init_program = check_program(start)
     task = dataclasses.replace(task, spec=replace(task.spec, init_program=init_program.root), init_program=init_program)
@@ -79,45 +79,45 @@ def _enlarge(side: int, floats: int) -> tuple[Program, Program]:
     return training, start
 
 
-def list_chances(world: World, names: Collection[str], dice: Random) -> Iterator[Chance]:
+def list_opportunities(world: World, names: Collection[str], rng: Random) -> Iterator[Opportunity]:
     """Yield what these members can do about any task without computing anything."""
     state = world.market.state
     members = {account(name): name for name in names}
     for who, job in workers.LOCKS.keys(state):
         if who in members:
-            yield from _list_duties(state, members[who], job, dice)
+            yield from _list_duties(state, members[who], job, rng)
     for task_id, board in proofs.AUDITS.items(state):
         if board.phase == WINDOW:
-            yield from _list_challenges(state, names, task_id, board, dice)
+            yield from _list_challenges(state, names, task_id, board, rng)
     for number, commitment in disputes.COMMITMENTS.items(state):
         if commitment.challenger in members:
             yield from _list_reveals(state, members[commitment.challenger], number, commitment)
     for number, game in disputes.GAMES.items(state):
         dispute = world.market.dispute(number)
-        move = _guess_move(game, dice)
+        move = _guess_move(game, rng)
         if move is not None and dispute.challenger in members:
             play = disputes.Play(number, dispute.moves, move)
-            yield Chance(members[dispute.challenger], (number, dispute.moves), play, dispute.deadline)
+            yield Opportunity(members[dispute.challenger], (number, dispute.moves), play, dispute.deadline)
 
 
-def _list_duties(state: State, name: str, task_id: bytes, dice: Random) -> Iterator[Chance]:
+def _list_duties(state: State, name: str, task_id: bytes, rng: Random) -> Iterator[Opportunity]:
     task = tasks.require_task(state, task_id)
     attempt = (task_id, task.attempt)
     if task.solver == account(name) and task.status == ASSIGNED:
-        yield Chance(name, attempt, tasks.Accept(task_id), task.deadline)
+        yield Opportunity(name, attempt, tasks.Accept(task_id), task.deadline)
     elif task.solver == account(name) and task.status == tasks.storage.TRAINING:
-        roots = tuple(dice.randbytes(32) for _ in range(tasks.segment_count(task.spec)))
+        roots = tuple(rng.randbytes(32) for _ in range(tasks.segment_count(task.spec)))
         magnitudes = (0,) * (len(roots) - 1) if task.spec.mode == tasks.TOLERANT else ()
-        yield Chance(name, attempt, proofs.RegisterProof(task_id, roots, magnitudes, SECRET), task.deadline)
+        yield Opportunity(name, attempt, proofs.RegisterProof(task_id, roots, magnitudes, SECRET), task.deadline)
     board = proofs.AUDITS.get(state, task_id)
     index = proofs.find_audit(board, account(name)) if board else None
     if board is not None and index is not None:
         audit = board.audits[index]
-        for call in _list_audit_calls(state, task_id, audit, dice):
-            yield Chance(name, (*attempt, getattr(call, "segment", None)), call, audit.deadline)
+        for call in _list_audit_calls(state, task_id, audit, rng):
+            yield Opportunity(name, (*attempt, getattr(call, "segment", None)), call, audit.deadline)
 
 
-def _list_audit_calls(state: State, task_id: bytes, audit: proofs.Audit, dice: Random) -> Iterator[Record]:
+def _list_audit_calls(state: State, task_id: bytes, audit: proofs.Audit, rng: Random) -> Iterator[Record]:
     if audit.status == DRAWN:
         yield proofs.Decline(task_id)
         yield proofs.AcceptAudit(task_id, proofs.draw_commitment(SECRET, audit.verifier, task_id), SECRET)
@@ -126,44 +126,44 @@ def _list_audit_calls(state: State, task_id: bytes, audit: proofs.Audit, dice: R
         options = tasks.options_of(state, task_id)
         segments = proofs.audit_segments(spec, audit, SECRET, options)
         # A sham task mostly passes, so that it reaches its challenge window.
-        fails = dice.random() < (0.3 if options.minimum_speed == SHAM_SPEED else 0.75)
-        count = dice.randint(1, min(len(segments), 4)) if fails else 0
-        failed = tuple(sorted(dice.sample(segments, count)))
+        fails = rng.random() < (0.3 if options.minimum_speed == SHAM_SPEED else 0.75)
+        count = rng.randint(1, min(len(segments), 4)) if fails else 0
+        failed = tuple(sorted(rng.sample(segments, count)))
         seals = sorted(witness_seal(witness, SECRET, audit.verifier, task_id) for witness in WITNESSES)
         yield proofs.SubmitVerdict(task_id, SECRET, failed, () if failed else tuple(seals))
     elif audit.status == CALLED:
-        yield proofs.OpenWitness(task_id, dice.choice(WITNESSES), SECRET)
+        yield proofs.OpenWitness(task_id, rng.choice(WITNESSES), SECRET)
     elif audit.status in (FAILED, DISPUTING):
         yield from (disputes.Open(task_id, segment) for segment in audit.failed)
 
 
 def _list_challenges(
-    state: State, names: Collection[str], task_id: bytes, board: proofs.Board, dice: Random
-) -> Iterator[Chance]:
+    state: State, names: Collection[str], task_id: bytes, board: proofs.Board, rng: Random
+) -> Iterator[Opportunity]:
     segments = tasks.segment_count(tasks.require_task(state, task_id).spec)
     for name in names:
-        commitment = disputes.commitment_of(task_id, dice.randrange(segments), SECRET, account(name))
-        demand = disputes.DemandState(task_id, dice.randint(1, segments), b"")
+        commitment = disputes.commitment_of(task_id, rng.randrange(segments), SECRET, account(name))
+        demand = disputes.DemandState(task_id, rng.randint(1, segments), b"")
         for call in (disputes.Commit(task_id, commitment), demand):
-            yield Chance(name, (task_id, board.attempt), call, board.window)
+            yield Opportunity(name, (task_id, board.attempt), call, board.window)
 
 
-def _list_reveals(state: State, name: str, number: int, commitment: disputes.Commitment) -> Iterator[Chance]:
+def _list_reveals(state: State, name: str, number: int, commitment: disputes.Commitment) -> Iterator[Opportunity]:
     board = proofs.AUDITS.get(state, commitment.task)
     if board is None or board.phase != HEARING:
         return
     deadline = board.window + disputes.parameters(state).reveal_blocks
     for segment in range(tasks.segment_count(tasks.require_task(state, commitment.task).spec)):
         if disputes.commitment_of(commitment.task, segment, SECRET, commitment.challenger) == commitment.commitment:
-            yield Chance(name, (number,), disputes.Reveal(number, segment, SECRET), deadline, board.window)
+            yield Opportunity(name, (number,), disputes.Reveal(number, segment, SECRET), deadline, board.window)
 
 
-def _guess_move(game: Game, dice: Random) -> Move | None:
+def _guess_move(game: Game, rng: Random) -> Move | None:
     """Return a random move of the challenger, if it is its turn. A defender cannot guess."""
     if game.phase is Phase.SELECT:
-        return Select(dice.randrange(len(game.revealed)))
+        return Select(rng.randrange(len(game.revealed)))
     if game.phase is Phase.ELEMENT:
         return SelectElement(0)
     if game.phase is Phase.OPERAND:
-        return SelectOperand(dice.randrange(max(len(game.operands), 1)))
+        return SelectOperand(rng.randrange(max(len(game.operands), 1)))
     return None

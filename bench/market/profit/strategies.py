@@ -141,7 +141,7 @@ class Tactic(NamedTuple):
         """Return the tactic in words."""
         calls = ", ".join(self.calls)
         when = f"{'before' if self.early else 'after'} {self.trigger or 'any event'}"
-        words = {
+        descriptions = {
             "cheat": self.how,
             "burst": f"{self.size} x {calls} {when}",
             "repeat": f"repeat {calls} up to {self.size} times {when}{' if cheap' if self.how == 'cheap' else ''}",
@@ -151,7 +151,7 @@ class Tactic(NamedTuple):
             "bluff": "work without computing",
             "sham": f"{self.size} sham tasks",
         }
-        return words.get(self.kind, f"{self.kind} {calls} {self.how}")
+        return descriptions.get(self.kind, f"{self.kind} {calls} {self.how}")
 
 
 class Strategy(NamedTuple):

@@ -63,7 +63,7 @@ LARGE_BALANCE = 200_000 * TOKEN
 POT = 200_000 * TOKEN
 TREASURY = 100_000 * TOKEN
 CAPACITY = 16
-STRONGEST = 6
+MAX_CONVICTION = 6
 """The highest conviction of a vote."""
 MEMBER_SPEED = 10**9
 """What members promise if their tasks ask for a speed, in operations per second. Honest workers promise none."""
@@ -142,7 +142,7 @@ class World:
         faster = max(initial_parameters(setting.preset).term_blocks // TERM, 1) if setting.election else 1
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, BLUFF_TIMES if bluffs else TIMES)
         if self.voters and setting.election:
-            self._hasten()
+            self._schedule_first_votes()
         if setting.proxies and rules.version >= proxy.SINCE:
             self.market.use_proxy(*self.honest["solver"], *self.honest["verifier"], cap=setting.bond * TOKEN + TOKEN)
         for index, (name, bond) in enumerate(bonds.items()):
@@ -198,12 +198,12 @@ class World:
 
     # --- the first blocks
 
-    def _hasten(self) -> None:
+    def _schedule_first_votes(self) -> None:
         """Let the first election and the first referendum come after the scaled waits, too."""
         state = self.market.state
-        figures = self.rules.governance.figures(state)
-        self.rules.council.TERM_END.put(state, figures.term_blocks)
-        self.rules.democracy.NEXT_LAUNCH.put(state, figures.launch_blocks)
+        parameters = self.rules.governance.figures(state)
+        self.rules.council.TERM_END.put(state, parameters.term_blocks)
+        self.rules.democracy.NEXT_LAUNCH.put(state, parameters.launch_blocks)
         self.market.chain.commit(state)
 
     def _enrol(self, name: str, bond: int, ask: int) -> None:
@@ -325,8 +325,8 @@ class World:
         estimate = tasks.estimate(tiny.spec, tiny.program, tiny.init_program, network.market, options=options)
         reserve = compute_reserves(tiny.spec, estimate, tiny.program, network, options).solver
         spare = max(self.rules.workers.spare_bond(state, account(name), "solver") for name in self.honest["solver"])
-        room = max(spare - estimate.solver_lock - reserve, 0)
-        return min(covered_by(room), largest_value(estimate.escrow, estimate.solver_lock))
+        lockable = max(spare - estimate.solver_lock - reserve, 0)
+        return min(covered_by(lockable), largest_value(estimate.escrow, estimate.solver_lock))
 
     def find(self, task: bytes) -> Any:
         """Return a task's record, or None."""
@@ -336,7 +336,7 @@ class World:
         """Yield the honest voters' votes against every referendum and motion. They propose none themselves."""
         for event in events:
             if type(event).__name__ == "ReferendumBegan":
-                vote = self.rules.democracy.Vote(event.referendum, False, STRONGEST, self.ballot)
+                vote = self.rules.democracy.Vote(event.referendum, False, MAX_CONVICTION, self.ballot)
                 yield from ((name, vote) for name in self.voters)
             elif type(event).__name__ == "Moved":
                 yield from ((name, self.rules.council.Speak(event.motion, False)) for name in self.voters)

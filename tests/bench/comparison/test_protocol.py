@@ -11,7 +11,7 @@ import pytest
 import solvent.bench.comparison.protocol
 from solvent.bench.comparison.ethereum import STRAIGHT, on_ethereum
 from solvent.bench.comparison.protocol import Baselines, compare_modes, remarks, summarise, tables
-from solvent.bench.comparison.protocol_market import ROLES, DisputeRun, MarketRun
+from solvent.bench.comparison.protocol_market import ROLES, DisputeMeasurement, MarketMeasurement
 from solvent.bench.comparison.protocol_plots import draw
 from solvent.bench.market.latency import Latency, measure_latency
 from solvent.runtime.market_parameters import LIVE_MARKET
@@ -20,7 +20,7 @@ from tests.scenarios.tiny import tiny_task
 
 TINY = tiny_task()
 PRICED = estimate(TINY.spec, TINY.program, TINY.init_program, LIVE_MARKET)
-RUN = MarketRun(
+RUN = MarketMeasurement(
     spec=TINY.spec,
     estimate=PRICED,
     cpu=dict(zip(ROLES, (40.0, 4.0, 3.0, 3.0), strict=True)),
@@ -33,7 +33,9 @@ RUN = MarketRun(
 
 @pytest.mark.extended
 def test_overhead_and_gains_follow_from_cpu_time(tmp_path: Path) -> None:
-    figures = summarise(12, Baselines(plain=100.0, exact=40.0), RUN, DisputeRun(15, 16, 2.0), [Latency(6, 15, 17, 108)])
+    figures = summarise(
+        12, Baselines(plain=100.0, exact=40.0), RUN, DisputeMeasurement(15, 16, 2.0), [Latency(6, 15, 17, 108)]
+    )
     more_expensive = dataclasses.replace(
         RUN, cpu={role: 3 * seconds for role, seconds in RUN.cpu.items()}, profiling=1.5
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.bench.market.growth import ROUND, SUBMITTER, Work, forgetting_after
+from solvent.bench.market.growth import CYCLE, SUBMITTER, Work, pruning_after
 from solvent.bench.market.harness.accounts import account
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
@@ -30,12 +30,12 @@ class WorkWithNewAccounts(Work):
 @pytest.mark.extended
 def test_ended_tasks_add_no_state_except_the_remains_of_settled_ones() -> None:
     with (
-        forgetting_after(system.RULES_VERSION, 300),
+        pruning_after(system.RULES_VERSION, 300),
         WorkWithNewAccounts(system.RULES_VERSION, seed=1, segments=10) as work,
     ):
         seen = []
         for _ in range(2):
-            for _ in range(ROUND):
+            for _ in range(CYCLE):
                 work.work()
             seen.append((work.sizes(), work.ended["settled"]))
     (before, few), (after, many) = seen

@@ -15,7 +15,7 @@ from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterE
 from solvent.bench.network.recovery import Fault, Observer, Outcome
 from solvent.bench.network.throughput import (
     SLOT_SECONDS,
-    Landed,
+    FinalizedTransfers,
     Load,
     Measured,
     Usage,
@@ -36,14 +36,14 @@ GENESIS = bytes(32)
 class ScriptedCluster:
     """Nodes that say what a test wrote down, look after look; the last answer stays."""
 
-    kind, can_cut, poll_seconds = "script", True, 0.0
+    kind, can_disconnect, poll_seconds = "script", True, 0.0
 
-    def __init__(self, sights: dict[str, list[ChainView | None]]) -> None:
-        self.sights = sights
+    def __init__(self, views: dict[str, list[ChainView | None]]) -> None:
+        self.views = views
         self.done: list[tuple[str, str]] = []
 
-    def look(self, node: str, heights: Sequence[int]) -> ChainView | None:
-        script = self.sights[node]
+    def poll(self, node: str, heights: Sequence[int]) -> ChainView | None:
+        script = self.views[node]
         return script.pop(0) if len(script) > 1 else script[0]
 
     def note(self, what: str, node: str) -> None:
@@ -64,15 +64,15 @@ class ScriptedCluster:
     def resume(self, node: str) -> None:
         self.note("resume", node)
 
-    def cut(self, node: str) -> None:
-        self.note("cut", node)
+    def disconnect(self, node: str) -> None:
+        self.note("disconnect", node)
 
-    def mend(self, node: str) -> None:
-        self.note("mend", node)
+    def reconnect(self, node: str) -> None:
+        self.note("reconnect", node)
 
 
-def observe(sights: dict[str, list[ChainView | None]]) -> Observer:
-    return Observer(ScriptedCluster(sights), ThreadPoolExecutor(1))
+def observe(views: dict[str, list[ChainView | None]]) -> Observer:
+    return Observer(ScriptedCluster(views), ThreadPoolExecutor(1))
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def observe(sights: dict[str, list[ChainView | None]]) -> Observer:
         ("restart", "stop", "start"),
         ("kill", "kill", "start"),
         ("pause", "pause", "resume"),
-        ("disconnect", "cut", "mend"),
+        ("disconnect", "disconnect", "reconnect"),
     ],
 )
 def test_every_fault_is_healed_by_its_opposite(kind: str, hurt: str, healed: str) -> None:
@@ -103,17 +103,17 @@ def test_recovery_means_that_the_slowest_node_is_past_what_the_fastest_had() -> 
 
 def test_a_finalized_block_that_another_node_lacks_counts_as_lost() -> None:
     first = observe({node: [ChainView(7, {7: "aa"})] for node in NODES})
-    first.look()
+    first.poll()
     first.remember()
     first.cluster = ScriptedCluster({node: [ChainView(9, {7: "bb" if node == "rpc" else "aa"})] for node in NODES})
-    first.look()
+    first.poll()
     assert first.contradictions == {("rpc", 7)}
 
 
 def test_a_finalized_height_that_falls_counts_as_lost() -> None:
     observer = observe({node: [ChainView(7, {}), ChainView(6 if node == "rpc" else 8, {})] for node in NODES})
-    observer.look()
-    observer.look()
+    observer.poll()
+    observer.poll()
     assert observer.contradictions == {("rpc", 6)}
 
 
@@ -140,7 +140,7 @@ def measured(final: int, slots: int, largest: int, generator_seconds: float) -> 
         15_000.0,
         idle,
         Load(generator_seconds, 1.0, 0, (1,)),
-        Landed(final, slots, largest, final * (slots - 2) // slots if slots else 0),
+        FinalizedTransfers(final, slots, largest, final * (slots - 2) // slots if slots else 0),
         busy,
     )
 
@@ -157,7 +157,9 @@ def test_the_bottleneck_of_a_network_is_named() -> None:
 def test_the_throughput_table_has_only_measurements() -> None:
     usage = Usage(10.0, dict.fromkeys(NODES, 0.5), dict.fromkeys(NODES, 100))
     load = Load(10.0, 1.0, 0, (1,))
-    report = throughput._report(Measured(100, 1_000, 200, 15_000.0, usage, load, Landed(1_000, 5, 200, 600), usage))
+    report = throughput._report(
+        Measured(100, 1_000, 200, 15_000.0, usage, load, FinalizedTransfers(1_000, 5, 200, 600), usage)
+    )
     assert report.tables[0].columns == ("", ">measured")
     assert {len(row) for row in report.tables[0].rows} == {2}
 
@@ -255,7 +257,7 @@ class ScriptedVoting(referendum.Voting):
     def __init__(self, forks: bool = False) -> None:
         self.block, self.votes, self.forks = 0, dict[int, int](), forks
 
-    def type(self, *words: str) -> str:
+    def run_command(self, *words: str) -> str:
         if words[:2] == ("gov", "vote"):
             self.votes[int(words[2])] = self.block
         return json.dumps({"account": "newcomer"})
@@ -300,4 +302,4 @@ def test_only_transfers_count_as_final() -> None:
     client.block_hash.return_value = GENESIS
     client.call.return_value = {"block": {"extrinsics": body}}
     client.header.return_value.digest = (Slot(7, bytes(32)),)
-    assert count_final(client, start=0, wanted=2) == Landed(count=2, slots=1, largest=2, between=0)
+    assert count_final(client, start=0, wanted=2) == FinalizedTransfers(count=2, slots=1, largest=2, between=0)

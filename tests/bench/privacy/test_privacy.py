@@ -36,7 +36,7 @@ def test_each_choice_reports_its_cost_and_what_an_attacker_recovers(
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.setattr(sample_sets, "KINDS", {"made up": made_up, "others": absent})
-    report = run(quick=True, progress=silent, pictures=tmp_path)
+    report = run(quick=True, progress=silent, plot_folder=tmp_path)
     found = report.figures["made up"]
     assert max(found.pop("chosen workers")["recovered"].values()) < 0.2
     assert list(found) == ["plain, SGD", "plain, Adam", "features, SGD", "mapped, SGD", "mapped, Adam"]

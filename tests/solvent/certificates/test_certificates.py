@@ -10,7 +10,7 @@ from unittest import mock
 import numpy as np
 import pytest
 
-from solvent.bench.market.growth import forgetting_after
+from solvent.bench.market.growth import pruning_after
 from solvent.certificates import InvalidCertificate, finality, verify_folder, weights
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import verify_entries
@@ -108,7 +108,7 @@ def test_a_private_tasks_certificate_holds_only_what_the_chain_shows(dev: Settle
 @pytest.mark.parametrize("version", [1, 2])
 def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(tmp_path: Path, version: int) -> None:
     site = start_development(tmp_path, version)
-    with forgetting_after(version, 10):
+    with pruning_after(version, 10):
         name = site.settle()
         verified = verify_folder(site.certify(name, tmp_path / "fresh"), site.genesis)
         assert read_tasks(tmp_path / "fresh")[0]["lacks"] == ["record", "stakes"]
@@ -125,7 +125,7 @@ def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(t
 
 def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(tmp_path: Path) -> None:
     site = start_development(tmp_path)
-    with forgetting_after(system.RULES_VERSION, 10):
+    with pruning_after(system.RULES_VERSION, 10):
         name = site.settle()
         site.certify(name, tmp_path / "fresh")
         site.market.play(lambda: False, 15)

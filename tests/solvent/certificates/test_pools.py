@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.growth import forgetting_after
+from solvent.bench.market.growth import pruning_after
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.harness.market import BOND
@@ -110,7 +110,7 @@ def test_a_certificate_of_version_4_says_that_its_pool_is_unknown(tmp_path: Path
 
 def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_path: Path) -> None:
     site = start_development(tmp_path)
-    with forgetting_after(system.RULES_VERSION, 40):
+    with pruning_after(system.RULES_VERSION, 40):
         first = site.settle()
         name = site.settle(PLAN._replace(base=first))
         fresh = site.certify(name, tmp_path / "fresh")
@@ -170,7 +170,7 @@ def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
         if is_drawn(name):
             break
     assert connection.submit(seed(DECLINER), "proofs", proofs.Decline(name)).ok
-    with forgetting_after(version, 10), mock.patch.object(site, "submit", return_value=name):
+    with pruning_after(version, 10), mock.patch.object(site, "submit", return_value=name):
         site.settle()
         notices: list[str] = []
         verify_task(connection, seed(SUBMITTER), name, say=notices.append)

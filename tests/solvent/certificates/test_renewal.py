@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from solvent.bench.market.growth import forgetting_after
+from solvent.bench.market.growth import pruning_after
 from solvent.certificates import InvalidCertificate, renewal, verify_folder
 from solvent.certificates.evidence import NotChecked
 from solvent.certificates.records import Certified, verify_evidence
@@ -39,7 +39,7 @@ STRANGER = account("//Bob")
 def settle_and_prune(folder: Path, version: int) -> Settled:
     """Return a folder that was written before the chain pruned its task."""
     site = start_development(folder, version if version < system.RULES_VERSION else 0)
-    with forgetting_after(version, 10):
+    with pruning_after(version, 10):
         settled = settle(site, folder)
         site.market.play(lambda: False, 15)
     assert proofs.PROOFS.get(site.market.state, settled.task) is None

@@ -8,46 +8,48 @@ import pytest
 
 import solvent.bench.market.economics.safety_margins
 from solvent.bench.market.economics.best_response import drawn_share
-from solvent.bench.market.economics.incentives import Beliefs, Job, cheating_gain, count_chances, meeting_chance
-from solvent.bench.market.economics.modes import lasting_jackpots, silence_needed
+from solvent.bench.market.economics.incentives import Beliefs, TaskKind, cheating_gain, count_chances, sampling_chance
+from solvent.bench.market.economics.modes import silence_needed, sustainable_jackpots
 from solvent.bench.market.economics.safety_margins import judge, settle
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, PARTS
 from solvent.runtime.pallets.proofs.draw import draw_segments
 
-ALONE = Beliefs(stamped=0.2, rivals=[1.0], puppets=[1.0])
+ALONE = Beliefs(stamped=0.2, rivals=[1.0], sybils=[1.0])
 
 
 def test_no_fraction_of_cheating_pays_with_the_defaults() -> None:
     for segments in (3, 10, 100, 1000):
-        job = Job(LIVE_MARKET, segments)
+        job = TaskKind(LIVE_MARKET, segments)
         assert all(cheating_gain(job, bad, ALONE, 0.03 * job.fee) < 0 for bad in range(1, segments + 1))
 
 
 def test_cheating_pays_if_the_stake_is_too_small() -> None:
-    job = Job(replace(LIVE_MARKET, solver_lock=0, outside_gain=0, catch_chance=PARTS), 1000, most_audits=1)
+    job = TaskKind(replace(LIVE_MARKET, solver_lock=0, outside_gain=0, catch_chance=PARTS), 1000, max_audits=1)
     assert max(cheating_gain(job, bad, ALONE, 0.5 * job.fee) for bad in (1, 1000)) > 0
 
 
 def test_the_chance_of_auditing_bad_segments_is_that_of_the_chains_draw() -> None:
-    job, bad = Job(LIVE_MARKET, 20), {3, 9, 14}
+    job, bad = TaskKind(LIVE_MARKET, 20), {3, 9, 14}
     draws = [draw_segments(number.to_bytes(32, "big"), 21, job.audits) for number in range(2000)]
-    assert sum(not bad.isdisjoint(drawn) for drawn in draws) / 2000 == pytest.approx(meeting_chance(job, 3), abs=0.04)
+    assert sum(not bad.isdisjoint(drawn) for drawn in draws) / 2000 == pytest.approx(sampling_chance(job, 3), abs=0.04)
 
 
 def test_no_fraction_of_cheating_pays_in_a_tolerant_task_either() -> None:
     for segments in (3, 10, 100, 1000):
-        job = Job(LIVE_MARKET, segments, tolerant=True)
-        assert job.audit_fee > 3 * Job(LIVE_MARKET, segments).audit_fee * (segments > 3)
+        job = TaskKind(LIVE_MARKET, segments, tolerant=True)
+        assert job.audit_fee > 3 * TaskKind(LIVE_MARKET, segments).audit_fee * (segments > 3)
         assert all(cheating_gain(job, bad, ALONE, 0.03 * job.fee) < 0 for bad in range(1, segments + 1))
 
 
 def test_a_false_accusation_pays_only_where_half_of_all_solvers_are_silent() -> None:
-    assert 0.5 < silence_needed(Job(LIVE_MARKET, tolerant=True)) < 1
+    assert 0.5 < silence_needed(TaskKind(LIVE_MARKET, tolerant=True)) < 1
 
 
 def test_a_smaller_share_for_the_pot_would_not_cover_a_replay_with_two_whistleblowers() -> None:
-    earned = {(one["jackpot_share"], one["identities"]): one["earned"] for one in lasting_jackpots(Job(LIVE_MARKET))}
+    earned = {
+        (one["jackpot_share"], one["identities"]): one["earned"] for one in sustainable_jackpots(TaskKind(LIVE_MARKET))
+    }
     assert earned[2.5, 2] > 1 > earned[1.9, 2]
 
 
@@ -57,7 +59,7 @@ def test_probabilities_of_counts_add_up() -> None:
 
 @pytest.mark.extended
 def test_a_simulated_market_converges_to_honesty_and_is_reproducible() -> None:
-    first, again = (settle(Job(LIVE_MARKET), 7, 1500) for _ in range(2))
+    first, again = (settle(TaskKind(LIVE_MARKET), 7, 1500) for _ in range(2))
     assert first.rounds == again.rounds
     assert (first.cheated, first.stamped < 0.2) == (0.0, True)
     assert judge(first)["cheating loses"][0]

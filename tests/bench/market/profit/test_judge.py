@@ -143,7 +143,7 @@ def test_the_pay_for_a_noise_profile_is_a_gain_only_if_the_profile_is_made_up(ch
 
 def test_only_a_private_audit_leaves_out_a_rival_for_half_of_its_bond() -> None:
     rival = Rival(stake=1_000, locked=100)
-    assert rival.has_room(900, is_private_audit=False)
-    assert not rival.has_room(901, is_private_audit=False)
-    assert rival.has_room(400, is_private_audit=True)
-    assert not rival.has_room(401, is_private_audit=True)
+    assert rival.can_back_job(900, is_private_audit=False)
+    assert not rival.can_back_job(901, is_private_audit=False)
+    assert rival.can_back_job(400, is_private_audit=True)
+    assert not rival.can_back_job(401, is_private_audit=True)
