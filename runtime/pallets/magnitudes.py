@@ -16,7 +16,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.proofs import Proof
-from solvent.runtime.pallets.reports.calls import weigh_hidden
+from solvent.runtime.pallets.reports.calls import weigh_audit_reveal
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import magnitude_claim, magnitude_program
@@ -55,7 +55,7 @@ def _reveal_weight(args: Reveal) -> int:
 
 
 # The load counts the comparison of an audit's states; the program that is checked here is smaller.
-@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal)
+@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_audit_reveal, free=disputes.may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a segment's magnitude during the hearing, and open the dispute."""
     commitment = disputes.require_commitment(ctx, args.number, origin)

@@ -8,7 +8,7 @@ from solvent.runtime.dispute.moves import Move, OpenOperand, OpenValue, Party, P
 from solvent.runtime.dispute.records import Cursor, Game, Verdict
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.disputes.clocks import put_waiting, start_clock, stop_clock
+from solvent.runtime.pallets.disputes.clocks import put_open_dispute, start_clock, stop_clock
 from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.outcome import require_open, resolve
 from solvent.runtime.pallets.disputes.storage import (
@@ -79,7 +79,7 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
         resolve(ctx, args.dispute, dispute, after)
         return
     dispute = start_clock(ctx, dispute, after, game)
-    put_waiting(ctx.state, args.dispute, dispute, after)
+    put_open_dispute(ctx.state, args.dispute, dispute, after)
     _log_move(ctx, args, dispute, mover, after, after.cursor)
 
 

@@ -71,7 +71,7 @@ def due_gas(ctx: Context, game: Game) -> int:
     return gas_units(replay_gas(tasks.checked_program(ctx, game.claim.job.program), game))
 
 
-def put_waiting(state: State, number: int, dispute: Dispute, game: Game) -> None:
+def put_open_dispute(state: State, number: int, dispute: Dispute, game: Game) -> None:
     """Store an open dispute and its game, and schedule the timeout of its current turn."""
     DISPUTES.put(state, number, dispute)
     GAMES.put(state, number, game)
@@ -124,7 +124,7 @@ def owe_replay(ctx: Context, task_id: bytes, who: bytes, game: Game) -> None:
     TASK_REPLAYS.put(ctx.state, (task_id, who), replays_done(ctx, task_id, who) + blocks)
 
 
-def forget_replays(ctx: Context, dispute: Dispute) -> None:
+def prune_replays(ctx: Context, dispute: Dispute) -> None:
     """Prune the replay queues of an ended dispute's parties, if their time has passed or the task is over."""
     task = tasks.TASKS.get(ctx.state, dispute.task)
     is_over = task is None or task.status in tasks.OVER

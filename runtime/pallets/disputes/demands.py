@@ -47,7 +47,7 @@ from solvent.runtime.pallets import (
 )
 from solvent.runtime.pallets.disputes.fees import ROOT_BYTES, compute_receipt_fees
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
-from solvent.runtime.pallets.disputes.pruning import forget_demand, forget_later
+from solvent.runtime.pallets.disputes.pruning import prune_demand, schedule_pruning
 from solvent.runtime.pallets.disputes.storage import (
     APPEALS,
     DEMAND_DUES,
@@ -424,7 +424,7 @@ def process_demands(ctx: Context) -> None:
             continue
         ctx.consume(CALLS["disputes.timeout"])
         if not demand.open:
-            forget_demand(ctx, due.key, demand)
+            prune_demand(ctx, due.key, demand)
         elif not demand.answered or status == blobs.FAILED:
             _fail(ctx, due.key, demand)
         else:
@@ -498,7 +498,7 @@ def _close_demand(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fe
     The rest is refunded, and so is the holders' pay if there was no answer. ``fetching`` is for `proofs.end_delivery`.
     """
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
-    forget_later(ctx, key, demand)
+    schedule_pruning(ctx, key, demand)
     proofs.end_delivery(ctx, key.task, key.segment, fetching)
     demander = demand.demander
     reason = demand_reason(demand.placement)

@@ -11,7 +11,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system
-from solvent.runtime.pallets.disputes.clocks import owe_replay, put_waiting, replays_done
+from solvent.runtime.pallets.disputes.clocks import owe_replay, put_open_dispute, replays_done
 from solvent.runtime.pallets.disputes.outcome import has_outlived_proof, require_open
 from solvent.runtime.pallets.disputes.storage import GAMES, PALLET, REPLAYS, Dispute
 from solvent.runtime.state import State
@@ -30,7 +30,7 @@ def reschedule_disputes(state: State) -> None:
         mover = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
         excess = max(dispute.since - replays_done(ctx, dispute.task, mover), 0)
         shortened = replace(dispute, since=dispute.since - excess, deadline=dispute.deadline - excess)
-        put_waiting(state, number, shortened, game)
+        put_open_dispute(state, number, shortened, game)
     for who in list(REPLAYS.keys(state)):
         REPLAYS.delete(state, who)
 

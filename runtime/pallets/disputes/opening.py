@@ -15,7 +15,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, groups, proofs, system, tasks, treasury, workers
-from solvent.runtime.pallets.disputes.clocks import due_gas, put_waiting, start_clock
+from solvent.runtime.pallets.disputes.clocks import due_gas, put_open_dispute, start_clock
 from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
@@ -267,7 +267,7 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
     dispute = start_clock(ctx, dispute, game)
     NEXT.put(ctx.state, number + 1)
     join(ctx.state, name, number)
-    put_waiting(ctx.state, number, dispute, game)
+    put_open_dispute(ctx.state, number, dispute, game)
     ctx.deposit(
         DisputeOpened(
             dispute=number,

@@ -11,7 +11,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Evidence, Game, Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, proofs, treasury
-from solvent.runtime.pallets.disputes.clocks import forget_replays, stop_clock
+from solvent.runtime.pallets.disputes.clocks import prune_replays, stop_clock
 from solvent.runtime.pallets.disputes.open_disputes import leave, walk
 from solvent.runtime.pallets.disputes.storage import (
     CHALLENGER_WON,
@@ -93,7 +93,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     """
     GAMES.delete(ctx.state, number)
     leave(ctx.state, dispute.task, number)
-    forget_replays(ctx, dispute)
+    prune_replays(ctx, dispute)
     VERDICTS.put(ctx.state, number, verdict)
     challenger_won = verdict.winner is Party.CHALLENGER
     reason = bond_reason(number)

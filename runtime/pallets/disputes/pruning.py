@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.disputes.clocks import forget_replays
+from solvent.runtime.pallets.disputes.clocks import prune_replays
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY,
     DEMAND_DUES,
@@ -43,7 +43,7 @@ def forget_disputes(ctx: Context) -> None:
         if dispute is not None and (not dispute.ended or tasks.kept_until(dispute.ended) > ctx.number):
             break
         if dispute is not None:
-            forget_replays(ctx, dispute)
+            prune_replays(ctx, dispute)
             for index in range(dispute.moves):
                 MOVES.delete(state, (number, index))
         DISPUTES.delete(state, number)
@@ -60,16 +60,16 @@ def look_at_old_demands(ctx: Context) -> None:
     for key, demand in OLD.take(ctx.state, tasks.SWEPT):
         ctx.consume(CALLS["disputes.stale"])
         if not demand.open:
-            forget_later(ctx, key, demand)
+            schedule_pruning(ctx, key, demand)
 
 
-def forget_later(ctx: Context, key: DemandKey, demand: Demand) -> None:
+def schedule_pruning(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Schedule the pruning of a demand that has ended."""
     until = tasks.kept_until(max(demand.deadline, ctx.clock))
     DEMAND_DUES.schedule(ctx.state, until, DemandDue(key=key, placement=demand.placement))
 
 
-def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
+def prune_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Prune an ended demand once it has expired. While its proof is at stake, it records what was delivered."""
     if ctx.clock < tasks.kept_until(demand.deadline):
         return
@@ -78,7 +78,7 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
         DEMANDS.delete(ctx.state, key)
         SEALED.delete(ctx.state, demand.placement)
     else:
-        forget_later(ctx, key, demand)
+        schedule_pruning(ctx, key, demand)
 
 
 def _prune_task(state: State, task_id: bytes, task: tasks.Task) -> None:

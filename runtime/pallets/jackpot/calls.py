@@ -27,7 +27,7 @@ from solvent.runtime.pallets.jackpot.storage import (
     WitnessRevealed,
     WrongOpening,
 )
-from solvent.runtime.pallets.proofs.board import BETTORS, IS_DOUBTED, tell_jackpot
+from solvent.runtime.pallets.proofs.board import BETTORS, IS_DOUBTED, schedule_jackpot_check
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW, Audit, Board, Proof
 from solvent.runtime.pallets.proofs.witness import (
     forcing_commitment,
@@ -200,8 +200,8 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     if all(_is_exposed(ctx.state, args.task, board, index) for index in unproven(board)):
         board = replace(board, window=ctx.clock + bettors_blocks)
         proofs.AUDITS.put(ctx.state, args.task, board)
-        tell_jackpot(ctx, args.task, board, board.window)
-    tell_jackpot(ctx, args.task, board, ctx.clock)
+        schedule_jackpot_check(ctx, args.task, board, board.window)
+    schedule_jackpot_check(ctx, args.task, board, ctx.clock)
 
 
 def unproven(board: Board) -> list[int]:
@@ -278,7 +278,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     elif wins:
         betting = replace(betting, winners=(*betting.winners, origin))
     ROUNDS.put(ctx.state, key, betting)
-    tell_jackpot(ctx, args.task, board, ctx.clock)
+    schedule_jackpot_check(ctx, args.task, board, ctx.clock)
 
 
 def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: int) -> None:

@@ -20,8 +20,14 @@ from solvent.runtime.pallets.jackpot.storage import (
     WitnessStood,
 )
 from solvent.runtime.pallets.proofs import LOSSES, LossKey
-from solvent.runtime.pallets.proofs.board import end_window, open_window, put_audit, replace_verifier, tell_jackpot
-from solvent.runtime.pallets.proofs.lost_disputes import convict
+from solvent.runtime.pallets.proofs.board import (
+    end_window,
+    open_window,
+    put_audit,
+    replace_verifier,
+    schedule_jackpot_check,
+)
+from solvent.runtime.pallets.proofs.lost_disputes import record_loss
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Board
 from solvent.runtime.pallets.proofs.verdicts import slash_verifier
@@ -177,8 +183,8 @@ def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None
     if verdict.winner is Party.CHALLENGER:
         loss_key = LossKey(task=dispute.task, attempt=dispute.attempt, loser=dispute.defender)
         by_silence = verdict.reason is Reason.SILENCE
-        convict(ctx.state, loss_key, dispute.challenger, dispute.segment, by_silence)
-    tell_jackpot(ctx, dispute.task, board, ctx.clock)
+        record_loss(ctx.state, loss_key, dispute.challenger, dispute.segment, by_silence)
+    schedule_jackpot_check(ctx, dispute.task, board, ctx.clock)
 
 
 disputes.OWNERS[disputes.WITNESS] = on_witness_decided

@@ -34,7 +34,7 @@ from solvent.runtime.pallets.profiles.storage import (
     WrongProfileStatus,
     WrongTime,
 )
-from solvent.runtime.pallets.reports.calls import weigh_audit, weigh_hidden
+from solvent.runtime.pallets.reports.calls import weigh_audit, weigh_audit_reveal
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.state import State
 from solvent.runtime.vm.noise import is_fit, judge_noise
@@ -225,7 +225,7 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
 
 
 @PALLET.call(
-    weight=CALLS["profiles.reveal"], operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal
+    weight=CALLS["profiles.reveal"], operational=disputes.may_reveal, load=weigh_audit_reveal, free=disputes.may_reveal
 )
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a profile after its challenge window has closed, and open the dispute."""

@@ -38,7 +38,7 @@ from solvent.runtime.pallets.profiles.storage import (
     ProfilerReplaced,
     ProfileStood,
 )
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, record_loss
 from solvent.runtime.pallets.tasks import Duty, Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, PROFILE
 from solvent.runtime.pallets.tasks.reserves import Reservation
@@ -217,7 +217,7 @@ def on_profile_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None
     key = ProfileKey(task=dispute.task, verifier=dispute.defender)
     if verdict.winner is Party.CHALLENGER:
         by_silence = verdict.reason is Reason.SILENCE
-        convict(ctx.state, _loss_key(key), dispute.challenger, dispute.segment, by_silence)
+        record_loss(ctx.state, _loss_key(key), dispute.challenger, dispute.segment, by_silence)
     APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(key=key, status=REPORTED))
 
 
@@ -243,7 +243,7 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
     tasks.seek_profile(ctx, task, "the profile is false")
 
 
-def forget_profiles(state: State, name: bytes, task: Task) -> None:
+def prune_profiles(state: State, name: bytes, task: Task) -> None:
     """Prune the profiles of a task."""
     for who in dict.fromkeys((*task.excluded, *task.reviewers)):
         PROFILES.delete(state, ProfileKey(task=name, verifier=who))
@@ -252,7 +252,7 @@ def forget_profiles(state: State, name: bytes, task: Task) -> None:
     FIRST_COMMITMENT.delete(state, name)
 
 
-tasks.PRUNERS.append(forget_profiles)
+tasks.PRUNERS.append(prune_profiles)
 
 
 @PALLET.check

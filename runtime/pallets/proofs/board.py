@@ -218,10 +218,11 @@ def replace_verifier(
 def advance(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
     """Open the challenge window if the search has ended and every audit is decided.
 
-    An unaudited proof first waits for its open disputes and demands. A doomed one gets no window (`reconsider`).
+    An unaudited proof first waits for its open disputes and demands. A doomed one gets no window: its conclusion is
+    scheduled instead.
     """
     if is_doomed(ctx.state, name, task):
-        reconsider(ctx, name, board)
+        schedule_conclusion(ctx, name, board)
         return board
     if board.phase != AUDITS_RUN or any(audit.status in UNDECIDED for audit in board.audits):
         return board
@@ -265,12 +266,12 @@ def is_doomed(state: State, name: bytes, task: Task) -> bool:
     return LOSSES.contains(state, LossKey(task=name, attempt=task.attempt, loser=task.solver))
 
 
-def is_awaited(board: Board) -> bool:
+def awaits_verifier(board: Board) -> bool:
     """Return whether a doomed proof must wait for a verifier that may still dispute it, and so share the reward."""
     return board.phase == AUDITS_RUN and any(audit.status in MAY_OBJECT for audit in board.audits)
 
 
-def reconsider(ctx: Context, name: bytes, board: Board) -> None:
+def schedule_conclusion(ctx: Context, name: bytes, board: Board) -> None:
     """Schedule `verdicts.conclude` for a board, if all its disputes, demands and commitments have ended."""
     if is_quiet(board):
         APPOINTMENTS.schedule(
@@ -298,11 +299,11 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
     PLACED_STATES.delete(ctx.state, name)
     ended = replace(board, phase=phase, disputes=0, commitments=0, contested=0)
     AUDITS.put(ctx.state, name, ended)
-    tell_jackpot(ctx, name, ended, ctx.clock)
+    schedule_jackpot_check(ctx, name, ended, ctx.clock)
     return ended
 
 
-def tell_jackpot(ctx: Context, name: bytes, board: Board, when: int) -> None:
+def schedule_jackpot_check(ctx: Context, name: bytes, board: Board, when: int) -> None:
     """Schedule a board, with all its current audits, for the jackpot pallet at clock height ``when``."""
     REVELATIONS.schedule(
         ctx.state, when, Appointment(task=name, attempt=board.attempt, place=len(board.audits), status=board.phase)
@@ -326,7 +327,7 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
     revealing = replace(board, phase=REVEALING, window=end)
     AUDITS.put(ctx.state, name, revealing)
     for when in (ctx.clock, end):
-        tell_jackpot(ctx, name, revealing, when)
+        schedule_jackpot_check(ctx, name, revealing, when)
     ctx.deposit(RevealingBegan(task=name, end=end))
 
 

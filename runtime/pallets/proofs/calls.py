@@ -9,7 +9,7 @@ from solvent.runtime.pallets.proofs.appointments import compute_jackpot
 from solvent.runtime.pallets.proofs.board import (
     LIVE_STATUSES,
     advance,
-    is_awaited,
+    awaits_verifier,
     is_doomed,
     is_live,
     is_quiet,
@@ -22,7 +22,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, required_segments
 from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered, VerdictGiven, WitnessOpened
-from solvent.runtime.pallets.proofs.pools import forget_draws
+from solvent.runtime.pallets.proofs.pools import delete_draws
 from solvent.runtime.pallets.proofs.rewards import funded_jackpot
 from solvent.runtime.pallets.proofs.shares import list_sampled
 from solvent.runtime.pallets.proofs.storage import (
@@ -149,7 +149,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
         registered=ctx.number,
     )
     PROOFS.put(ctx.state, args.task, proof)
-    forget_draws(ctx.state, args.task)
+    delete_draws(ctx.state, args.task)
     ctx.deposit(
         ProofRegistered(
             task=args.task,
@@ -312,7 +312,7 @@ def check(state: State) -> None:
                 raise InvariantBroken(f"audit {index} of task {task_id.hex()} is {audit.status} past its deadline")
         if board.phase == SEARCHING and (task_id, board.attempt, board.since, SEARCHING) not in scheduled:
             raise InvariantBroken(f"nobody looks for the verifiers of task {task_id.hex()}")
-        is_due = board.phase == HEARING or (is_doomed(state, task_id, task) and not is_awaited(board))
+        is_due = board.phase == HEARING or (is_doomed(state, task_id, task) and not awaits_verifier(board))
         if is_due and is_quiet(board) and (task_id, board.attempt, 0, QUIET) not in scheduled:
             raise InvariantBroken(f"nobody ends the disputes about task {task_id.hex()}, which are over")
 

@@ -19,14 +19,14 @@ from solvent.runtime.pallets.proofs.board import (
     find_audit,
     is_doomed,
     put_audit,
-    reconsider,
     refresh_status,
     replace_verifier,
     require_board,
+    schedule_conclusion,
     with_audit,
 )
 from solvent.runtime.pallets.proofs.events import ClaimDisputed, ClaimRefuted, DisputeClosed
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey, record_loss
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
@@ -94,7 +94,7 @@ def on_commitment_ended(ctx: Context, name: bytes) -> None:
     _, _, board = require_board(ctx.state, name)
     board = replace(board, commitments=board.commitments - 1)
     AUDITS.put(ctx.state, name, board)
-    reconsider(ctx, name, board)
+    schedule_conclusion(ctx, name, board)
 
 
 def on_dispute_opened(
@@ -201,7 +201,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     if is_spared:
         LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
     else:
-        convict(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
+        record_loss(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
     index = find_audit(board, challenger)
     if index is not None and board.audits[index].status in MAY_OBJECT:
         board = with_audit(board, index, replace(board.audits[index], status=CONFIRMED, deadline=0))
@@ -212,7 +212,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     if board.phase == WINDOW:
         board = begin_hearing(ctx, name, board)
     refresh_status(ctx, task, board)
-    reconsider(ctx, name, board)
+    schedule_conclusion(ctx, name, board)
 
 
 def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes) -> None:
@@ -247,7 +247,7 @@ def _close_dispute(ctx: Context, key: DisputeKey) -> tuple[Task, Board]:
 def _resume(ctx: Context, task_id: bytes, task: Task, board: Board) -> None:
     """Let a proof take the next step that a dispute or demand may have held up."""
     task = refresh_status(ctx, task, board)
-    reconsider(ctx, task_id, board)
+    schedule_conclusion(ctx, task_id, board)
     advance(ctx, task_id, task, board)
 
 

@@ -1,6 +1,6 @@
 """Losses: who has lost disputes about a proof, and to whom.
 
-The loser of a dispute is *convicted*, and is slashed only when all disputes and commitments about the proof have ended.
+A loss is recorded at once, but the slash comes only when all disputes and commitments about the proof have ended.
 All winners then share the reward. If only the first were paid, a cheat's accomplice, which needs no replay, would
 always be first.
 """
@@ -46,7 +46,7 @@ LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
 """Worker -> its lost disputes. They are kept until the task is pruned, so that clients can read what a dispute paid."""
 
 
-def convict(state: State, key: LossKey, winner: bytes, segment: int | None, by_silence: bool) -> None:
+def record_loss(state: State, key: LossKey, winner: bytes, segment: int | None, by_silence: bool) -> None:
     """Record a lost dispute, without slashing yet. A winner counts once, however often it wins.
 
     ``segment`` is None for a magnitude. It counts as conceded if it was lost ``by_silence``, and otherwise as refuted.

@@ -121,7 +121,7 @@ def note_replaced(state: State, task_id: bytes, board: Board) -> None:
         POOLS.put(state, task_id, replace(record, replaced=count_replaced(board)))
 
 
-def forget_draws(state: State, task_id: bytes) -> None:
+def delete_draws(state: State, task_id: bytes) -> None:
     """Delete the pool and the shortage of a task's proof."""
     POOLS.delete(state, task_id)
     SHORTAGES.delete(state, task_id)
@@ -146,7 +146,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
         parent_hash = system.block_hash(state, parent)
         assert parent_hash is not None
         MILESTONES.put(state, (*MILESTONES.get(state), (parent, parent_hash)))
-    forget_draws(state, task_id)
+    delete_draws(state, task_id)
 
 
 tasks.PRUNERS.append(_prune)

@@ -14,14 +14,14 @@ from solvent.runtime.pallets.proofs.board import (
     advance,
     find_audit,
     put_audit,
-    reconsider,
     refresh_status,
     require_audit,
     require_board,
+    schedule_conclusion,
     with_audit,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment
-from solvent.runtime.pallets.proofs.lost_disputes import LossKey, convict
+from solvent.runtime.pallets.proofs.lost_disputes import LossKey, record_loss
 from solvent.runtime.pallets.proofs.storage import ACCUSING, AUDITS, OPENED, Audit, Proof, UnknownSegment, WrongSecret
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.random_draws import derive_number
@@ -82,7 +82,7 @@ def on_report_contested(ctx: Context, name: bytes) -> None:
 def on_verifier_lost(ctx: Context, name: bytes, verifier: bytes, segment: int, winner: bytes, by_silence: bool) -> None:
     """Record the loss of a verifier whose report or pass was refuted, or not defended."""
     task = tasks.require_task(ctx.state, name)
-    convict(ctx.state, LossKey(task=name, attempt=task.attempt, loser=verifier), winner, segment, by_silence)
+    record_loss(ctx.state, LossKey(task=name, attempt=task.attempt, loser=verifier), winner, segment, by_silence)
 
 
 def on_contest_ended(ctx: Context, name: bytes) -> None:
@@ -91,5 +91,5 @@ def on_contest_ended(ctx: Context, name: bytes) -> None:
     board = replace(board, contested=board.contested - 1)
     AUDITS.put(ctx.state, name, board)
     task = refresh_status(ctx, task, board)
-    reconsider(ctx, name, board)
+    schedule_conclusion(ctx, name, board)
     advance(ctx, name, task, board)

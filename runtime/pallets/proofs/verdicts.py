@@ -21,16 +21,16 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system, tasks, treasury, workers
 from solvent.runtime.pallets.proofs.board import (
     BETTORS,
+    awaits_verifier,
     close,
     end_window,
     find_audit,
-    is_awaited,
     is_live,
     is_quiet,
     is_unaudited,
-    reconsider,
     replace_verifier,
     require_board,
+    schedule_conclusion,
     with_audit,
 )
 from solvent.runtime.pallets.proofs.draw import required_segments
@@ -74,13 +74,13 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
         loss = LOSSES.get(ctx.state, key)
         if loss is not None and audit.status != REPLACED:
             board = _refute_verifier(ctx, key, loss, task, board, index)
-            reconsider(ctx, name, board)
+            schedule_conclusion(ctx, name, board)
             return
     key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     loss = LOSSES.get(ctx.state, key)
     if loss is None and board.phase == HEARING:
         end_window(ctx, name, task, proof, board)
-    elif loss is not None and not is_awaited(board):
+    elif loss is not None and not awaits_verifier(board):
         _void_proof(ctx, key, loss, task, board)
 
 
@@ -164,7 +164,7 @@ def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challen
     tasks.drop_solver(ctx, replace(task, reviewers=(*task.reviewers, *new_reviewers)), "proof refuted")
 
 
-def forget_proof(state: State, name: bytes, task: Task) -> None:
+def prune_proof(state: State, name: bytes, task: Task) -> None:
     """Prune the proofs of a task. A settled one keeps the location of its model."""
     proof = PROOFS.get(state, name)
     board = AUDITS.get(state, name)
@@ -183,7 +183,7 @@ def forget_proof(state: State, name: bytes, task: Task) -> None:
     AUDITS.delete(state, name)
 
 
-tasks.PRUNERS.append(forget_proof)
+tasks.PRUNERS.append(prune_proof)
 
 
 @PALLET.check

@@ -206,14 +206,14 @@ def contest(ctx: Context, origin: AccountId, args: Contest) -> None:
     _open_dispute(ctx, origin, live, args.part)
 
 
-def weigh_hidden(state: State, args: Any) -> int:
+def weigh_audit_reveal(state: State, args: Any) -> int:
     """Return `weigh_audit` for a call that reveals commitment ``number``, which identifies its task."""
     commitment = disputes.COMMITMENTS.get(state, args.number)
     return 0 if commitment is None else weigh_audit(state, commitment.task)
 
 
 @PALLET.call(
-    weight=CALLS["reports.reveal"], operational=disputes.may_reveal, load=weigh_hidden, free=disputes.may_reveal
+    weight=CALLS["reports.reveal"], operational=disputes.may_reveal, load=weigh_audit_reveal, free=disputes.may_reveal
 )
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a report during the hearing, and open the dispute."""
