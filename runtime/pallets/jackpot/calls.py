@@ -99,14 +99,14 @@ def bond_reason(key: RoundKey) -> bytes:
     return b"witness:" + key.task + key.attempt.to_bytes(4, "big") + key.place.to_bytes(4, "big")
 
 
-def compute_fee(base_fee: int, stake: int, taken: int) -> int:
+def compute_fee(least: int, stake: int, taken: int) -> int:
     """Return the fee of a bet on an audit that already has ``taken`` bets.
 
     It at least doubles with each, and the last slot costs the verifier's ``stake``. So its accomplices cannot keep
     others out for less than it saves by not replaying.
     """
     slots_left = max(MAXIMUM_COMMITMENTS - 1 - taken, 0)
-    doubled_fee = base_fee << taken
+    doubled_fee = least << taken
     part_of_stake = stake >> (2 * slots_left)
     return max(doubled_fee, part_of_stake)
 
@@ -219,9 +219,9 @@ def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
     return ROUNDS.contains(state, RoundKey(task=name, attempt=board.attempt, place=place))
 
 
-def list_bettors(state: State, task_id: bytes, board: Board, index: int) -> list[bytes]:
+def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
     """Return the accounts with an unrevealed bet on the witness of an audit."""
-    betting = ROUNDS.get(state, RoundKey(task=task_id, attempt=board.attempt, place=index)) or EMPTY
+    betting = ROUNDS.get(state, RoundKey(task=name, attempt=board.attempt, place=place)) or EMPTY
     return [bet.account for bet in betting.sealed]
 
 

@@ -119,11 +119,11 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
     return is_asked
 
 
-def weigh_share(state: State, task_id: bytes) -> int:
+def weigh_share(state: State, name: bytes) -> int:
     """Return the weight of going through a verifier's segments in a full audit, which can be all of the task's."""
-    if not tasks.options_of(state, task_id).full_audit:
+    if not tasks.options_of(state, name).full_audit:
         return 0
-    task = tasks.TASKS.get(state, task_id)
+    task = tasks.TASKS.get(state, name)
     return 0 if task is None else CALLS["proofs.submit_verdict.segment"] * tasks.segment_count(task.spec)
 
 
@@ -362,11 +362,11 @@ def shortest_window(state: State, task: Task, board: Board) -> int:
     return end
 
 
-def move_window(ctx: Context, task_id: bytes, board: Board, end: int) -> Board:
+def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
     """Set the end of the challenge window to clock height ``end``, and schedule it."""
     moved = replace(board, window=end)
-    AUDITS.put(ctx.state, task_id, moved)
-    APPOINTMENTS.schedule(ctx.state, end, Appointment(task=task_id, attempt=board.attempt, place=0, status=WINDOW))
+    AUDITS.put(ctx.state, name, moved)
+    APPOINTMENTS.schedule(ctx.state, end, Appointment(task=name, attempt=board.attempt, place=0, status=WINDOW))
     return moved
 
 

@@ -194,34 +194,34 @@ def add_queue_waits(state: State) -> None:
         AWAITED.put(state, task_id, replace(awaited, allowance=awaited.allowance + wait))
 
 
-def prolong_wait(ctx: Context, task_id: bytes, until: int) -> None:
+def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
     """Give opened audits and the challenge window their whole time from clock height ``until``, when a state is due."""
-    task, _, board = require_board(ctx.state, task_id)
+    task, _, board = require_board(ctx.state, name)
     deadline = until + task.estimate.verdict_blocks
     end = until + task.estimate.challenge_blocks
-    for index, audit in enumerate(board.audits):
+    for place, audit in enumerate(board.audits):
         if audit.status == OPENED and audit.deadline < deadline:
-            board = put_audit(ctx, task_id, board, index, replace(audit, deadline=deadline))
-    keep_window_open(ctx, task_id, end)
+            board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
+    keep_window_open(ctx, name, end)
 
 
-def keep_window_open(ctx: Context, task_id: bytes, end: int) -> None:
+def keep_window_open(ctx: Context, name: bytes, end: int) -> None:
     """Let an open challenge window last at least until clock height ``end``."""
-    _, _, board = require_board(ctx.state, task_id)
+    _, _, board = require_board(ctx.state, name)
     if board.phase == WINDOW and board.window < end:
-        move_window(ctx, task_id, board, end)
+        move_window(ctx, name, board, end)
 
 
-def end_delivery(ctx: Context, task_id: bytes, segment: int, fetching: int = 0) -> None:
+def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> None:
     """Take a demand that has ended off its solver's queue.
 
     After the last one on a proof, the challenge window keeps only the extra time that was really spent waiting. It is
     not shortened to less than ``fetching`` blocks from now.
     """
-    awaited = AWAITED.get(ctx.state, task_id)
+    awaited = AWAITED.get(ctx.state, name)
     if awaited is None or segment not in awaited.segments:  # it was made under an earlier runtime
         return
-    task, _, board = require_board(ctx.state, task_id)
+    task, _, board = require_board(ctx.state, name)
     backlog = (BACKLOG.get(ctx.state, task.solver) or 0) - awaited.blocks
     if backlog:
         BACKLOG.put(ctx.state, task.solver, backlog)
@@ -233,24 +233,24 @@ def end_delivery(ctx: Context, task_id: bytes, segment: int, fetching: int = 0) 
         awaited = replace(awaited, window=max(awaited.window, ctx.clock + fetching - waited))
     others = tuple(other for other in awaited.segments if other != segment)
     if others:
-        AWAITED.put(ctx.state, task_id, replace(awaited, segments=others))
+        AWAITED.put(ctx.state, name, replace(awaited, segments=others))
         return
-    AWAITED.delete(ctx.state, task_id)
+    AWAITED.delete(ctx.state, name)
     if board.phase == WINDOW:
         end = max(awaited.window, shortest_window(ctx.state, task, board)) + waited
         if end < board.window:
-            move_window(ctx, task_id, board, end)
+            move_window(ctx, name, board, end)
 
 
-def on_demand_failed(ctx: Context, task_id: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
+def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
     """Doom a proof for a failed demand that earns its demander no reward.
 
     This costs the solver its stake only if the failure is its own fault (``is_fault``).
     """
-    task = tasks.require_task(ctx.state, task_id)
-    key = LossKey(task=task_id, attempt=task.attempt, loser=task.solver)
+    task = tasks.require_task(ctx.state, name)
+    key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
     before = LOSSES.get(ctx.state, key) or NOTHING
-    on_state_withheld(ctx, task_id, segment, demander)
+    on_state_withheld(ctx, name, segment, demander)
     after = LOSSES.get(ctx.state, key) or NOTHING
     # That has recorded a winner and a conceded segment. Take back the winner, or both: an empty loss voids the proof
     # and slashes nobody.

@@ -177,13 +177,13 @@ def find_footing(state: State, name: bytes) -> Footing:
     return find_footings(state, (name,))[name]
 
 
-def find_footings(state: State, task_ids: Sequence[bytes]) -> dict[bytes, Footing]:
+def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
     """Return the footings of these tasks, reading each ancestor once. For readers of the chain: it has no weight."""
     judged: dict[tuple[bytes, bytes], tuple[Footing, bool]] = {}
     children: dict[bytes, list[bytes]] = {}
     footings: dict[bytes, Footing] = {}
     # Walk up to the ancestors, and judge each task by its direct bases.
-    waiting = list(task_ids)
+    waiting = list(names)
     while waiting:
         task_id = waiting.pop()
         if task_id in footings:
@@ -226,14 +226,14 @@ def _judge_base(state: State, base_id: bytes, end: bytes) -> tuple[Footing, bool
     return "proven" if base.status == SETTLED else "open", is_final
 
 
-def note_footing(ctx: Context, task_id: bytes) -> None:
+def note_footing(ctx: Context, name: bytes) -> None:
     """Store the footing of a task that settles, if it has bases and they decide it."""
-    judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, task_id)]
+    judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, name)]
     ctx.consume(CALLS["proofs.lineage"] * len(judged))
     if ("fallen", True) in judged:
-        FOOTINGS.put(ctx.state, task_id, False)
+        FOOTINGS.put(ctx.state, name, False)
     elif judged and all(judgement == ("proven", True) for judgement in judged):
-        FOOTINGS.put(ctx.state, task_id, True)
+        FOOTINGS.put(ctx.state, name, True)
 
 
 def _prune(state: State, task_id: bytes, task: tasks.Task) -> None:

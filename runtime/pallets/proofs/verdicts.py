@@ -107,15 +107,15 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
 
 
 def slash_verifier(
-    ctx: Context, task: Task, board: Board, index: int, winners: Sequence[bytes]
+    ctx: Context, task: Task, board: Board, place: int, winners: Sequence[bytes]
 ) -> tuple[Task, Board, SlashSplit]:
     """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
-    audit = board.audits[index]
+    audit = board.audits[place]
     due = pot_due(ctx.state, task, (audit,))
     task, spoils = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due)
     left_after_winners = spoils.taken - spoils.share * len(winners)
     if 0 < due <= left_after_winners:
-        board = with_audit(board, index, replace(audit, jackpot=0))
+        board = with_audit(board, place, replace(audit, jackpot=0))
     return task, board, spoils
 
 
