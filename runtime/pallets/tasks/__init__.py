@@ -61,7 +61,7 @@ Other modules
 - What is deleted after its end: `pruning`.
 """
 
-# Every import is a re-export.
+# Every import is a re-export. Do not sort them: hooks run in the order in which their modules are imported.
 # mypy: implicit-reexport
 # fmt: off
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, Footprint, compute_footprint, with_room

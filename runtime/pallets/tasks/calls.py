@@ -204,6 +204,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     spec, priced = validate_submission(
         args.spec, args.program, args.init_program, market, version, distinct, carried, options
     )
+
     task_id = compute_task_id(spec)
     if TASKS.contains(ctx.state, task_id):
         raise DuplicateTask(f"task {task_id.hex()} exists already: change its salt")
@@ -213,11 +214,13 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     program = check_bytes(args.program)
     init = check_bytes(args.init_program) if spec.init_program else None
     require_storable(spec, program, network.blobs)
+
     if options != NO_OPTIONS:
         OPTIONS.put(ctx.state, task_id, options)
     note_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
     balances.hold(ctx, origin, escrow_reason(task_id), priced.escrow)
+
     put_program(ctx.state, args.program)
     if start:
         STARTS.put(ctx.state, task_id, start)
@@ -231,6 +234,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     use_programs(ctx.state, task_id, spec)
     keep_terms(ctx.state, task_id)
     note_needs(ctx.state, spec, program, init, derived)
+
     ctx.deposit(
         Submitted(
             task=task_id,

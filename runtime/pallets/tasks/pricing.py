@@ -280,14 +280,17 @@ def estimate(
     gas = init_segment_gas + gas_units(program_gas.gas * spec.steps)
     audited = count_audited(spec, parameters, options)
     audit_gas = init_segment_gas + audited * longest_segment_gas
+
     solver_fee = gas * spec.price_limit
     verifier_fee = audit_gas * spec.price_limit
     worker_fees = solver_fee + spec.verifiers * verifier_fee
     profile_gas = _profile_gas(spec, program_gas.gas, init_gas.gas, work, parameters)
     profile_fee = profile_gas * spec.price_limit
     treasury_fee = parts_of(worker_fees + profile_fee, parameters.treasury_share)
+
     solver_lock = solver_stake(solver_fee, worker_fees, *coverage_of(spec, options), parameters)
     verifier_lock = parts_of(verifier_fee, parameters.verifier_lock)
+
     # Only a sample of a full audit is rechecked, or the jackpot fee would cost several trainings.
     witnessed_gas = min(spec.audits, audited) * longest_segment_gas if options.full_audit else audit_gas
     jackpot_fee = spec.verifiers * parts_of(witnessed_gas * spec.price_limit, parameters.jackpot_share)
@@ -296,10 +299,12 @@ def estimate(
         raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:
         raise SpecError(f"{gas} units of gas at up to {spec.price_limit} cost more units than can exist")
+
     solver_lock = _raise_stake(spec, options, solver_fee, escrow, solver_lock, parameters)
     escrow += price_window(options, parameters, solver_lock, [verifier_lock] * spec.verifiers)
     if escrow > MAXIMUM_AMOUNT:
         raise SpecError(f"a challenge window of {options.challenge_blocks} blocks costs more units than can exist")
+
     times = _compute_times(spec, program, init, parameters, work, audited, carried, options)
     return Estimate(
         program_gas=program_gas,

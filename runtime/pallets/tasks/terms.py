@@ -1,4 +1,4 @@
-"""Market parameters by edition: a task keeps those of its submission, whatever governance changes later."""
+"""Market parameters by edition: `terms_of` gives those of a task's submission, whatever governance changes later."""
 
 from __future__ import annotations
 
