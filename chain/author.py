@@ -41,7 +41,7 @@ MAX_MISFITS = 16
 
 
 class Signer(Protocol):
-    """An interface that signs for one account without exposing its seed."""
+    """An interface that signs for one account without exposing its secret key."""
 
     @property
     def public(self) -> bytes:

@@ -47,7 +47,7 @@ def is_address(suri: str) -> bool:
 
 
 def read_secret(suri: str, password_file: Path | None = None) -> bytes:
-    """Return the seed for a secret URI, for ``@FILE`` (which keeps it out of the process list), or for an address.
+    """Return the secret key for a secret URI, for ``@FILE`` (kept out of the process list), or for an address.
 
     An address selects a key in the keystore. Its password is prompted for unless ``password_file`` or the environment
     gives a file with it. Raises `KeyFormatError`, `UnreadableSecret`, `KeystoreError` or `WrongPassword`.

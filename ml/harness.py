@@ -181,8 +181,8 @@ class SolventLM(HFLM):  # type: ignore[misc]
         def reserve(maximum: int) -> None:  # if the call raises, its tasks go on
             self._reserved[requests] = self._reserved.get(requests, 0) + maximum
 
-        with _connected(self._account) as (seed, client):
-            payment = Payment(seed, client, remaining, confirm=reserve)
+        with _connected(self._account) as (secret_key, client):
+            payment = Payment(secret_key, client, remaining, confirm=reserve)
             evaluations = run_evaluations(payment, configs, self._request, self._folder)
         self._reserved.pop(requests, None)
         self._costs |= {evaluation.task: evaluation.cost for evaluation in evaluations}

@@ -1,7 +1,7 @@
 """The keystore: one password-encrypted file per key, written atomically.
 
-A key file is JSON: the public key, the Argon2id cost and salt, and the seed in a secretbox. It is created with mode
-0600 inside a folder of mode 0700. Keys are entered with ``solvent key insert`` and never travel over RPC.
+A key file is JSON: the public key, the Argon2id cost and salt, and the secret key in a secretbox. It is created with
+mode 0600 inside a folder of mode 0700. Keys are entered with ``solvent key insert`` and never travel over RPC.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class KeystoreError(SolventError):
 
 @dataclass(frozen=True, slots=True)
 class SeedSigner:
-    """A signer whose seed is in memory."""
+    """A signer whose secret key is in memory."""
 
     seed: bytes
     public: bytes = field(init=False)
@@ -65,7 +65,7 @@ class SeedSigner:
 
 
 def development_signer(name: str) -> SeedSigner:
-    """Return the signer of a development account such as ``Alice``; everybody knows its seed."""
+    """Return the signer of a development account such as ``Alice``; everybody knows its secret key."""
     return SeedSigner(derive_seed(f"//{name}"))
 
 
@@ -76,16 +76,16 @@ class Keystore:
         self.folder = folder
         self._operations, self._memory_bytes = operations, memory_bytes
 
-    def insert(self, seed: bytes, password: str) -> str:
-        """Store a seed and return its address. Replaces the file of the same key, never another one."""
-        address = to_ss58(public_key(seed))
+    def insert(self, secret_key: bytes, password: str) -> str:
+        """Store a secret key and return its address. Replaces the file of the same key, never another one."""
+        address = to_ss58(public_key(secret_key))
         salt, nonce = os.urandom(16), os.urandom(24)
         key = stretch_password(password.encode(), salt, self._operations, self._memory_bytes)
         document = {
             "address": address,
             "argon2id": {"operations": self._operations, "memory_bytes": self._memory_bytes, "salt": salt.hex()},
             "nonce": nonce.hex(),
-            "box": seal_box(key, nonce, seed).hex(),
+            "box": seal_box(key, nonce, secret_key).hex(),
         }
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_private(self._path(address), json.dumps(document, indent=1).encode())

@@ -123,7 +123,7 @@ def describe_known_keys(genesis: dict[str, Any]) -> str:
 
 
 def development_session(name: str) -> SeedSigner:
-    """Return the session key of a validator of the ``local`` network; everybody knows its seed."""
+    """Return the session key of a validator of the ``local`` network; everybody knows its secret key."""
     return development_signer(f"{name}//session")
 
 
@@ -213,12 +213,12 @@ def load_node_key(folder: Path) -> bytes:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         write_private(path, os.urandom(32).hex().encode() + b"\n")
     try:
-        seed = bytes.fromhex(read_text_file(path).strip())
+        secret_key = bytes.fromhex(read_text_file(path).strip())
     except ValueError:
-        seed = b""
-    if len(seed) != 32:
+        secret_key = b""
+    if len(secret_key) != 32:
         raise KeystoreError(f"{path} is not a node key (64 hex digits); remove it to generate a new one")
-    return seed
+    return secret_key
 
 
 def load_peers(folder: Path) -> bytes:

@@ -476,11 +476,11 @@ class GuardedHost(BasicHost):
                 await net_stream.reset()
 
 
-def create_keys(seed: bytes) -> KeyPair:
-    """Return the node's key pair from its seed of 32 bytes."""
-    if len(seed) != 32:
-        raise ValueError(f"a node key must have 32 bytes, not {len(seed)}")
-    return create_new_key_pair(seed)
+def create_keys(secret_key: bytes) -> KeyPair:
+    """Return the node's key pair from its secret key of 32 bytes."""
+    if len(secret_key) != 32:
+        raise ValueError(f"a node key must have 32 bytes, not {len(secret_key)}")
+    return create_new_key_pair(secret_key)
 
 
 def protocol_name(name: str) -> TProtocol:

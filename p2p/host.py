@@ -85,11 +85,11 @@ async def _answer_nothing(peer: PeerId, question: bytes) -> bytes:
 
 class SocketHost(BaseHost):
     """The `solvent.p2p.interface.Host` on TCP. Mutable. ``network`` keeps chains apart: it is part of every topic and
-    protocol. ``seed`` is the node key of 32 bytes, no account's."""
+    protocol. ``secret_key`` is the node key of 32 bytes, no account's."""
 
     def __init__(
         self,
-        seed: bytes,
+        secret_key: bytes,
         network: str,
         topics: tuple[str, ...],
         listen: str = "/ip4/127.0.0.1/tcp/0",
@@ -98,14 +98,14 @@ class SocketHost(BaseHost):
         limits: Limits | None = None,
         parameters: GossipParameters | None = None,
     ) -> None:
-        self._keys = create_keys(seed)
+        self._keys = create_keys(secret_key)
         super().__init__(ID.from_pubkey(self._keys.public_key).to_base58(), topics, limits)
         self._parameters = parameters or GossipParameters()
         self._prefix = f"/solvent/{network}"
         contacts = contacts or Contacts()
         self._listen, self._target_peers = parse_address(listen), contacts.target_peers
         self._public = tuple(str(parse_public_address(address)) for address in contacts.public)
-        self._random = Random(seed)
+        self._random = Random(secret_key)
         self.reserved = ReservedPeers(self._id, contacts.reserved, contacts.reserved_only)
         if contacts.reserved_only:
             contacts = replace(contacts, bootnodes=(), known=b"[]")

@@ -178,9 +178,9 @@ class CachingClient(Client):
         self._included_at = self._thread.floor = time.monotonic()
         return outcome
 
-    def count_waiting(self, seed: bytes) -> int:
+    def count_waiting(self, secret_key: bytes) -> int:
         """Return how many extrinsics of a signer are in no block yet."""
-        signer = public_key(seed)
+        signer = public_key(secret_key)
         next_nonce, _, _ = self._prepare(signer, None)
         return next_nonce - self._read_nonce(signer)
 
@@ -188,7 +188,7 @@ class CachingClient(Client):
         """Return the nonce that the chain expects. It is not cached, or each change would wake a worker."""
         return super().read(system.NONCES, signer) or 0
 
-    def overtake(self, seed: bytes, submitted: Submitted) -> Submitted:
+    def overtake(self, secret_key: bytes, submitted: Submitted) -> Submitted:
         """Sign a waiting operational call again, with the nonce of the signer's first extrinsic that is in no block.
 
         A pool replaces an ordinary extrinsic by an operational one. If the pool keeps the first copy too, both can be
@@ -203,7 +203,7 @@ class CachingClient(Client):
                 return submitted
             facts = self._facts()
             signed = sign_extrinsic(
-                seed,
+                secret_key,
                 original.call,
                 nonce,
                 original.tip,
@@ -241,14 +241,14 @@ class CachingClient(Client):
     def _forget_nonces(self) -> None:
         self._nonces.clear()
 
-    def _submit_once(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
+    def _submit_once(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
         try:
-            submitted = super()._submit_once(seed, pallet, args, tip, anchor)
+            submitted = super()._submit_once(secret_key, pallet, args, tip, anchor)
         except ClientError:
             self._nonces.clear()
             self._lasting = None
             raise
-        signer = public_key(seed)
+        signer = public_key(secret_key)
         with self._counting:
             if (known := self._nonces.get(signer)) is not None:
                 self._nonces[signer] = max(known[0], submitted.nonce + 1), known[1], known[2]

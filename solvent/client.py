@@ -408,12 +408,12 @@ class Client:
     def _forget_nonces(self) -> None:
         """Ask the node for the next nonce again. Only a subclass counts nonces itself."""
 
-    def _submit_once(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
-        signer = public_key(require_seed(seed))
-        sent = _Sent(self._sign(seed, pallet, args, tip, anchor))
+    def _submit_once(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
+        signer = public_key(require_seed(secret_key))
+        sent = _Sent(self._sign(secret_key, pallet, args, tip, anchor))
         while self._restored.setdefault(signer, self._transport.disruptions) != self._transport.disruptions:
             self._restore(signer)  # or else the nonce could be that of an extrinsic which only another node has
-            sent = _Sent(self._sign(seed, pallet, args, tip, anchor))
+            sent = _Sent(self._sign(secret_key, pallet, args, tip, anchor))
         for earlier in [pending for pending in list(self._sent.values()) if pending.is_doubtful]:
             is_same = (earlier.extrinsic.signer, earlier.extrinsic.call) == (signer, sent.extrinsic.call)
             is_recent = sent.submitted.block_number < earlier.submitted.death
@@ -451,17 +451,17 @@ class Client:
                 nonce += 1
         self._restored[signer] = disruptions
 
-    def _sign(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None = None) -> Submitted:
-        signer, facts = public_key(require_seed(seed)), self._facts()
+    def _sign(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None = None) -> Submitted:
+        signer, facts = public_key(require_seed(secret_key)), self._facts()
         nonce, head, header = self._prepare(signer, anchor)
         era = mortal_era(ERA_BLOCKS, header.number)
-        call = wrap_call(seed, build_call(pallet, args))
+        call = wrap_call(secret_key, build_call(pallet, args))
         if call.pallet in ("proxy", "utility") and not self._has_proxies:
             require_proxies(self)
             self._has_proxies = True
         tip = self._salt.add_to(tip, call)
         extrinsic = sign_extrinsic(
-            seed, call, nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
+            secret_key, call, nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
         )
         raw = encode(extrinsic)
         death = header.number + ERA_BLOCKS
@@ -700,8 +700,8 @@ class Client:
                 self._put_blob(data, seed, root)
         return root
 
-    def _put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None) -> bytes:
-        return put_blob(self._transport, self.genesis_hash(), data, seed, root)
+    def _put_blob(self, data: bytes | Path, secret_key: bytes, root: bytes | None) -> bytes:
+        return put_blob(self._transport, self.genesis_hash(), data, secret_key, root)
 
     def get_blob(self, root: bytes, max_bytes: int = MAX_BLOB_BYTES) -> bytes:
         """Download a blob into memory and verify it.
@@ -768,17 +768,17 @@ def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Ite
     return get_batches(client._transport.failover.current, wanted)
 
 
-def upload_batches(client: Client, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
+def upload_batches(client: Client, blobs: Sequence[Outgoing], secret_key: bytes) -> set[bytes]:
     """Store what batches can of these blobs, and return their roots. The others need `Client.put_blob`."""
     genesis_hash = client.genesis_hash()
     failover = client._transport.failover
     node = failover.current
-    stored = put_batches(node, genesis_hash, blobs, seed)
+    stored = put_batches(node, genesis_hash, blobs, secret_key)
     if len(failover.nodes) > 1:
         with suppress(OSError):  # as in `Client.put_blob`
             for blob in blobs:
                 if blob.root in stored:
-                    client._uploads.add(blob.root, blob.file or blob.read(), seed)
+                    client._uploads.add(blob.root, blob.file or blob.read(), secret_key)
     return stored if node is failover.current else set()
 
 

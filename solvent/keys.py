@@ -160,5 +160,5 @@ def seed_of(suri: str) -> bytes:
         raise KeyFormatError(
             "Ed25519 keys support only hard junctions such as //name, not soft ones such as /name, which need sr25519"
         )
-    seed = seed_from_mnemonic(phrase or DEVELOPMENT_PHRASE, password)
-    return derive_seed(f"0x{seed.hex()}{slashes}{path}")
+    secret_key = seed_from_mnemonic(phrase or DEVELOPMENT_PHRASE, password)
+    return derive_seed(f"0x{secret_key.hex()}{slashes}{path}")

@@ -28,7 +28,7 @@ from solvent.bench.market.adversary_cases import (
     Case,
     Setting,
 )
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.market import HOLDER
 from solvent.bench.market.harness.network import NetworkMarket, NetworkSnapshot, initial_snapshot
 from solvent.client import Client
@@ -128,7 +128,7 @@ def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) 
         training_blocks=20,
     )
     connection = market.session(SUBMITTER, "submitter").chain
-    return submit_bundle(cast(Client, connection), seed(SUBMITTER), bundle, bundle.spec(terms))
+    return submit_bundle(cast(Client, connection), secret_key_of(SUBMITTER), bundle, bundle.spec(terms))
 
 
 # --- scenarios

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from unittest import mock
 
 from solvent.amounts import format_amount
-from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.harness.network import NetworkMarket, initial_snapshot
 from solvent.bench.market.harness.node_connection import NodeConnection
@@ -77,7 +77,7 @@ def play_faults(folder: Path, progress: Progress = silent) -> dict[str, FaultOut
         market = SimulatedShardMarket(folder / title / "people")
         connection = NodeConnection(market.market, market.market.machines[0])
         with mock.patch.dict(os.environ, XDG_DATA_HOME=str(folder / title)):
-            play = Play(market, make_workload(connection, seed(SUBMITTER), bundle, fault), fault)
+            play = Play(market, make_workload(connection, secret_key_of(SUBMITTER), bundle, fault), fault)
             merged, verdict = play.run(), play.verdict()
         operation = verdict.evidence.opcode if verdict else ""
         outcomes[title] = FaultOutcome(len(play.rounds), play.is_proven(merged), operation, play.lost())

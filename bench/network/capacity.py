@@ -17,7 +17,7 @@ from hashlib import sha512
 from itertools import product
 from typing import Any
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.rules import VALIDATOR_STAKE, VALIDATORS, Rules, build_call
 from solvent.bench.market.harness.tasks import PRICE, TaskPlan, build_order, build_task
 from solvent.bench.network.transfers import Node, import_all, open_node
@@ -62,13 +62,15 @@ class LoadedChain:
     def send(self, who: str, args: Record) -> None:
         ledger = self.author.ledger
         genesis, nonce = ledger.genesis_hash, self.nonces[who]
-        signed = sign_extrinsic(seed(who), build_call(args), nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)
+        signed = sign_extrinsic(
+            secret_key_of(who), build_call(args), nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION
+        )
         self.author.pool.submit(encode(signed), ledger.head_number, 0.0)
         self.nonces[who] += 1
 
     def step(self) -> list[Any]:
         """Author and import one block. Returns its events."""
-        ledger, signer = self.author.ledger, SeedSigner(seed(f"{VALIDATORS[0]}//session"))
+        ledger, signer = self.author.ledger, SeedSigner(secret_key_of(f"{VALIDATORS[0]}//session"))
         slot = ledger.head_number + 1
         output, now = BeaconOutput(sha512(encode(slot)).digest(), bytes(80)), slot * MAINNET.block.slot_milliseconds
         builder = BlockBuilder(ledger, self.author.pool, Slot(slot, signer.public), now, 0.0, output)

@@ -209,9 +209,9 @@ class NullVoter:
 
 def verifications_per_second(seconds: float = 0.5) -> float:
     """What libsodium verifies in a second of CPU time, through the same function that the chain uses."""
-    seed = hash_tagged(b"bench:seed", b"")
+    secret_key = hash_tagged(b"bench:seed", b"")
     message = hash_tagged(b"bench:message", b"")
-    public, signature = SeedSigner(seed).public, sign(seed, message)
+    public, signature = SeedSigner(secret_key).public, sign(secret_key, message)
     start, count = time.process_time(), 0
     while time.process_time() - start < seconds:
         for _ in range(100):

@@ -53,13 +53,13 @@ TICKS = os.sysconf("SC_CLK_TCK")
 class Account:
     """A sender and its address."""
 
-    seed: bytes
+    secret_key: bytes
     public: bytes
 
 
 def make_accounts(count: int) -> list[Account]:
-    seeds = [hash_tagged(b"bench:network", number.to_bytes(8, "big")) for number in range(count)]
-    return [Account(seed, public_key(seed)) for seed in seeds]
+    secret_keys = [hash_tagged(b"bench:network", number.to_bytes(8, "big")) for number in range(count)]
+    return [Account(secret_key, public_key(secret_key)) for secret_key in secret_keys]
 
 
 def sign_all(accounts: Sequence[Account], count: int, genesis: bytes) -> list[bytes]:
@@ -69,8 +69,10 @@ def sign_all(accounts: Sequence[Account], count: int, genesis: bytes) -> list[by
         sender, nonce = number % len(accounts), number // len(accounts)
         args = balances.Transfer(accounts[(sender + 1) % len(accounts)].public, TOKEN // 1_000)
         call = Call("balances", "transfer", encode(args))
-        seed = accounts[sender].seed
-        signed.append(encode(sign_extrinsic(seed, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)))
+        secret_key = accounts[sender].secret_key
+        signed.append(
+            encode(sign_extrinsic(secret_key, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
+        )
     return signed
 
 

@@ -57,16 +57,16 @@ class Chain:
 
 def build_chain(count: int) -> Chain:
     """``count`` accounts in a ring; each sends one token to the next."""
-    seeds = [hash_tagged(b"bench:account", number.to_bytes(8, "big")) for number in range(count)]
-    accounts = [public_key(seed) for seed in seeds]
+    secret_keys = [hash_tagged(b"bench:account", number.to_bytes(8, "big")) for number in range(count)]
+    accounts = [public_key(secret_key) for secret_key in secret_keys]
     config = development_genesis()
     config["balances"] |= {to_ss58(account): str(100 * TOKEN) for account in accounts}
     with open_node(config) as node:
         genesis = node.ledger.genesis_hash
     transfers = []
-    for number, seed in enumerate(seeds):
+    for number, secret_key in enumerate(secret_keys):
         call = Call("balances", "transfer", encode(balances.Transfer(accounts[(number + 1) % count], TOKEN)))
-        signed = sign_extrinsic(seed, call, 0, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)
+        signed = sign_extrinsic(secret_key, call, 0, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)
         transfers.append(encode(signed))
     return Chain(config, tuple(transfers))
 

@@ -35,7 +35,7 @@ KINDS = {"whole": (False, False), "lean": (True, False), "whole, sealed": (False
 def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> dict[str, tuple[int, dict[str, Spent]]]:
     """For each of `KINDS`, the bytes of a state with that many frozen ``parameters``, and what it takes to save it, to
     compute its blob's root, to send it to a node, and to fetch it with all checks. ``node`` is the node's process."""
-    draw, seed, keys = np.random.default_rng(parameters), derive_seed("//Solver"), (make_key(),)
+    draw, secret_key, keys = np.random.default_rng(parameters), derive_seed("//Solver"), (make_key(),)
     shape = ROWS, max(1, parameters // TENSORS // ROWS)
     frozen = {f"model.{number}": draw.random(shape, np.float32) for number in range(TENSORS)}
     locations = _download(frozen, folder)
@@ -60,7 +60,7 @@ def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> 
         with timing(parts, "name", node):
             blob = encrypted.name(path, blob) if is_encrypted else blob
         with timing(parts, "send", node):
-            (encrypted.bring if is_encrypted else client.put_blob)(path, seed, blob)
+            (encrypted.bring if is_encrypted else client.put_blob)(path, secret_key, blob)
         with timing(parts, "fetch", node):
             stored = StoredState(0, root, blob, path.stat().st_size)
             fetch_state(encrypted if is_encrypted else client, stored, layout_of(state), find)

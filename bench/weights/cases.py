@@ -57,9 +57,9 @@ LONG_REMARK = 64 * 1024
 
 def signed(number: int, data: bytes) -> bytes:
     """Return a signed remark of an account that the world knows (see `put_signers`)."""
-    seed = hash_tagged(b"bench:signer", bytes([number]))
+    secret_key = hash_tagged(b"bench:signer", bytes([number]))
     remark = Call("system", "remark", encode(system.Remark(data)))
-    return encode(sign_extrinsic(seed, remark, 7, 1, IMMORTAL, bytes(32), bytes(32), system.SPEC_VERSION))
+    return encode(sign_extrinsic(secret_key, remark, 7, 1, IMMORTAL, bytes(32), bytes(32), system.SPEC_VERSION))
 
 
 def put_signers(world: World) -> None:

@@ -47,13 +47,14 @@ def validator(number: int) -> bytes:
     return account(FIRST_VALIDATOR + number)
 
 
-def seed(number: int) -> bytes:
+def secret_key_of(number: int) -> bytes:
     return hash_tagged(b"bench:session", number.to_bytes(4, "big"))
 
 
 def members(first: int, count: int) -> tuple[session.Member, ...]:
     return tuple(
-        session.Member(validator(number), public_key(seed(number)), STAKE) for number in range(first, first + count)
+        session.Member(validator(number), public_key(secret_key_of(number)), STAKE)
+        for number in range(first, first + count)
     )
 
 
@@ -63,8 +64,8 @@ def put_sessions(state: State) -> None:
     chunks = tuple(staking.Chunk(TOKEN, ERA + number) for number in range(1, staking.MAXIMUM_CHUNKS + 1))
     for number in range(CANDIDATES + 1):
         who = validator(number)
-        session.KEYS.put(state, who, session.Keys(session.NO_KEY, public_key(seed(number)), 0))
-        session.KEY_OWNERS.put(state, public_key(seed(number)), who)
+        session.KEYS.put(state, who, session.Keys(session.NO_KEY, public_key(secret_key_of(number)), 0))
+        session.KEY_OWNERS.put(state, public_key(secret_key_of(number)), who)
         stake = STAKE + number // CANDIDATES  # the last one is no candidate yet, and has more than the others
         staking.LEDGERS.put(state, who, staking.Ledger(stake, chunks, 0))
         give_held(state, who, 10 * STAKE, {staking.REASON: STAKE + staking.MAXIMUM_CHUNKS * TOKEN})
@@ -86,7 +87,7 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
     last, newcomer = validator(CANDIDATES - 1), validator(CANDIDATES)
     genesis = list[bytes]()
     world.write(lambda state: genesis.append(system.GENESIS_HASH.get(state)))
-    fresh = seed(CANDIDATES + 1)
+    fresh = secret_key_of(CANDIDATES + 1)
     possession = sign(fresh, session.possession_message(genesis[0], last))
     yield Case("session.set_keys", call(last, session.SetKeys(public_key(fresh), possession)))
     yield Case("session.purge_keys", call(last, session.PurgeKeys()))
@@ -115,7 +116,7 @@ def equivocations(world: World) -> Iterator[Case]:
         ("offences.report_equivocation", FIRST_SESSION, 1),
         ("offences.report_equivocation.all", CURRENT_SESSION, MEMBERS),
     ):
-        signer, slot = seed(count - 1), index * LIMITS.epoch_slots
+        signer, slot = secret_key_of(count - 1), index * LIMITS.epoch_slots
         evidence = offences.HeaderEquivocation(*(seal(signer, slot, number) for number in range(2)))
         ownership = session.build_ownership(index, members(0, count), public_key(signer))
         report = call(fat.CHALLENGER, offences.ReportEquivocation(evidence, ownership))
@@ -155,6 +156,10 @@ def reward(ctx: Context) -> None:
 
 def rotate(ctx: Context) -> None:
     """Run the first block of an era in which every member changes."""
-    ctx.slot, ctx.output, ctx.author = (CURRENT_SESSION + 1) * LIMITS.epoch_slots, OUTPUT, public_key(seed(MEMBERS))
+    ctx.slot, ctx.output, ctx.author = (
+        (CURRENT_SESSION + 1) * LIMITS.epoch_slots,
+        OUTPUT,
+        public_key(secret_key_of(MEMBERS)),
+    )
     begin_block(ctx)
     assert session.INDEX.get(ctx.state) == CURRENT_SESSION + 1

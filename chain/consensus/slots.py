@@ -40,7 +40,7 @@ class InvalidSlot(InvalidBlock):
 
 
 class SlotSigner(Protocol):
-    """An interface that evaluates the VRF and signs for one session key, without exposing its seed."""
+    """An interface that evaluates the VRF and signs for one session key, without exposing its secret key."""
 
     @property
     def public(self) -> bytes:

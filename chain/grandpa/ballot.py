@@ -11,7 +11,7 @@ from solvent.runtime.votes import SignedVote, Stage, Vote, vote_message
 
 
 class Signer(Protocol):
-    """An interface that signs for one session key without exposing its seed."""
+    """An interface that signs for one session key without exposing its secret key."""
 
     @property
     def public(self) -> bytes:

@@ -69,7 +69,7 @@ def remove(group: str, account: bytes, sending: Sending) -> None:
     """
     sending.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
     if sending.wait:
-        _rekey(group, sending.seed, sending.url, sending.as_json, spares_audits=True)
+        _rekey(group, sending.secret_key, sending.url, sending.as_json, spares_audits=True)
 
 
 @command.command()
@@ -82,17 +82,17 @@ def rekey(group: str, suri: str, url: str) -> None:
         say(f"None of your open tasks for {group!r} is readable by a former member.")
 
 
-def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
+def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
     """Rotate the keys of tasks that a former member can read, and return how many such tasks there are."""
     from solvent.ml.submitter.inputs.key_rotation import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
-        exposed = list(find_exposed(client, group, account_of(seed)))
+        exposed = list(find_exposed(client, group, account_of(secret_key)))
         for task, leavers in exposed:
             if spares_audits and is_audited_by(client, task, leavers):
                 told = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"
             else:
-                change_keys(client, seed, task, leavers)
+                change_keys(client, secret_key, task, leavers)
                 told = "has a new key for the remaining members"
             if not is_quiet:
                 say(f"Task 0x{task.hex()} {told}.")

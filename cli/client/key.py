@@ -70,8 +70,8 @@ def generate(words: str, as_json: bool) -> None:
     Nothing is stored: write the mnemonic down.
     """
     mnemonic = generate_mnemonic(int(words))
-    seed = seed_from_mnemonic(mnemonic)
-    _print({"mnemonic": mnemonic, "seed": "0x" + seed.hex(), **_describe(public_key(seed))}, as_json)
+    secret_key = seed_from_mnemonic(mnemonic)
+    _print({"mnemonic": mnemonic, "seed": "0x" + secret_key.hex(), **_describe(public_key(secret_key))}, as_json)
     if not as_json:
         say(*BACKUP.splitlines())
 
@@ -108,10 +108,10 @@ def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
 @JSON
 def insert(suri: str | None, keystore: Path | None, password_file: Path | None, as_json: bool) -> None:
     """Encrypt a key with a password and store it in the keystore (file mode 0600)."""
-    seed = ask_secret(suri)
+    secret_key = ask_secret(suri)
     folder = keystore or default_keystore()
-    address = Keystore(folder).insert(seed, read_new_password(password_file))
-    _print({**_describe(public_key(seed)), "file": str(folder / f"{address}.json")}, as_json)
+    address = Keystore(folder).insert(secret_key, read_new_password(password_file))
+    _print({**_describe(public_key(secret_key)), "file": str(folder / f"{address}.json")}, as_json)
     if not as_json:
         say(f"Use the address in place of the secret, as in: solvent worker check --from {address}")
 

@@ -75,7 +75,7 @@ def add(
     """Add a proxy for a deposit of 0.1 SOLV, or change its cap. Give its address as KEY, or generate it with --out."""
     if (key is None) == (out is None):
         raise click.UsageError("give either the proxy's address as KEY, or --out FILE to generate a key")
-    if isinstance(sending.seed, ProxySeed):
+    if isinstance(sending.secret_key, ProxySeed):
         fail("a proxy cannot add proxies; give the account's own secret as --from")
     with Client(sending.url) as client:
         _await_head(client)
@@ -84,11 +84,13 @@ def add(
         except BadArgument as error:
             if not or_own_key or out is None:
                 raise
-            _write_own_key(out, sending.seed, str(error))
+            _write_own_key(out, sending.secret_key, str(error))
             return
         bonding = [("workers", call) for role, bond in bonds for call in _raise_bond(client, sending, role, bond)]
-    if or_own_key and out is not None and out.exists() and read_secret(f"@{out}") == sending.seed:
-        _write_own_key(out, sending.seed, "the chain has proxies now; delete the copy of the account's key to get one")
+    if or_own_key and out is not None and out.exists() and read_secret(f"@{out}") == sending.secret_key:
+        _write_own_key(
+            out, sending.secret_key, "the chain has proxies now; delete the copy of the account's key to get one"
+        )
         return
     adding = proxy.AddProxy(key or _open_key(Path(out or ""), sending), kind, cap)
     what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {format_amount(cap)}"
@@ -119,16 +121,16 @@ def _open_key(path: Path, sending: Sending) -> bytes:
     """Return the proxy key in a file, which is written before the chain learns of the key."""
     if not path.exists():
         _write_secret(path, f"{PROXY_PREFIX}{to_ss58(sending.account)}:0x{secrets.token_hex(32)}")
-    seed = read_secret(f"@{path}")
-    if not isinstance(seed, ProxySeed) or seed.account != sending.account:
+    secret_key = read_secret(f"@{path}")
+    if not isinstance(secret_key, ProxySeed) or secret_key.account != sending.account:
         fail(f"{path} exists and holds no proxy of {to_ss58(sending.account)}; choose another --out")
-    return public_key(seed)
+    return public_key(secret_key)
 
 
-def _write_own_key(path: Path, seed: bytes, reason: str) -> None:
+def _write_own_key(path: Path, secret_key: bytes, reason: str) -> None:
     if not path.exists():
-        _write_secret(path, f"0x{seed.hex()}")
-    elif read_secret(f"@{path}") != seed:
+        _write_secret(path, f"0x{secret_key.hex()}")
+    elif read_secret(f"@{path}") != secret_key:
         fail(f"{path} exists and holds another secret; choose another --out")
     warn(f"{reason}. {path} holds that key, and no cap applies.")
 

@@ -12,7 +12,7 @@ KEYLESS_ACCOUNTS = (treasury.ACCOUNT, treasury.POT)
 
 
 def warn_if_unspendable(account: bytes) -> None:
-    """Warn if no seed gives this account. No warning does not prove that somebody has its key."""
+    """Warn if no secret key gives this account. No warning does not prove that somebody has its key."""
     if account in KEYLESS_ACCOUNTS or is_ed25519_key(account):
         return
     warn(

@@ -54,10 +54,10 @@ class AccountSetup:
     """An account that is being set up through a node. Progress goes to stderr. Mutable: it sends calls."""
 
     def __init__(self, client: Client, key: Path | bytes) -> None:
-        """``key`` is the account's seed, or its key file, which is generated if it is missing."""
+        """``key`` is the account's secret key, or its key file, which is generated if it is missing."""
         self.client = client
-        self.seed = key if isinstance(key, bytes) else _open_key(key)
-        self.account = public_key(self.seed)
+        self.secret_key = key if isinstance(key, bytes) else _open_key(key)
+        self.account = public_key(self.secret_key)
         _wait_until_synced(client)
 
     def fund(self, amount: int, what: str) -> None:
@@ -73,7 +73,7 @@ class AccountSetup:
 
     def send(self, pallet: str, args: Record, done: str) -> None:
         """Send a call and report it with the sentence ``done``, or exit with its error."""
-        outcome = send_and_wait(self.client, self.seed, pallet, args)
+        outcome = send_and_wait(self.client, self.secret_key, pallet, args)
         if not outcome.ok:
             fail(describe_refusal(outcome))
         _report(done)
@@ -83,17 +83,17 @@ class AccountSetup:
 
         A proxy that is not on chain may have been revoked after a theft, so it is replaced and never added again.
         """
-        old = read_secret(f"@{path}") if path.exists() else self.seed
+        old = read_secret(f"@{path}") if path.exists() else self.secret_key
         if (old.account if isinstance(old, ProxySeed) else public_key(old)) != self.account:
             fail(f"{path} holds a key of another account; choose another --out")
         if (version := self.client.read(system.RUNTIME_VERSION)) < proxy.SINCE:
             warn(f"runtime version {version} has no proxies, so {path} holds the account's own key, without a cap")
-            _write_secret(path, f"0x{self.seed.hex()}")
+            _write_secret(path, f"0x{self.secret_key.hex()}")
         elif (current := find_worker_key(self.client, self.account)) is None:
-            seed = os.urandom(32)
-            _write_secret(path, f"{PROXY_PREFIX}{to_ss58(self.account)}:0x{seed.hex()}")
+            secret_key = os.urandom(32)
+            _write_secret(path, f"{PROXY_PREFIX}{to_ss58(self.account)}:0x{secret_key.hex()}")
             added = f"Added a worker proxy that can lose at most {format_amount(cap)}."
-            self.send("proxy", proxy.AddProxy(public_key(seed), caps.WORKER, cap), added)
+            self.send("proxy", proxy.AddProxy(public_key(secret_key), caps.WORKER, cap), added)
         elif current != public_key(old):
             fail(
                 f"the account's worker proxy is {to_ss58(current)}, not in {path}; revoke it with solvent proxy remove"
@@ -154,15 +154,15 @@ _options: Callable[[Any], Any] = combine(
 
 
 def _choose_key(key: Path | None, suri: str | None) -> Path | bytes:
-    """Return the key file, or else the seed of --from. Raises `click.UsageError` unless exactly one is given."""
+    """Return the key file, or else the secret key of --from. Raises `click.UsageError` unless exactly one is given."""
     if key is not None and suri is None:
         return key
     if key is not None or suri is None:
         raise click.UsageError("specify the account with either the file KEY or --from")
-    seed = read_secret(suri)
-    if isinstance(seed, ProxySeed):
+    secret_key = read_secret(suri)
+    if isinstance(secret_key, ProxySeed):
         raise click.UsageError("a proxy cannot set up its account; give the account's own secret as --from")
-    return seed
+    return secret_key
 
 
 @command.command()

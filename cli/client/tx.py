@@ -47,14 +47,14 @@ class Sending:
     as_json: bool
 
     @cached_property
-    def seed(self) -> bytes:
-        """The sender's seed. Reading it may prompt for a password."""
+    def secret_key(self) -> bytes:
+        """The sender's secret key. Reading it may prompt for a password."""
         return read_secret(self.suri)
 
     @property
     def account(self) -> bytes:
         """The sender."""
-        return account_of(self.seed)
+        return account_of(self.secret_key)
 
     def send(self, pallet: str, args: Record, what: str, spent: int = 0) -> Outcome | None:
         """Dry-run a call, submit it, wait if asked, and print the result. Exits with 1 if the call fails.
@@ -104,7 +104,7 @@ class Sending:
 
     def _submit(self, client: Client, pallet: str, args: Record, spent: int) -> Submitted:
         try:
-            submitted: Submitted = send(client, self.seed, pallet, args, tip=self.tip)
+            submitted: Submitted = send(client, self.secret_key, pallet, args, tip=self.tip)
             return submitted
         except WouldFail as error:
             self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == TOO_POOR else "")

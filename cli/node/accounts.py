@@ -30,11 +30,11 @@ def secret_of(folder: Path, name: str) -> str:
 
 
 def write_key(path: Path) -> bytes:
-    """Generate a seed, write it to a file that only its owner can read, and return it."""
-    seed = os.urandom(32)
+    """Generate a secret key, write it to a file that only its owner can read, and return it."""
+    secret_key = os.urandom(32)
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    write_private(path, f"0x{seed.hex()}\n".encode())
-    return seed
+    write_private(path, f"0x{secret_key.hex()}\n".encode())
+    return secret_key
 
 
 def write_accounts(folder: Path, validators: int) -> dict[bytes, int]:

@@ -91,10 +91,10 @@ class Serving:
     def _faucet(self) -> FaucetConfig | None:
         if self.faucet is None:
             return None
-        seed = read_secret(self.faucet)
-        if isinstance(seed, ProxySeed):
+        secret_key = read_secret(self.faucet)
+        if isinstance(secret_key, ProxySeed):
             raise click.UsageError("a proxy cannot transfer tokens; give the account's own secret as --faucet")
-        return FaucetConfig(SeedSigner(seed), self.faucet_amount, self.faucet_per_address)
+        return FaucetConfig(SeedSigner(secret_key), self.faucet_amount, self.faucet_per_address)
 
     def _settings(self) -> RpcSettings:
         """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""

@@ -94,14 +94,14 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         if not confirm(f"Spend up to {show_amount(maximum, 'up')}?", "--yes submits without asking"):
             fail("nothing was submitted")
 
-    seed = read_secret(options["suri"])
+    secret_key = read_secret(options["suri"])
     request = take(Request, options, start=Start(fine_tunes=options["weights"]))
     folder = open_folder(options["certify"], options["dataset"])
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         built = read_evaluation_file(file)
         model = with_requested_weights(client, built.model, request)
         describe = partial(built.describe, model, options["data"], batch_size=options["batch_size"])
-        payment = Payment(seed, client, options["budget"], confirm_price)
+        payment = Payment(secret_key, client, options["budget"], confirm_price)
         config = describe_once(payment, describe, request, lambda doubt: print_line(f"Warning: {doubt}."))
         (evaluation,) = run_evaluations(payment, [config], request, folder)
     if as_json:

@@ -24,11 +24,11 @@ from solvent.ml.submitter.inputs.private_tasks import keys_folder, restore_keys
 @NODE_URL
 def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -> None:
     """Restore the keys of the private task TASK from the chain, or rotate them."""
-    seed = read_secret(suri)
+    secret_key = read_secret(suri)
     with Client(url) as client, in_options():
         if without:
-            reader_count = change_keys(client, seed, name, without)
+            reader_count = change_keys(client, secret_key, name, without)
             say(f"Rotated the key; {reader_count} workers can read new checkpoints.")
         else:
-            restore_keys(client, seed, name)
+            restore_keys(client, secret_key, name)
     say(f"Its keys are in {keys_folder() / name.hex()}")

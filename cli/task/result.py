@@ -57,8 +57,8 @@ def result(
     warnings: list[str] = []
     with Client(url) as client:
         if options["suri"]:
-            seed = read_secret(options["suri"])
-            _await_model(client, name, seed, Display(sys.stderr if as_json else None))
+            secret_key = read_secret(options["suri"])
+            _await_model(client, name, secret_key, Display(sys.stderr if as_json else None))
         else:
             _require_over(client, name)
         fetched = fetch_result(
@@ -105,9 +105,9 @@ def _require_over(client: Client, task_id: bytes) -> None:
         fail(f"task {task_id.hex()} is {status}; there is a model once it is settled. {advice}")
 
 
-def _await_model(client: Client, task_id: bytes, seed: bytes, display: Display) -> None:
+def _await_model(client: Client, task_id: bytes, secret_key: bytes, display: Display) -> None:
     """Follow a task until it ends, and demand its model if that is withheld."""
     label = task_label(task_id)
-    with Submitter(seed, client) as submitter:
+    with Submitter(secret_key, client) as submitter:
         for snapshot in submitter.task(task_id).follow():
             display.show(label, snapshot)

@@ -34,8 +34,8 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
     Nothing is paid twice. A task that has failed, expired or was cancelled is submitted again.
     """
     is_default_url = click.get_current_context().get_parameter_source("url") is ParameterSource.DEFAULT
-    seed = read_secret(suri) if suri else None
-    run = Run.open(name, seed, None if is_default_url else url)
+    secret_key = read_secret(suri) if suri else None
+    run = Run.open(name, secret_key, None if is_default_url else url)
     if out is None:
         out = Path(run.journal.extras.get("out", "model.safetensors"))
     require_writable(out)

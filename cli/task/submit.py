@@ -46,16 +46,16 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     A solver that withholds the model goes unpaid only if you demand it in time. --wait and `task resume` do that
     within --budget; `task watch` and `task result` do it with --from, and pay for it on top.
     """
-    seed = read_secret(suri)
+    secret_key = read_secret(suri)
     request = take_request(options, file)
     cap = read_cap(options)
     public_name = called or ""
     with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
-        allowlist = resolve_allowlist(client, request.readers, account_of(seed))
+        allowlist = resolve_allowlist(client, request.readers, account_of(secret_key))
         sizes = options["steps"], options["batch_size"]
-        create = partial(Run.create, seed, client, file, SINGLE, request, public_name, *sizes)
+        create = partial(Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes)
         run = cap.create_run(client, request, SINGLE, create, public_name)
         offer = run.quote.rounds[0][0].offer
         maximum = quote_maximum(run, public_name)

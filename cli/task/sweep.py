@@ -41,13 +41,15 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     finished it. A variant that is dropped costs only the parts that it trained.
     """
     require_writable(out)
-    seed = read_secret(options["suri"])
+    secret_key = read_secret(options["suri"])
     request = take_request(options, file)
     cap = read_cap(options)
     try:
         with Client(url) as client:
             plan = Sweep.parse(choices)
-            create = partial(Run.create, seed, client, file, plan, request, "", options["steps"], options["batch_size"])
+            create = partial(
+                Run.create, secret_key, client, file, plan, request, "", options["steps"], options["batch_size"]
+            )
             run = cap.create_run(client, request, plan, create)
             start_run(run, out, as_json, cap, options["yes"])
             follow_run(run, out, as_json, options["suri"])

@@ -47,7 +47,7 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     from solvent.ml.workloads.released import Division, create_shards, resume_shards
 
     require_writable(out)
-    seed = read_secret(options["suri"])
+    secret_key = read_secret(options["suri"])
     request = take_request(options, file)
     rule = take(Rule, options)
     division = take(Division, options)
@@ -56,7 +56,7 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     with Client(url) as client:
         # For shards, both options cap everything.
         total_cap = cap.max_fee if cap.budget is None else cap.budget
-        run = resume_shards(seed, client, division, rule, request, total_cap)
+        run = resume_shards(secret_key, client, division, rule, request, total_cap)
         is_parallel = run is not None or bool(division.shards)
         has_parallel_options = division.rounds or division.merging
         if (is_parallel and part_steps) or (not is_parallel and has_parallel_options):
@@ -65,12 +65,14 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
         if run is not None:
             show_resumed(run, as_json)
         elif is_parallel:
-            create = partial(create_shards, seed, client, file, division, rule, request)
+            create = partial(create_shards, secret_key, client, file, division, rule, request)
             run = cap.create_run(client, request, Single(), create)  # one shard's price is a lower bound
             start_run(run, out, as_json, cap, options["yes"])
         else:
             plan = Parts(part_steps, rule)
-            create = partial(create_in_parts, seed, client, file, plan, request, division.steps, division.batch_size)
+            create = partial(
+                create_in_parts, secret_key, client, file, plan, request, division.steps, division.batch_size
+            )
             run = cap.create_run(client, request, plan, create)
             start_run(run, out, as_json, cap, options["yes"])
         run.threads = threads

@@ -45,11 +45,11 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
     with Client(url) as client:
         if suri is None and client.call("system_chainType") != "Development":
             raise click.UsageError("--from is required, except on a development chain")
-        seed, _ = connect(read_secret(suri) if suri else None, client)
+        secret_key, _ = connect(read_secret(suri) if suri else None, client)
         count = segments if isinstance(segments, int) else None  # None replays all
         try:
             with in_options():
-                result = verify_task(client, seed, name, count, threads, report)
+                result = verify_task(client, secret_key, name, count, threads, report)
         except KeyboardInterrupt:
             say("", "Stopped. Repeat the command to resume; in a dispute, do so before your clock ends.", err=True)
             sys.exit(130)

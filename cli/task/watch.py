@@ -41,9 +41,9 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
         snapshot = take_snapshot(client, name)
         display = Display()
         update_ends = fetch_update_ends(client, snapshot.task.spec)
-        seed = read_secret(suri) if suri else b""
-        key_watch = KeyWatch.of_task(client, name, seed)
-        secure = secure_model(client, name, seed)
+        secret_key = read_secret(suri) if suri else b""
+        key_watch = KeyWatch.of_task(client, name, secret_key)
+        secure = secure_model(client, name, secret_key)
         last_window: Board | None = None
         for snapshot in follow(client, name, timeout, key_watch, secure):
             if as_json:

@@ -20,7 +20,7 @@ class LeavingFailed(SolventError):
     """The chain refused a call that takes a worker out of a role."""
 
 
-def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
+def leave(client: Client, secret_key: bytes, account: bytes) -> Iterator[str]:
     """Take the account out of every role as far as possible now, yielding each step and what remains.
 
     Call it again later to finish.
@@ -29,9 +29,13 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
         worker = eligibility.worker
         role = eligibility.worker.role
         if any(chunk.release <= eligibility.clock for chunk in eligibility.leaving):
-            yield from _call(client, seed, workers.Withdraw(role), f"withdrew the unbonded part of the {role}'s bond")
+            yield from _call(
+                client, secret_key, workers.Withdraw(role), f"withdrew the unbonded part of the {role}'s bond"
+            )
         if worker.bond and (worker.capacity or eligibility.is_paused):
-            yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} takes no more tasks")
+            yield from _call(
+                client, secret_key, workers.SetAsk(role, worker.price, 0), f"the {role} takes no more tasks"
+            )
         if worker.jobs:
             count = len(worker.jobs)
             yield (
@@ -39,7 +43,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
                 "--capacity 0, which exits when they end; then run `solvent worker leave` again"
             )
         elif worker.bond:
-            yield from _call(client, seed, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
+            yield from _call(client, secret_key, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
     for eligibility in read_eligibilities(client, account):
         for chunk in eligibility.leaving:
             if chunk.release > eligibility.clock:
@@ -49,12 +53,12 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
                 )
 
 
-def _call(client: Client, seed: bytes, args: Record, done: str) -> Iterator[str]:
+def _call(client: Client, secret_key: bytes, args: Record, done: str) -> Iterator[str]:
     try:
-        outcome = send_and_wait(client, seed, "workers", args)
+        outcome = send_and_wait(client, secret_key, "workers", args)
     except SubmissionRefused as error:
         if error.reason == "unaffordable":
-            require_balance(client, account_of(seed))  # its error says how much to send, and where
+            require_balance(client, account_of(secret_key))  # its error says how much to send, and where
         raise
     if not outcome.ok:
         raise LeavingFailed(f"the chain refused {type(args).__name__}: {describe_refusal(outcome)}")

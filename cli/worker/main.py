@@ -433,12 +433,12 @@ def leave(suri: str, password_file: Path | None, url: str) -> None:
     from solvent.cli.worker.leave import leave as take_out
     from solvent.client import Client
 
-    seed = read_secret(suri, password_file)
-    if isinstance(seed, ProxySeed):
+    secret_key = read_secret(suri, password_file)
+    if isinstance(secret_key, ProxySeed):
         raise click.UsageError("a proxy cannot unbond or withdraw; give the account's own secret as --from")
     with Client(url) as client:
         steps = 0
-        for step in take_out(client, seed, account_of(seed)):
+        for step in take_out(client, secret_key, account_of(secret_key)):
             say(f"{step[0].upper()}{step[1:]}.")
             steps += 1
         if not steps:
@@ -465,8 +465,8 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     stopped = _heed_signals()
     log = EventLog(role, options["log_format"] == "json", get_log_stream(sys.stdout))
     try:
-        seed = read_secret(options["suri"], options["password_file"])
-        account = to_ss58(account_of(seed))
+        secret_key = read_secret(options["suri"], options["password_file"])
+        account = to_ss58(account_of(secret_key))
         folder = (options["work_dir"] or default_work_dir()) / role / account
         _test_devices(options, folder)
         folder.mkdir(parents=True, exist_ok=True)
@@ -480,7 +480,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             reach = take_url_policy(options)
             session = Session(
                 client,
-                seed,
+                secret_key,
                 folder,
                 log,
                 jobs,

@@ -44,9 +44,9 @@ OLDEST_SECONDS = 60.0
 def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[Check]:
     """Check everything that a worker with these options needs: its machine, its balance and the market."""
     account: bytes | None = None
-    seed = b""
+    secret_key = b""
     try:
-        account, seed = _open_key(options["suri"], options["password_file"])
+        account, secret_key = _open_key(options["suri"], options["password_file"])
         yield Check("key", f"{to_ss58(account)} can be opened")
     except SolventError as error:
         yield refused("key", error, "specify another with --from")
@@ -57,9 +57,9 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             network = client.read(system.PARAMETERS)
             gas_per_second = network.market.gas_per_block * 1000 * 1000 / network.block.slot_milliseconds
             if account is not None:
-                yield from _check_proxy(client, seed)
-                yield _check_money(client, role, account, options.get("bond", 0), isinstance(seed, ProxySeed))
-                yield from _note_risk(client, role, account, seed, options)
+                yield from _check_proxy(client, secret_key)
+                yield _check_money(client, role, account, options.get("bond", 0), isinstance(secret_key, ProxySeed))
+                yield from _note_risk(client, role, account, secret_key, options)
             if role in workers.ROLES:
                 yield from _check_place(client, role, account, options)
                 yield from _check_price(client, options["price"])
@@ -80,7 +80,7 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
 
 
 def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, bytes]:
-    """Return the key's account and seed. An address is resolved without its password, so that nothing prompts."""
+    """Return the key's account and secret key. An address is resolved without its password, to avoid a prompt."""
     if suri is None:
         raise InsufficientBalance(
             "no account was given: create one with `solvent key generate`, and pass it with --from"
@@ -88,14 +88,14 @@ def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, byte
     if is_address(suri) and password_file is None and PASSWORD_VARIABLE not in os.environ:
         Keystore(default_keystore()).require(suri)
         return from_ss58(suri), b""
-    seed = read_secret(suri, password_file)
-    return account_of(seed), seed
+    secret_key = read_secret(suri, password_file)
+    return account_of(secret_key), secret_key
 
 
-def _check_proxy(client: Client, seed: bytes) -> Iterator[Check]:
+def _check_proxy(client: Client, secret_key: bytes) -> Iterator[Check]:
     """Check that the chain knows a proxy key as a worker's."""
     try:
-        proxy = find_proxy(client, seed)
+        proxy = find_proxy(client, secret_key)
     except BadArgument as error:
         yield refused("proxy", error)
         return
@@ -166,10 +166,12 @@ def _check_money(client: Client, role: str, account: bytes, bond: int, is_proxy:
     return Check("money", f"the balance covers {what} and fees")
 
 
-def _note_risk(client: Client, role: str, account: bytes, seed: bytes, options: dict[str, Any]) -> Iterator[Check]:
+def _note_risk(
+    client: Client, role: str, account: bytes, secret_key: bytes, options: dict[str, Any]
+) -> Iterator[Check]:
     """State what the worker can lose, unless its key is a proxy that cannot work."""
-    is_proxy = isinstance(seed, ProxySeed)
-    if is_proxy and find_worker_key(client, account) != public_key(seed):
+    is_proxy = isinstance(secret_key, ProxySeed)
+    if is_proxy and find_worker_key(client, account) != public_key(secret_key):
         return
     risk = assess_risk(client, account, is_proxy, role, options.get("bond", 0), options.get("max_stake"))
     yield Check("risk", risk.describe(), note=risk.document())

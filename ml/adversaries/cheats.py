@@ -296,7 +296,7 @@ def start_elsewhere(session: Session, task_inputs: TaskInputs) -> Iterator[Tenso
 def skip(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Train every segment but one."""
     state, segments = initial_state(task_inputs), _segments(task_inputs)
-    skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.seed + task_inputs.task), b"skip", segments)
+    skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.secret_key + task_inputs.task), b"skip", segments)
     yield state
     for segment in range(1, segments + 1):
         state = state if segment == skipped else train_segment(task_inputs, state, segment)

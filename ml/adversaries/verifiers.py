@@ -139,7 +139,7 @@ class InventingProfiler(Profiler):
         """Make up a profile in which all replays ended in the same state."""
         task_inputs = self.replayer.inputs_of(task_id, spec)
         tensors, replays = len(task_inputs.program.state), task_inputs.replays
-        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + task_id),) * tensors
+        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.secret_key + task_id),) * tensors
         figures = bytes(4 * (tensors + 1) * (2 + replays))
         return profiles.Submit(task_id, made_up, made_up, (made_up,) * (replays + 1), figures)
 

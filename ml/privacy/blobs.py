@@ -61,13 +61,13 @@ class SealedBlobs:
         """Compute a file's blob root under the latest key, without storing it. ``root`` is the plain file's."""
         return root_of_pieces(seal(self.find_keys()[-1], path, root))
 
-    def bring(self, path: Path, seed: bytes, named: bytes) -> None:
+    def bring(self, path: Path, secret_key: bytes, named: bytes) -> None:
         """Store a file under whichever key gives the blob root ``named``. Raises `ArtifactError`."""
         keys = self.find_keys()
         for key in reversed(keys):
             with _sealed_copy(key, path) as sealed:
                 if root_of_file(sealed) == named:
-                    self.blobs.put_blob(sealed, seed, named)
+                    self.blobs.put_blob(sealed, secret_key, named)
                     return
         raise ArtifactError(f"{path} does not encrypt to blob {named.hex()} under any of the task's {len(keys)} keys")
 

@@ -23,7 +23,7 @@ class OtherTensor(ArtifactError):
         self.part = part
 
 
-def seal_tensor(seed: bytes, placement: bytes, item: int, content: bytes) -> bytes:
+def seal_tensor(secret_key: bytes, placement: bytes, item: int, content: bytes) -> bytes:
     """Encrypt a tensor for its holders."""
     parts = _cut(content)
     counts = part_counts(len(content))
@@ -35,12 +35,12 @@ def seal_tensor(seed: bytes, placement: bytes, item: int, content: bytes) -> byt
         first += count
     if len(counts) > 1:
         parts = [part.ljust(CHUNK_BYTES, b"\0") for part in parts]
-    return b"".join(_cover(seed, placement, item, index, part) for index, part in enumerate(parts))
+    return b"".join(_cover(secret_key, placement, item, index, part) for index, part in enumerate(parts))
 
 
-def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, root: bytes) -> bytes:
+def open_tensor(secret_key: bytes, placement: bytes, item: int, sealed: bytes, size: int, root: bytes) -> bytes:
     """Decrypt the ``size`` bytes of the tensor with this ``root``. Raises `OtherTensor`."""
-    plain = [_cover(seed, placement, item, index, part) for index, part in enumerate(_cut(sealed))]
+    plain = [_cover(secret_key, placement, item, index, part) for index, part in enumerate(_cut(sealed))]
     for index in reversed(range(len(plain))):
         parent = find_parent(size, index)
         expected = root if parent is None else child_hash(size, index, plain[parent])
@@ -49,14 +49,15 @@ def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: i
     return b"".join(plain)[:size]
 
 
-def show_part(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, part: int) -> tuple[Part, ...]:
+def show_part(secret_key: bytes, placement: bytes, item: int, sealed: bytes, size: int, part: int) -> tuple[Part, ...]:
     """Build the evidence that proves to the chain that a part is wrong."""
     parent = find_parent(size, part)
     indices = (part,) if parent is None else (part, parent)
     tree = tensor_tree(sealed)
     pieces = _cut(sealed)
     return tuple(
-        Part(pieces[index], tree.path(index), vrf.prove(seed, part_input(placement, item, index))) for index in indices
+        Part(pieces[index], tree.path(index), vrf.prove(secret_key, part_input(placement, item, index)))
+        for index in indices
     )
 
 
@@ -64,5 +65,5 @@ def _cut(data: bytes) -> list[bytes]:
     return [data[start : start + CHUNK_BYTES] for start in range(0, max(len(data), 1), CHUNK_BYTES)]
 
 
-def _cover(seed: bytes, placement: bytes, item: int, index: int, part: bytes) -> bytes:
-    return mask_part(vrf.output(vrf.prove(seed, part_input(placement, item, index))), part)
+def _cover(secret_key: bytes, placement: bytes, item: int, index: int, part: bytes) -> bytes:
+    return mask_part(vrf.output(vrf.prove(secret_key, part_input(placement, item, index))), part)

@@ -26,21 +26,21 @@ def make_key() -> bytes:
     return secrets.token_bytes(KEY_BYTES)
 
 
-def holders_seed(keys: Sequence[bytes]) -> bytes:
+def derive_holders_secret(keys: Sequence[bytes]) -> bytes:
     """Derive, from a task's latest key, the secret that encrypts states for holders."""
     return blake2b(keys[-1], digest_size=KEY_BYTES, person=b"solvent:holders").digest()
 
 
 def public_keys(keys: Sequence[bytes]) -> tuple[bytes, ...]:
     """Return the public part of each key's holder secret, which the chain stores."""
-    return tuple(public_key(holders_seed((key,))) for key in keys)
+    return tuple(public_key(derive_holders_secret((key,))) for key in keys)
 
 
-def seed_behind(keys: Sequence[bytes], public: bytes) -> bytes:
+def find_holders_secret(keys: Sequence[bytes], public: bytes) -> bytes:
     """Return the holder secret whose public part is ``public``. Raises `ArtifactError` if no key matches."""
     for key, known in zip(keys, public_keys(keys), strict=True):
         if known == public:
-            return holders_seed((key,))
+            return derive_holders_secret((key,))
     raise ArtifactError("the holders' copy of this state is encrypted with a newer key than this account has")
 
 
@@ -58,30 +58,35 @@ def seal_keys(
     return tuple(boxes)
 
 
-def open_keys(readers: Readers, seed: bytes) -> Keys:
-    """Decrypt the keys that were shared with the account of ``seed``.
+def open_keys(readers: Readers, secret_key: bytes) -> Keys:
+    """Decrypt the keys that were shared with the account of ``secret_key``.
 
     Raises `ArtifactError` if there are none, or if they are not the task's and so could not encrypt its states.
     """
-    account = account_of(seed)
+    account = account_of(secret_key)
     boxes = [sealed_key.box for sealed_key in readers.keys if sealed_key.account == account]
     if not boxes:
         raise ArtifactError(
             f"the task is private, and {to_ss58(account)} is not among the {len(readers.keys)} accounts on its "
             "allowlist"
         )
-    row = _open_as_proxy(seed, boxes[-1]) if isinstance(seed, ProxySeed) else open_sealed(seed, boxes[0])
+    row = (
+        _open_as_proxy(secret_key, boxes[-1])
+        if isinstance(secret_key, ProxySeed)
+        else open_sealed(secret_key, boxes[0])
+    )
     keys = tuple(row[at : at + KEY_BYTES] for at in range(0, len(row), KEY_BYTES))
     if public_keys(keys) != readers.publics:
         raise ArtifactError(f"the keys shared with {to_ss58(account)} do not match the task's public keys")
     return keys
 
 
-def _open_as_proxy(seed: ProxySeed, box: bytes) -> bytes:
+def _open_as_proxy(secret_key: ProxySeed, box: bytes) -> bytes:
     try:
-        return open_sealed(seed, box)
+        return open_sealed(secret_key, box)
     except NotForThisKey:
         raise ArtifactError(
-            f"the task is private, and its keys were shared with {to_ss58(seed.account)} but not with this proxy: the "
-            "task is older than the proxy, or its submitter runs an older release; the account's own key can read it"
+            f"the task is private, and its keys were shared with {to_ss58(secret_key.account)} but not with this "
+            "proxy: the task is older than the proxy, or its submitter runs an older release; the account's own key "
+            "can read it"
         ) from None

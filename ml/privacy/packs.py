@@ -53,16 +53,18 @@ def choose_packs(train: CheckedProgram, init: CheckedProgram | None) -> list[lis
 
 
 def store_start(
-    blobs: PlainBlobs, seed: bytes, key: bytes, state: Tensors, packs: Sequence[Sequence[str]]
+    blobs: PlainBlobs, secret_key: bytes, key: bytes, state: Tensors, packs: Sequence[Sequence[str]]
 ) -> tuple[Item, ...]:
     """Upload a task's start, encrypted with ``key``, and any ``packs`` that the node lacks.
 
     Returns their blobs, the task's own first.
     """
-    left_out = [entry for names in packs for entry in _store_pack(blobs, seed, {name: state[name] for name in names})]
+    left_out = [
+        entry for names in packs for entry in _store_pack(blobs, secret_key, {name: state[name] for name in names})
+    ]
     names = {entry.name for entry in left_out}
     own = encode_tensors({name: array for name, array in state.items() if name not in names} | pack_listing(left_out))
-    first = Item(blobs.put_blob(b"".join(seal(key, own)), seed), sealed_size(len(own)))
+    first = Item(blobs.put_blob(b"".join(seal(key, own)), secret_key), sealed_size(len(own)))
     return (first, *(Item(*blob) for blob in dict.fromkeys((entry.blob, entry.size) for entry in left_out)))
 
 
@@ -107,15 +109,15 @@ def fetch_omitted(
     return fetched
 
 
-def _store_pack(blobs: PlainBlobs, seed: bytes, tensors: Tensors) -> list[Elsewhere]:
+def _store_pack(blobs: PlainBlobs, secret_key: bytes, tensors: Tensors) -> list[Elsewhere]:
     """Store a pack. Tensors are sorted by root, so their names in a task do not matter."""
     roots, layout = hash_tensors(tensors), layout_of(tensors)
     arrays = {roots[name]: tensors[name] for name in sorted(tensors, key=roots.__getitem__)}
-    key = blake2b(b"".join(arrays), key=seed, digest_size=KEY_BYTES, person=b"solvent:pack").digest()
+    key = blake2b(b"".join(arrays), key=secret_key, digest_size=KEY_BYTES, person=b"solvent:pack").digest()
     if key not in _SEALED or not _is_there(blobs, _SEALED[key]):
         with TemporaryDirectory(prefix="solvent-") as folder:  # a base model may not fit in memory twice
             write_pieces(plain := Path(folder) / "pack", _contents(arrays.values()))
-            _SEALED[key] = SealedBlobs(blobs, lambda: (key,)).put_blob(plain, seed)
+            _SEALED[key] = SealedBlobs(blobs, lambda: (key,)).put_blob(plain, secret_key)
     offsets, end = dict[bytes, int](), 0
     for root, array in arrays.items():
         offsets[root], end = end, end + array.nbytes

@@ -86,7 +86,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     has_trainer = is_trainer(model)
     if has_trainer:
         model, data, processor = split_trainer(model, data)
-    with _connected(account) as (seed, client):
+    with _connected(account) as (secret_key, client):
         describe = partial(
             describe_evaluation,
             with_requested_weights(client, model, request),
@@ -99,6 +99,6 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
             output=output,
             training=None if has_trainer else find_training_columns(client, model, request),
         )
-        payment = Payment(seed, client, limit, confirm)
+        payment = Payment(secret_key, client, limit, confirm)
         config = describe_once(payment, describe, request, partial(warnings.warn, stacklevel=USER_STACK_LEVEL))
         return run_evaluations(payment, [config], request, folder)[0]

@@ -106,7 +106,7 @@ def submit(
     :raises SolventError: the other errors of `Submitter.submit`.
     """
     limit = parse_solv(budget, "budget")
-    seed, client = connect(account, node)
+    secret_key, client = connect(account, node)
 
     def require_affordable(run: Run) -> None:
         if run.quote.total > limit:
@@ -116,7 +116,7 @@ def submit(
     with ExitStack() as owned:
         if client is not node:
             owned.callback(client.close)
-        create = partial(Run.create, seed, client, source, plan, request, name)
+        create = partial(Run.create, secret_key, client, source, plan, request, name)
         run = compile_within_budget(client, request, plan, limit, create, require_affordable)
         require_affordable(run)
         weakref.finalize(run, owned.pop_all().close)
@@ -134,7 +134,7 @@ class Run:
     """
 
     def __init__(self, seed: bytes, client: Client, folder: Path, journal: Journal, compile_for: Compile) -> None:
-        self._seed = seed
+        self._secret_key = seed
         self.client = client
         self.folder = folder
         self.journal = journal
@@ -167,7 +167,7 @@ class Run:
     ) -> Run:
         """Compile a run without paying; read its `quote`, then `start` it, or it is discarded.
 
-        ``seed`` is the payer's, and ``steps`` and ``batch_size`` override the file's. The other arguments are those of
+        ``seed`` is the payer's secret key. ``steps`` and ``batch_size`` override the file's. The rest is as in
         `submit`. Raises `InvalidRequest`, `CaptureFailed` or `NotMeasurable`.
         """
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
@@ -212,15 +212,15 @@ class Run:
             raise InvalidRequest(f"no run on this machine is called {name!r}; `solvent task list` shows them")
         journal = Journal.read(folder)
 
-        seed, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
-        if account_of(seed) != journal.account:
+        secret_key, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
+        if account_of(secret_key) != journal.account:
             raise InvalidRequest(f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give its secret")
         if client.genesis_hash() != journal.chain:
             raise InvalidRequest(
                 f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}"
             )
 
-        run = cls(seed, client, folder, journal, open_compiled)
+        run = cls(secret_key, client, folder, journal, open_compiled)
         if client is not node:
             weakref.finalize(run, client.close)
         return run
@@ -289,7 +289,7 @@ class Run:
         """Lock the run, and call ``step`` now and after every block, until it returns True."""
         with locked(self.folder, self.name):
             self.journal = Journal.read(self.folder)  # another process may have advanced the run
-            context = RunContext(self.client, self._seed, self.folder, self.journal, self.builder)
+            context = RunContext(self.client, self._secret_key, self.folder, self.journal, self.builder)
             yield from repeat(self.client, partial(step, context), timeout)
 
     def _advance(self, context: RunContext) -> Steps:
@@ -484,7 +484,7 @@ class Run:
 
 
 def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:
-    """Return the payer's seed and a client. Raises `NodeUnreachable`, or `InvalidRequest` if an account is needed."""
+    """Return the payer's secret key and a client. Raises `NodeUnreachable`, or `InvalidRequest` for no account."""
     node = node or os.environ.get(URL_VARIABLE, DEFAULT_URL)
     client = Client(node) if isinstance(node, str) else node
     if account is None and not _is_development_chain(client):
@@ -492,8 +492,8 @@ def connect(account: str | bytes | None, node: Client | str | None) -> tuple[byt
             f"`account` is missing: give the secret of the paying account on the chain at {client.url}"
         )
     account = account or DEVELOPMENT_ACCOUNT
-    seed = seed_of(account) if isinstance(account, str) else require_seed(account)
-    return seed, client
+    secret_key = seed_of(account) if isinstance(account, str) else require_seed(account)
+    return secret_key, client
 
 
 def _is_development_chain(client: Client) -> bool:

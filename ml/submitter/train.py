@@ -170,8 +170,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     library_trainer = None if loop is None else model
     certified = CertifiedFolder.of(certify, library_trainer)
 
-    with _connected(account) as (seed, client), holding_weights() as folder:
-        payer = Payer(seed, client, request, cap, name)
+    with _connected(account) as (secret_key, client), holding_weights() as folder:
+        payer = Payer(secret_key, client, request, cap, name)
         adapter: PlainAdapter | TrainerAdapter
         if loop is None:
             call = TrainingCall(payer, model, folder, advances=advance, certified=certified)
@@ -199,10 +199,10 @@ def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords
 
 @contextmanager
 def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
-    """Yield the payer's seed and a client. Raises `NodeUnreachable` or `InvalidRequest`."""
+    """Yield the payer's secret key and a client. Raises `NodeUnreachable` or `InvalidRequest`."""
     if isinstance(account, Submitter):  # its client is the user's, and stays open
         yield account.seed, account.client
         return
-    seed, client = connect(account, None)
+    secret_key, client = connect(account, None)
     with client:
-        yield seed, client
+        yield secret_key, client

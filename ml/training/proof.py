@@ -70,7 +70,7 @@ def build_copy_program(layout: Layout) -> Program:
 
 def upload_proof(
     blobs: Blobs,
-    seed: bytes,
+    secret_key: bytes,
     task: bytes,
     spec: TaskSpec,
     store: CheckpointStore,
@@ -92,15 +92,15 @@ def upload_proof(
         path = store.path(step, roots[step])
         blob = known.get(step)
         if not last_alone or step == steps[-1]:
-            blob = blobs.put_blob(path, seed, blob)
+            blob = blobs.put_blob(path, secret_key, blob)
         blob = blob or root_of_file(path)
         states.append(StoredState(step=step, root=roots[step], blob=blob, size=path.stat().st_size))
     return Manifest(task=task, states=tuple(states), url="")
 
 
-def upload_manifest(blobs: Blobs, seed: bytes, manifest: Manifest) -> bytes:
+def upload_manifest(blobs: Blobs, secret_key: bytes, manifest: Manifest) -> bytes:
     """Upload the manifest and return its blob root, which the proof names."""
-    return blobs.put_blob(encode_manifest(manifest), seed)
+    return blobs.put_blob(encode_manifest(manifest), secret_key)
 
 
 def read_manifest(blobs: Blobs, root: bytes) -> Manifest:

@@ -70,7 +70,7 @@ def save_state_file(
 
 def put_tensors(
     blobs: Blobs,
-    seed: bytes,
+    secret_key: bytes,
     tensors: Mapping[str, np.ndarray],
     roots: Mapping[str, bytes],
     places: Mapping[str, Place],
@@ -80,10 +80,10 @@ def put_tensors(
     for name, array in sorted(tensors.items()):
         source, offset = places.get(name, (None, 0))
         outgoing[roots[name]] = Outgoing(roots[name], array.nbytes, partial(_read_tensor, array), source, offset)
-    stored = upload_batches(blobs, list(outgoing.values()), seed) if isinstance(blobs, Client) else set()
+    stored = upload_batches(blobs, list(outgoing.values()), secret_key) if isinstance(blobs, Client) else set()
     for root, blob in outgoing.items():
         if root not in stored:
-            blobs.put_blob(blob.read(), seed, root)
+            blobs.put_blob(blob.read(), secret_key, root)
 
 
 def _read_tensor(array: np.ndarray) -> bytes:
@@ -92,13 +92,13 @@ def _read_tensor(array: np.ndarray) -> bytes:
     return content
 
 
-def put_files(blobs: Blobs, seed: bytes, paths: Mapping[bytes, Path]) -> None:
+def put_files(blobs: Blobs, secret_key: bytes, paths: Mapping[bytes, Path]) -> None:
     """Make sure that the node stores these files, by their blob roots."""
     outgoing = [Outgoing(root, path.stat().st_size, path.read_bytes, file=path) for root, path in paths.items()]
-    stored = upload_batches(blobs, outgoing, seed) if isinstance(blobs, Client) else set()
+    stored = upload_batches(blobs, outgoing, secret_key) if isinstance(blobs, Client) else set()
     for root, path in paths.items():
         if root not in stored:
-            blobs.put_blob(path, seed, root)
+            blobs.put_blob(path, secret_key, root)
 
 
 def get_small_blobs(blobs: Blobs, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:

@@ -228,7 +228,7 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
     least = session.chain.read(system.PARAMETERS).market.minimum_bond
     if bond < least:
         raise BondNotPossible(f"--bond {format_amount(bond)} is below this network's minimum of {format_amount(least)}")
-    proxy = find_proxy(session.chain, session.seed)
+    proxy = find_proxy(session.chain, session.secret_key)
     if proxy is not None and bond > proxy.cap:
         raise BondNotPossible(
             f"--bond {format_amount(bond)} is above the proxy's cap of {format_amount(proxy.cap)}: lower it, or let "
@@ -309,7 +309,7 @@ def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
 
 def _watch_cap(session: Session) -> None:
     """Warn once when a proxy has spent most of its cap. Raises `BadArgument` if it was revoked."""
-    proxy = find_proxy(session.chain, session.seed)
+    proxy = find_proxy(session.chain, session.secret_key)
     is_near = proxy is not None and 4 * proxy.lost > 3 * proxy.cap
     if proxy is not None and is_near and not session.metrics.cap_is_near:
         advice = "the chain draws this worker only for jobs that fit the rest; raise it with `solvent proxy add`"

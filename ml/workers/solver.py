@@ -235,7 +235,7 @@ class Solver(HasStrategy):
 
             with last_known():
                 blobs = self._shared(task_id)
-                publisher = Publisher(blobs, session.seed, session.log, stays_local, naming_of(session, task_id))
+                publisher = Publisher(blobs, session.secret_key, session.log, stays_local, naming_of(session, task_id))
                 stack.callback(publisher.stop)
                 for step, root in store.roots().items():  # from before a restart
                     publisher.add(step, store.path(step, root))
@@ -366,10 +366,10 @@ class Solver(HasStrategy):
                 step: blob_roots.get(step) or naming(store.path(step, root), None)
                 for step, root in store.roots().items()
             }
-        manifest = upload_proof(shared, session.seed, task_id, spec, store, is_kept, blob_roots)
+        manifest = upload_proof(shared, session.secret_key, task_id, spec, store, is_kept, blob_roots)
         if self._serves(task_id):
             manifest = change(manifest, url=f"{self.states_url}/{task_id.hex()}")
-        blob = upload_manifest(shared, session.seed, manifest)
+        blob = upload_manifest(shared, session.secret_key, manifest)
         if task_inputs.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
             blob = self._list_whole(task_inputs, manifest, blob)
         self._published.add(task_id)
@@ -383,7 +383,7 @@ class Solver(HasStrategy):
             return
         try:
             if path.exists() and session.chain.read(tasks.CURVES, task_inputs.task) is None:
-                blob = session.chain.put_blob(path, session.seed)
+                blob = session.chain.put_blob(path, session.secret_key)
                 session.post("tasks", tasks.AttachLosses(task_inputs.task, blob))
         except ClientError as error:
             session.log.warn("losses_lost", task=task_inputs.task.hex(), error=str(error))
@@ -399,7 +399,7 @@ class Solver(HasStrategy):
         outlive this solver.
         """
         shared = self._shared(task_inputs.task)
-        seed = self.session.seed
+        secret_key = self.session.secret_key
         whole = list_whole(partial_manifest, root, task_inputs.folder, task_inputs.find)
         if whole.states == partial_manifest.states:
             return root
@@ -409,8 +409,8 @@ class Solver(HasStrategy):
             (INTERIM, READS_PARTIAL)
         )
         if last != partial_manifest.states[-1] and may_be_old_submitter:
-            put_whole(shared, seed, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
-        return upload_manifest(shared, seed, whole)
+            put_whole(shared, secret_key, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
+        return upload_manifest(shared, secret_key, whole)
 
     def _measure(self, task_inputs: TaskInputs) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""

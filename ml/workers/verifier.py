@@ -142,7 +142,7 @@ class Verifier(HasStrategy):
 
     def secret(self, task_id: bytes, attempt: int) -> bytes:
         """Return the draw secret for one audit."""
-        return hash_tagged(b"solvent:secret", self.session.seed + task_id + attempt.to_bytes(4, "big"))
+        return hash_tagged(b"solvent:secret", self.session.secret_key + task_id + attempt.to_bytes(4, "big"))
 
     def _audit(self, task_id: bytes) -> Audit | None:
         """Return this worker's audit of the task's latest proof."""

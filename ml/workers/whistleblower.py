@@ -97,7 +97,7 @@ class Whistleblower(HasStrategy):
     def _order(self, item: tuple[bytes, Task]) -> bytes:
         """Return a random order that only this account knows, so that no proof can hide behind others."""
         task_id, _ = item
-        return hash_tagged(b"solvent:recheck", self.session.seed + b"order" + task_id)
+        return hash_tagged(b"solvent:recheck", self.session.secret_key + b"order" + task_id)
 
     def _work(self, task_id: bytes) -> bool:
         task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
@@ -283,7 +283,7 @@ class Whistleblower(HasStrategy):
         segments = range(first_segment(task.spec), segment_count(task.spec))
         candidates = [segment for segment in segments if segment not in audited]
         drawn = []
-        randomness = hash_tagged(b"solvent:recheck", self.session.seed + task_id)
+        randomness = hash_tagged(b"solvent:recheck", self.session.secret_key + task_id)
         for draw in range(min(self.extra_segments, len(candidates))):
             index = derive_number(randomness, draw.to_bytes(4, "big"), len(candidates))
             drawn.append(candidates.pop(index))

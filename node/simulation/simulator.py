@@ -311,20 +311,20 @@ class Simulation(SimulatedWorld):
     def _make_extrinsic(self, machine: Machine) -> bytes:
         args: Record
         if self._random.random() < 0.2:
-            seed = derive_seed(f"//Validator//{self._random.randrange(self.plan.count)}")
+            secret_key = derive_seed(f"//Validator//{self._random.randrange(self.plan.count)}")
             args = staking.BondMore(self._random.randint(1, 1_000) * TOKEN)
             call = Call("staking", "bond_more", encode(args))
         else:
-            seed = derive_seed(f"//User//{self._random.randrange(USERS)}")
+            secret_key = derive_seed(f"//User//{self._random.randrange(USERS)}")
             to = public_key(derive_seed(f"//User//{self._random.randrange(USERS)}"))
             args = balances.Transfer(to, self._random.randint(1, 100) * TOKEN)
             call = Call("balances", "transfer", encode(args))
-        ledger, account = machine.ledger, public_key(seed)
+        ledger, account = machine.ledger, public_key(secret_key)
         nonce = system.nonce(ledger.state(), account)
         if machine.chain is not None:
             nonce = machine.chain.pool.next_nonce(account, nonce)
         genesis = ledger.genesis_hash
-        return encode(sign_extrinsic(seed, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
+        return encode(sign_extrinsic(secret_key, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
 
 
 def simulate(seed: int, slots: int = 60, harsh: bool = False) -> Report:

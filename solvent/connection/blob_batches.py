@@ -44,20 +44,20 @@ class Outgoing(NamedTuple):
     """The file that has them, if any. It is kept for a failover in place of a copy."""
 
 
-def put_batches(node: Endpoint, genesis_hash: bytes, blobs: Sequence[Outgoing], seed: bytes) -> set[bytes]:
+def put_batches(node: Endpoint, genesis_hash: bytes, blobs: Sequence[Outgoing], secret_key: bytes) -> set[bytes]:
     """Have a node keep the blobs that it has or can copy, then send the small ones. Return the roots that it stores."""
     stored: set[bytes] = set()
 
     def send(batch: Sequence[Outgoing], has_content: bool) -> None:
         offers = []
         for blob in batch:
-            signature = sign(seed, upload_message(genesis_hash, blob.root, blob.size))
+            signature = sign(secret_key, upload_message(genesis_hash, blob.root, blob.size))
             content = blob.read() if has_content else b""
             offers.append((blob.root, blob.size, signature, content, blob.source, blob.offset))
         timeout = node.http.timeout
         patience = None if timeout.read is None else timeout.read + sum(map(_copied_bytes, batch)) / CHECKED_BYTES
         longer = httpx.Timeout(connect=timeout.connect, read=patience, write=timeout.write, pool=timeout.pool)
-        headers = {"Authorization": f"Solvent {to_ss58(public_key(seed))}"}
+        headers = {"Authorization": f"Solvent {to_ss58(public_key(secret_key))}"}
         answer = node.http.post("/blobs/put", content=encode(tuple(offers)), headers=headers, timeout=longer)
         answer.raise_for_status()
         results: tuple[bool, ...] = decode(answer.content, tuple[bool, ...])

@@ -27,7 +27,7 @@ RETRY_SECONDS = 5.0
 class _Upload:
     """A blob that was uploaded, and its signer. Mutable: its ``file`` is closed when space is needed."""
 
-    seed: bytes
+    secret_key: bytes
     size: int
     source: bytes | Path | None
     file: IO[bytes] | None = None
@@ -39,7 +39,7 @@ class _Upload:
 
 
 class Uploads:
-    """A client's latest uploads. Mutable; any thread may use it. ``put`` uploads (data, seed, root)."""
+    """A client's latest uploads. Mutable; any thread may use it. ``put`` uploads (data, secret key, root)."""
 
     def __init__(self, put: Callable[[bytes | Path, bytes, bytes], object]) -> None:
         self._put = put
@@ -105,16 +105,16 @@ class Uploads:
                     stack.callback(os.close, descriptor)
                     source = Path(f"/proc/self/fd/{descriptor}")
             if isinstance(source, bytes) or (source is not None and source.exists()):
-                self._put(source, upload.seed, root)
+                self._put(source, upload.secret_key, root)
 
 
-def _hold(data: bytes | Path, seed: bytes) -> _Upload:
+def _hold(data: bytes | Path, secret_key: bytes) -> _Upload:
     size = data.stat().st_size if isinstance(data, Path) else len(data)
     if size <= SMALL_BYTES:
-        return _Upload(seed, size, data.read_bytes() if isinstance(data, Path) else data)
+        return _Upload(secret_key, size, data.read_bytes() if isinstance(data, Path) else data)
     if isinstance(data, Path):
-        return _Upload(seed, size, data.absolute(), data.open("rb") if size <= HELD_BYTES else None)
+        return _Upload(secret_key, size, data.absolute(), data.open("rb") if size <= HELD_BYTES else None)
     file = tempfile.TemporaryFile()  # noqa: SIM115 - `_Upload.release` closes it
     file.write(data)
     file.flush()
-    return _Upload(seed, size, None, file)
+    return _Upload(secret_key, size, None, file)

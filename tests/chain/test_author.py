@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.chain.pool import RECHECK_BLOCKS
 from solvent.chain.rules import rules_in_force, rules_of_block
@@ -109,7 +109,7 @@ def chain() -> Iterator[LedgerConnection]:
 def send(chain: LedgerConnection, who: str, args: Record, tip: int = 0) -> bytes:
     nonce = chain.pool.next_nonce(account(who), system.nonce(chain.state, account(who)))
     genesis = chain.genesis_hash()
-    raw = encode(sign_extrinsic(seed(who), build_call(args), nonce, tip, IMMORTAL, genesis, genesis, 1))
+    raw = encode(sign_extrinsic(secret_key_of(who), build_call(args), nonce, tip, IMMORTAL, genesis, genesis, 1))
     chain.pool.submit(raw, chain.ledger.head_number, 0.0)
     return raw
 

@@ -12,7 +12,7 @@ import pytest
 
 from solvent.rpc.transport.page import FOLDER
 from solvent.runtime.pallets import balances, system
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.front import in_front_of
 from tests.support.node import running_node
 
@@ -61,7 +61,9 @@ def run(tmp_path: Path, program: str, luck: random.Random | None = None) -> tupl
         command = [node, "pay.mjs", (FOLDER / "client" / "index.js").as_uri(), front.url, client.url]
         done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
         assert done.returncode == 0, done.stderr
-        client.submit_and_wait(seed("//Alice"), "system", system.Remark(b""))  # whatever is still pending goes first
+        client.submit_and_wait(
+            secret_key_of("//Alice"), "system", system.Remark(b"")
+        )  # whatever is still pending goes first
         return json.loads(done.stdout), client.read(balances.ACCOUNTS, account("//Bob")).free - before
 
 

@@ -28,7 +28,7 @@ from tests.cluster.conftest import MEMORY_LIMIT, Dask
 from tests.scenarios.market import BOND, Market
 from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import program_bytes, tiny_task, tolerant_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 from tests.support.waiting import until
 
@@ -109,7 +109,7 @@ def test_a_private_task_shows_the_cluster_its_samples_but_no_key(
     assert keys
     assert sent
     everything = b"".join([*stored, *(message.data for message in sent)])
-    assert [key for key in (seed("//Solver1"), *keys) if key in everything] == []
+    assert [key for key in (secret_key_of("//Solver1"), *keys) if key in everything] == []
 
 
 def test_a_machine_of_another_release_gets_no_work(market: Market, machines: Dask, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import pytest
 
 from solvent.bench.market.adversary_cases import ACCOUNT_NAMES, EXACT, HONEST_NAMES
 from solvent.bench.market.adversary_scenarios import small_bundle, submit
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.network import START, VALIDATORS, NetworkMarket, NetworkSnapshot, build_genesis
 from solvent.bench.market.latency import begin_dispute
 from solvent.chain.consensus import slots
@@ -158,7 +158,7 @@ def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_b
     genesis = line.ledger.genesis_hash
     call = build_call("balances", balances.Transfer(account("Solver"), 7 * TOKEN))
     early, late = (
-        encode(sign_extrinsic(seed(staker), call, number, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
+        encode(sign_extrinsic(secret_key_of(staker), call, number, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
         for number in (nonce, nonce + 1)
     )
     line.submit(late)  # waits for the one before it

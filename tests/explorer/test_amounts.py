@@ -24,7 +24,7 @@ from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -146,7 +146,7 @@ def test_payouts_include_a_calibration_a_longer_window_and_a_listing_fee(window:
     tolerant = tolerant_task("bf16", 100_000_000)
     order = build_order(Rules.of(system.RULES_VERSION), chain.state, SUBMITTER, tolerant, {}, options=options)
     for blob in order.blobs:
-        chain.put_blob(blob, seed(SUBMITTER))
+        chain.put_blob(blob, secret_key_of(SUBMITTER))
     for call in order.calls:
         assert chain.submit(SUBMITTER, call).ok
     market.run_until(order.task, "settled")

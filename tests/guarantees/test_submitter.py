@@ -9,7 +9,7 @@ from typing import NamedTuple, cast
 
 import pytest
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.client import Client
@@ -62,7 +62,7 @@ def name_untrained_weights(market: PalletMarket) -> None:
         manifest = read_manifest(line, call.manifest)
         first, *between, last = manifest.states
         forged = replace(manifest, states=(first, *between, replace(last, blob=first.blob, size=first.size)))
-        return replace(call, manifest=line.put_blob(encode(forged), seed(name)))
+        return replace(call, manifest=line.put_blob(encode(forged), secret_key_of(name)))
 
     market.set_conduct(SOLVER, filter=forge)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.tasks import TaskPlan, build_task
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import proofs, tasks
@@ -48,8 +48,8 @@ def test_a_pickle_in_place_of_a_tasks_data_is_declined_and_not_loaded(tmp_path: 
     with playing("testnet") as market:
         line = market.connection(SUBMITTER)
         tiny = build_task(TaskPlan(), {})
-        line.put_blob(tiny.scalars_blob, seed(SUBMITTER))
-        spec = replace(tiny.spec, data_blob=line.put_blob(data, seed(SUBMITTER)))
+        line.put_blob(tiny.scalars_blob, secret_key_of(SUBMITTER))
+        spec = replace(tiny.spec, data_blob=line.put_blob(data, secret_key_of(SUBMITTER)))
         programs = encode(tiny.program.program), encode(tiny.init_program.program)
         assert market.step([(SUBMITTER, tasks.Submit(encode(spec), *programs, ()))])[0].ok
         market.run(lambda: "declined" in market.workers[SOLVER].session.log.names())

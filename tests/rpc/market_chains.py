@@ -15,7 +15,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.rpc.view import View, ask
 from tests.scenarios.market import BALANCES, HOLDERS, SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 
 class LedgerChain(LedgerConnection):
@@ -31,7 +31,7 @@ class LedgerChain(LedgerConnection):
         """As ``solvent.Client`` (seed, pallet, args), and as a test chain (suri, args)."""
         record = args if args is not None else pallet
         assert isinstance(record, Record)
-        return super().submit(seed(key) if isinstance(key, str) else key, "", record)
+        return super().submit(secret_key_of(key) if isinstance(key, str) else key, "", record)
 
 
 class DisputedTaskChain:

@@ -21,7 +21,7 @@ from solvent.runtime.parameters import DEV, TOKEN
 from solvent.runtime.state import Map
 from tests.runtime.market.market import SOLVERS, Market
 from tests.support import probe
-from tests.support.chain import TestChain, account, build_call, seed
+from tests.support.chain import TestChain, account, build_call, secret_key_of
 from tests.support.ledger import DevChain
 
 PALLET = Pallet("race")
@@ -84,7 +84,7 @@ def node(tmp_path: Path) -> Iterator[DevChain]:
 def send(node: DevChain, who: str, args: Record, tip: int = 0) -> bytes:
     nonce = node.pool.next_nonce(account(who), system.nonce(node.ledger.state(), account(who)))
     genesis = node.ledger.genesis_hash
-    raw = encode(sign_extrinsic(seed(who), build_call(args), nonce, tip, IMMORTAL, genesis, genesis, 1))
+    raw = encode(sign_extrinsic(secret_key_of(who), build_call(args), nonce, tip, IMMORTAL, genesis, genesis, 1))
     node.pool.submit(raw, node.ledger.head_number, 0.0)
     return raw
 

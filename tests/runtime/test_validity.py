@@ -15,7 +15,7 @@ from solvent.runtime.errors import InvalidBlock, InvalidExtrinsic
 from solvent.runtime.executive import apply_extrinsic, build_inherents, validate_extrinsic
 from solvent.runtime.pallets import balances, system
 from tests.support import probe
-from tests.support.chain import TestChain, account, build_call, seed
+from tests.support.chain import TestChain, account, build_call, secret_key_of
 
 TRANSFER = balances.Transfer(account("//Bob"), 5)
 
@@ -80,7 +80,7 @@ def test_a_signature_of_anything_else_is_refused(chain: TestChain) -> None:
         {"call": build_call(balances.Transfer(account("//Bob"), 6))},
         {"era": mortal_era(8, 0)},
         {"signature": bytes(64)},
-        {"signature": sign(seed("//Bob"), b"")},
+        {"signature": sign(secret_key_of("//Bob"), b"")},
     ]
     for change in changes:
         chain.refuse(encode(replace(good, **change)), "bad_signature")
@@ -90,7 +90,7 @@ def test_a_signature_for_another_chain_or_version_is_refused(chain: TestChain) -
     other = TestChain(balances={"//Zoe": 10**12})
     chain.refuse(other.sign("//Alice", TRANSFER), "bad_signature")
     newer = sign_extrinsic(
-        seed("//Alice"), build_call(TRANSFER), 0, 0, IMMORTAL, chain.genesis_hash, chain.genesis_hash, 2
+        secret_key_of("//Alice"), build_call(TRANSFER), 0, 0, IMMORTAL, chain.genesis_hash, chain.genesis_hash, 2
     )
     chain.refuse(encode(newer), "bad_signature")
 

@@ -40,8 +40,8 @@ class DirectChain(InstantConnection):
     def head(self) -> Header:
         return self.chain.head
 
-    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
-        (receipt,) = self.chain.author(self.sign(seed32, args))
+    def submit(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
+        (receipt,) = self.chain.author(self.sign(secret_key, args))
         return Outcome(self.chain.number, b"", 1, receipt.ok, receipt.error, receipt.fee, [])
 
     def skip(self, blocks: int) -> None:

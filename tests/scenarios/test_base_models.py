@@ -47,7 +47,7 @@ from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_frozen import FOR_SOME
 from tests.scenarios.test_private_tasks import market_with_holders
 from tests.solvent.certificates.chains import start_development
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
 from tests.support.node import running_node
 
@@ -96,7 +96,7 @@ def ask(hub: Hub, **terms: Any) -> Request:
 
 def submit(chain: Any, given: Bundle, request: Request) -> bytes:
     offer, _, state = prepare(chain, given, request)
-    name = submit_bundle(chain, seed(SUBMITTER), offer.bundle, offer.spec, (), state, options=offer.options)
+    name = submit_bundle(chain, secret_key_of(SUBMITTER), offer.bundle, offer.spec, (), state, options=offer.options)
     keep_bundle(given, name)
     return name
 
@@ -184,7 +184,11 @@ def test_a_submitter_uploads_the_base_for_a_solver_that_may_not_reach_the_hub(
     market = Market(tmp_path)
     market.solver("//Solver1")
     market.verifier("//Verifier1")
-    name, delivery, messages = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER)), []
+    name, delivery, messages = (
+        submit(market.chain, bundle, ask(hub)),
+        Delivery(market.chain, secret_key_of(SUBMITTER)),
+        [],
+    )
     hub.site.seen.clear()
     play(market, name, "training", also=lambda: [messages.extend(delivery.secure(name))])
     assert [notice.reason.partition(" from ")[2] for notice in messages] == ["its hub, so it was uploaded."]
@@ -261,7 +265,7 @@ def test_workers_of_earlier_releases_are_not_drawn(bundle: Bundle, hub: Hub, mar
 def test_a_submitter_uploads_the_base_for_holders_that_follow_no_urls(bundle: Bundle, hub: Hub, market: Market) -> None:
     market = market_with_holders(market)
     market.solver("//Solver1")
-    name, delivery = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER))
+    name, delivery = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, secret_key_of(SUBMITTER))
     assert list_uploaded(market, bundle) == [HEAD]
     assert not play(market, name, "settled", also=lambda: delivery.secure(name)).slashes
 
@@ -273,7 +277,12 @@ def test_a_holders_node_fetches_the_base_from_the_hub_and_signs_only_for_the_rig
 ) -> None:
     genesis = development_genesis() | {"parameters": {"blobs": {"receipts": 1, "placement_blocks": 1000}}}
     command = build_base_command(() if fault == "not public" else hub.reach.allowed)
-    holding = {"genesis": genesis, "holder": SeedSigner(seed("//Bob")), "base_command": command, "seal_seconds": 0.05}
+    holding = {
+        "genesis": genesis,
+        "holder": SeedSigner(secret_key_of("//Bob")),
+        "base_command": command,
+        "seal_seconds": 0.05,
+    }
     caplog.set_level("INFO", "solvent.holder")
     with running_node(tmp_path / "node", **holding) as (node, client):
         wait(
@@ -291,7 +300,7 @@ def test_a_holders_node_fetches_the_base_from_the_hub_and_signs_only_for_the_rig
             assert client.read(blobs.PLACEMENTS, name).status == "placing"
             assert node.blobs.size(roots[1]) is None
             assert ("is not public" in caplog.text) == (fault == "not public")
-            assert "so it was uploaded" in str(*Delivery(client, seed(SUBMITTER)).secure(name))
+            assert "so it was uploaded" in str(*Delivery(client, secret_key_of(SUBMITTER)).secure(name))
         wait(lambda: client.read(blobs.PLACEMENTS, name).status == blobs.PLACED)
         assert fault or all(map(node.blobs.is_cached, roots)), "nobody has uploaded them"
     assert hub.count(FILE) == (fault != "not public")
@@ -318,7 +327,11 @@ def test_shards_refer_to_the_base_within_their_quote(bundle: Bundle, hub: Hub, m
         return Bundle.open(shutil.copytree(bundle.folder, folder))
 
     run = Run.create(
-        seed(SUBMITTER), TurnTakingClient(market.chain, market.pass_block), copy, Shards(2, 2, "mean"), ask(hub)
+        secret_key_of(SUBMITTER),
+        TurnTakingClient(market.chain, market.pass_block),
+        copy,
+        Shards(2, 2, "mean"),
+        ask(hub),
     )
     run.start(run.quote.total)
     assert [market.chain.read(tasks.OPTIONS, name).base_url for name in run.submit_round()] == [hub.url(FILE)] * 2
@@ -344,7 +357,7 @@ def test_the_chain_refuses_a_malformed_url_and_one_without_a_start(url: str, bun
     spec = codec.replace(spec, start=EMPTY_STATE_ROOT) if url == "http://a/b" else spec
     given = tasks.Submit(codec.encode(spec), bundle.record.train, bundle.record.init, (*bundle.start_roots.values(),))
     call = tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(base_url=url))
-    assert "base_url" in market.chain.submit(seed(SUBMITTER), "tasks", call).error.message
+    assert "base_url" in market.chain.submit(secret_key_of(SUBMITTER), "tasks", call).error.message
     assert market.chain.read(tasks.TASKS, tasks.compute_task_id(spec)) is None
 
 

@@ -16,7 +16,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BOND, SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.test_interruptions import RestartingMarket
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 SOLVER1, MALLORY = account("//Solver1"), account("//Mallory")
 VERIFIER1, VERIFIER2, WHISTLE = account("//Verifier1"), account("//Verifier2"), account("//Whistle")
@@ -159,7 +159,7 @@ def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished
     name = market.submit(second)
     market.run_until(name, "training")
     copied = proofs.RegisterProof(name, stale.checkpoints, (), stale.manifest)
-    assert market.chain.submit(seed("//Mallory"), "proofs", copied).ok
+    assert market.chain.submit(secret_key_of("//Mallory"), "proofs", copied).ok
     market.workers.pop("//Mallory")  # no training of this task ends in those roots: it has no legal move to make
     market.solver("//Solver1")
     market.verifier("//Verifier2")

@@ -43,7 +43,7 @@ from solvent.runtime.pallets import disputes, groups, proofs, tasks
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_private_tasks import CHOSEN, NodeOperator, market_with_holders
 from tests.scenarios.test_workloads import DirectStage
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 SOURCE = """
 import numpy as np, torch
@@ -83,7 +83,9 @@ def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, au
     # In some orders of the samples a cheat's error is rounded away.
     data = codec.replace(offer.spec.data, order_seed=bytes(32))
     spec = codec.replace(offer.spec, salt=READS_PARTIAL + bytes(24), data=data)
-    return submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state, resolve_allowlist(client, readers))
+    return submit_bundle(
+        client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state, resolve_allowlist(client, readers)
+    )
 
 
 def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
@@ -92,9 +94,9 @@ def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
     moved, chain = Counter[str](), market.chain
     put, get = chain.put_blob, chain.get_blob
 
-    def put_blob(data: Any, seed32: bytes, root: bytes | None = None) -> bytes:
+    def put_blob(data: Any, secret_key: bytes, root: bytes | None = None) -> bytes:
         had = set(chain.blobs)
-        root = put(data, seed32, root)
+        root = put(data, secret_key, root)
         moved["sent"] += root not in had and len(chain.blobs[root]) >= FROZEN_BYTES
         return root
 
@@ -126,7 +128,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
         stage.enter(name, SolverStrategy(), 4)
     chain, moved = stage.market.chain, count_moved(stage.market, monkeypatch)
     workload = make_workload(
-        chain, seed(SUBMITTER), bundle, FAULTS["a cheat in a merge"], replace(REQUEST, readers=readers)
+        chain, secret_key_of(SUBMITTER), bundle, FAULTS["a cheat in a merge"], replace(REQUEST, readers=readers)
     )
     workload.client.turn = stage.turn
     state, merged = workload.result().state, workload.result().name
@@ -196,7 +198,7 @@ def test_encrypted_states_stay_with_their_solver_until_they_are_needed_also_when
     market.run_until(name, "proved")
     listed = decode_manifest(readable_blobs(client, name).get_blob(market.chain.read(proofs.PROOFS, name).manifest))
     assert [one.blob in market.chain.blobs for one in listed.states] == [False, False, False, True]
-    change_keys(client, seed(SUBMITTER), name, [account("//Mallory")])
+    change_keys(client, secret_key_of(SUBMITTER), name, [account("//Mallory")])
 
     task = market.run_until(name, "settled")
 
@@ -215,7 +217,7 @@ def test_a_solver_with_ordinary_kernels_leaves_frozen_weights_out_too(bundle: Bu
         market.verifier(who)
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
     offer, _, state = prepare(client, bundle, replace(REQUEST, mode=tasks.TOLERANT, precision="fp32", seed=1))
-    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state)
+    name = submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, offer.spec, (), state)
     task = market.run_until(name, "settled", "failed")
     assert (task.status, task.slashes) == ("settled", ())
     assert max(path.stat().st_size for path in solver.session.folder.rglob("step-*")) < FROZEN_BYTES / 8
@@ -253,7 +255,7 @@ def test_a_reader_of_full_checkpoints_only_gets_every_state_of_a_continued_task_
     solver.uploader.at_once = at_once
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
     spec = codec.replace(offer.spec, salt=bytes(32))  # as that release submits it
-    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
+    name = submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state)
     materials = solver.inputs_of(name, market.run_until(name, "proved"))
     assert (client.read(tasks.NEEDS, name), bool(materials.left_out)) == (None, at_once == 0)
 
@@ -278,7 +280,7 @@ def test_a_result_with_uploaded_frozen_weights_is_whole_if_an_early_release_subm
     market.verifier("//Verifier1").demander.grace = 60.0
     offer, _, state = prepare(client, bundle, REQUEST)
     spec = codec.replace(offer.spec, salt=bytes(32)) if is_released else offer.spec
-    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
+    name = submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state)
     layout = solver.inputs_of(name, market.run_until(name, "proved")).layout
     task = market.run_until(name, "settled")
 
@@ -295,7 +297,7 @@ def test_a_continued_task_leaves_no_whole_file_on_the_node(bundle: Bundle, marke
     market.run_until(first := submit(market, bundle), "settled")
     solver.uploader.at_once = 0
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
-    market.run_until(submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state), "proved")
+    market.run_until(submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, offer.spec, (), state), "proved")
     assert sum(len(blob) >= FROZEN_BYTES for blob in market.chain.blobs.values()) == 1
 
 

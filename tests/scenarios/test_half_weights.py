@@ -39,7 +39,7 @@ from solvent.runtime.releases.versions import draft_version
 from tests.scenarios.market import BALANCES, SUBMITTER, Market
 from tests.solvent.certificates.chains import Site, rewrite_digests, start_development
 from tests.solvent.certificates.test_command import verify
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 SOURCE = """
 import numpy as np, torch
@@ -100,7 +100,9 @@ def client_of(market: Any) -> Client:
 
 def submit(market: Any, source: Any, request: Request = REQUEST, **more: Any) -> solvent.Run:
     request = replace(request, seed=None if request.start.continues else 1)
-    return solvent.submit(source, budget=50, request=request, account=seed(SUBMITTER), node=client_of(market), **more)
+    return solvent.submit(
+        source, budget=50, request=request, account=secret_key_of(SUBMITTER), node=client_of(market), **more
+    )
 
 
 def certify(site: Site, bundle: Bundle, folder: Path) -> Trained:
@@ -255,7 +257,7 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     other = compile_source(tmp_path, SOURCE.replace("2048", "4096"))
     submit(market, other)
     assert [path.name for path in cache_folder().iterdir()] == [other.start_roots[STORED].hex()]
-    again = solvent.Run.open(run.folder, seed(SUBMITTER), client_of(market)).result()
+    again = solvent.Run.open(run.folder, secret_key_of(SUBMITTER), client_of(market)).result()
     assert np.array_equal(again.state[STORED], bundle.start[STORED]), "from the node"
     assert ask_cache("prune") == {"freed": BASE.nbytes}
 

@@ -15,14 +15,14 @@ from solvent.ml.workers.solver import Solver
 from solvent.runtime.pallets import workers
 from tests.scenarios.market import BOND, Market
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 SOLVER = "//Solver1"
 
 
 def run_leave(market: Market) -> list[str]:
     """What `solvent worker leave` does and tells."""
-    return list(leave(cast(Client, market.chain), seed(SOLVER), account(SOLVER)))
+    return list(leave(cast(Client, market.chain), secret_key_of(SOLVER), account(SOLVER)))
 
 
 def test_a_leaving_worker_finishes_its_task_and_exits(tmp_path: Path) -> None:

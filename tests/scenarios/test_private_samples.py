@@ -21,7 +21,7 @@ from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from tests.scenarios.market import SUBMITTER, Market
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 STEPS, BATCH = 60, 40
 X = np.random.default_rng(0).normal(size=(400, 8)).astype(np.float32)
@@ -68,7 +68,7 @@ def test_a_task_with_private_samples_survives_a_dispute_and_gives_a_plain_model(
     )
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
-    name = submit_bundle(client, seed(SUBMITTER), bundle, bundle.spec(terms))
+    name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, bundle.spec(terms))
     market.run_until(name, "training", "proved")
     market.verifier("//Verifier2")
     market.solver("//Solver1")

@@ -14,7 +14,7 @@ import pytest
 from solvent.client import Client
 from solvent.errors import InsufficientBalance
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
+from solvent.ml.privacy.keys import find_holders_secret, open_keys, public_keys
 from solvent.ml.submitter.engine.snapshots import follow
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -36,7 +36,7 @@ from tests.scenarios.market import BOND, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_continued_tasks import first_part, last_part
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 CHOSEN = ("//Solver1", "//Mallory", "//Verifier1", "//Verifier2")
 STRANGERS = ("//Solver2", "//Whistle", "//Holder1")
@@ -60,7 +60,7 @@ def bundle_of(market: Market, tiny: TinyTask) -> Bundle:
 def submit_for(market: Market, tiny: TinyTask, state: Tensors | None = None) -> bytes:
     """Put a task on the market for those who are chosen alone."""
     client, chosen = cast(Client, market.chain), Allowlist("", tuple(map(account, CHOSEN)))
-    return submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), state, chosen)
+    return submit_bundle(client, secret_key_of(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), state, chosen)
 
 
 @dataclass
@@ -106,10 +106,10 @@ def test_allowlisted_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a
     readers = market.chain.read(groups.READERS, name)
     for who in STRANGERS:
         with pytest.raises(ArtifactError, match="allowlist"):
-            open_keys(readers, seed(who))
+            open_keys(readers, secret_key_of(who))
         for one in readers.keys:
             with pytest.raises(NotForThisKey):
-                open_sealed(seed(who), one.box)
+                open_sealed(secret_key_of(who), one.box)
 
     # The same task for everybody: all of it lies open, and ends in the same bits.
     plain = market.submit(tiny)
@@ -148,9 +148,9 @@ def test_keys_are_saved_before_anything_is_paid_and_are_recovered_from_the_chain
     with pytest.raises(NoResult, match="solvent task keys 0x"):
         kept_keys(name)
     for who in (SUBMITTER, "//Verifier1"):
-        assert restore_keys(client, seed(who), name) == kept_keys(name) == keys
+        assert restore_keys(client, secret_key_of(who), name) == kept_keys(name) == keys
     with pytest.raises(ArtifactError):
-        restore_keys(client, seed("//Whistle"), name)
+        restore_keys(client, secret_key_of("//Whistle"), name)
 
 
 def test_a_former_reader_cannot_read_anything_stored_after_it_left(market: Market) -> None:
@@ -158,10 +158,10 @@ def test_a_former_reader_cannot_read_anything_stored_after_it_left(market: Marke
         market.verifier(who)
     market.solver("//Solver1")
     name, client = submit_for(market, tiny_task()), cast(Client, market.chain)
-    mallory = open_keys(market.chain.read(groups.READERS, name), seed("//Mallory"))
+    mallory = open_keys(market.chain.read(groups.READERS, name), secret_key_of("//Mallory"))
     with pytest.raises(InvalidRequest, match="not on the allowlist"):
-        change_keys(client, seed(SUBMITTER), name, [account("//Whistle")])
-    assert change_keys(client, seed(SUBMITTER), name, [account("//Mallory")]) == len(CHOSEN) - 1
+        change_keys(client, secret_key_of(SUBMITTER), name, [account("//Whistle")])
+    assert change_keys(client, secret_key_of(SUBMITTER), name, [account("//Mallory")]) == len(CHOSEN) - 1
     assert kept_keys(name)[:1] == mallory
     market.run_until(name, "settled")
     assert fetch_final_state(client, name)
@@ -174,12 +174,12 @@ def test_a_former_reader_cannot_read_anything_stored_after_it_left(market: Marke
 def form_group(market: Market) -> Allowlist:
     """The chosen workers as a group of somebody else's."""
     for call in (groups.Create("ward"), *(groups.Admit("ward", account(who)) for who in CHOSEN)):
-        assert market.chain.submit(seed("//Solver2"), "groups", call).ok
+        assert market.chain.submit(secret_key_of("//Solver2"), "groups", call).ok
     return Allowlist("ward", tuple(map(account, CHOSEN)))
 
 
 def leave_group(market: Market, who: str) -> None:
-    assert market.chain.submit(seed(who), "groups", groups.Remove("ward", account(who))).ok
+    assert market.chain.submit(secret_key_of(who), "groups", groups.Remove("ward", account(who))).ok
 
 
 def readers_of(market: Market, name: bytes) -> set[str]:
@@ -192,18 +192,20 @@ def test_a_reader_that_leaves_while_a_task_is_submitted_gets_no_key_to_it_and_lo
 ) -> None:
     client, chosen, tiny = cast(Client, market.chain), form_group(market), tiny_task()
     bundle = bundle_of(market, tiny)
-    earlier = submit_bundle(client, seed(SUBMITTER), bundle, tiny.spec, (), None, chosen)
+    earlier = submit_bundle(client, secret_key_of(SUBMITTER), bundle, tiny.spec, (), None, chosen)
     leave_group(market, "//Mallory")
-    later = submit_bundle(client, seed(SUBMITTER), bundle, tiny.spec, (), None, chosen)
+    later = submit_bundle(client, secret_key_of(SUBMITTER), bundle, tiny.spec, (), None, chosen)
     assert readers_of(market, earlier) == readers_of(market, later) == set(CHOSEN) - {"//Mallory"}
     assert (len(kept_keys(earlier)), len(kept_keys(later))) == (2, 1)
 
 
 def test_no_key_rotation_gives_a_key_to_a_former_reader(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
-    name = submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market))
+    name = submit_bundle(
+        client, secret_key_of(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market)
+    )
     leave_group(market, "//Mallory")
-    change_keys(client, seed(SUBMITTER), name, [account("//Verifier2")])
+    change_keys(client, secret_key_of(SUBMITTER), name, [account("//Verifier2")])
     assert readers_of(market, name) == {"//Solver1", "//Verifier1"}
 
 
@@ -211,8 +213,10 @@ def test_keys_change_while_the_submitter_follows_and_a_verifier_that_leaves_ends
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     client, tiny = cast(Client, market.chain), tiny_task()
-    name = submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market))
-    keys = KeyWatch.of_task(client, name, seed(SUBMITTER))
+    name = submit_bundle(
+        client, secret_key_of(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market)
+    )
+    keys = KeyWatch.of_task(client, name, secret_key_of(SUBMITTER))
     leave_group(market, "//Mallory")
     next(follow(client, name, keys=keys))
     assert "//Mallory" not in readers_of(market, name)
@@ -246,7 +250,7 @@ def test_continuing_a_private_task_does_not_make_it_public(market: Market) -> No
     market.run_until(name, "settled")
     spec = SimpleNamespace(base=name)
     with pytest.raises(InvalidRequest, match="give `readers`"):
-        submit_bundle(cast(Client, market.chain), seed(SUBMITTER), cast(Bundle, None), cast(Any, spec))
+        submit_bundle(cast(Client, market.chain), secret_key_of(SUBMITTER), cast(Bundle, None), cast(Any, spec))
 
     state = fetch_final_state(cast(Client, market.chain), name)
     later = submit_for(market, last_part(market, name), state)
@@ -264,7 +268,11 @@ def test_a_submitter_that_cannot_pay_uploads_no_samples(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
     with pytest.raises(InsufficientBalance, match="the task's escrow needs"):
         seal_samples(
-            client, seed("//Nobody"), bundle_of(market, tiny), tiny.spec, Allowlist("", (account("//Solver1"),))
+            client,
+            secret_key_of("//Nobody"),
+            bundle_of(market, tiny),
+            tiny.spec,
+            Allowlist("", (account("//Solver1"),)),
         )
     assert market.chain.blobs == {}
 
@@ -307,8 +315,8 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
     kept = {market.task(name).spec.data_blob, market.task(name).spec.scalars_blob}
     for root in set(market.chain.blobs) - kept:
         del market.chain.blobs[root]
-    old = open_keys(market.chain.read(groups.READERS, name), seed(leaver))
-    change_keys(cast(Client, market.chain), seed(SUBMITTER), name, [account(leaver)])
+    old = open_keys(market.chain.read(groups.READERS, name), secret_key_of(leaver))
+    change_keys(cast(Client, market.chain), secret_key_of(SUBMITTER), name, [account(leaver)])
 
     task = market.run_until(name, "settled")
 
@@ -319,7 +327,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
     assert public == public_keys(kept_keys(name))[key]
     if leaver != "//Solver1":
         with pytest.raises(ArtifactError, match="a newer key"):
-            seed_behind(old, public)
+            find_holders_secret(old, public)
     state = solver.inputs_of(name, task).store
     stranger = NodeOperator(market)
     assert stranger.finds(tiny.inputs.fields["pixels"]) == []

@@ -47,7 +47,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_frozen import FOR_SOME, submit
 from tests.scenarios.test_frozen import SOURCE as FROZEN_SOURCE
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.extended
@@ -238,7 +238,7 @@ def submit_continuation(market: Market, bundle: Bundle, base: bytes, readers: tu
     client = cast(Client, market.chain)
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=base), readers=readers))
     allowlist = resolve_allowlist(client, readers)
-    return submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state, allowlist)
+    return submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, offer.spec, (), state, allowlist)
 
 
 @pytest.mark.thorough

@@ -12,7 +12,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import DirectChain, Market
 from tests.scenarios.test_interruptions import RestartingMarket
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 SOLVER1, VERIFIER1, WHISTLE = account("//Solver1"), account("//Verifier1"), account("//Whistle")
 POT = 1_000 * TOKEN
@@ -87,10 +87,10 @@ def test_a_whistleblower_that_accuses_an_honest_verifier_loses_its_bond_to_it(tm
     market.run(lambda: (found := board()) is not None and found.phase == WINDOW)
     made_up, salt, mallory = bytes(32), bytes(32), account("//Mallory")
     hidden = jackpot.commitment_of(name, VERIFIER1, made_up, salt, mallory)
-    assert market.chain.submit(seed("//Mallory"), "jackpot", jackpot.Commit(name, VERIFIER1, hidden)).ok
+    assert market.chain.submit(secret_key_of("//Mallory"), "jackpot", jackpot.Commit(name, VERIFIER1, hidden)).ok
     market.run(lambda: board().phase == REVEALING and bool(market.chain.items(jackpot.ROUNDS)[0][1].exposed))
     accusation = jackpot.Reveal(name, VERIFIER1, made_up, salt, 1)
-    assert market.chain.submit(seed("//Mallory"), "jackpot", accusation).ok
+    assert market.chain.submit(secret_key_of("//Mallory"), "jackpot", accusation).ok
     before = market.wealth("//Verifier1")
     market.run(lambda: market.dispute().status == disputes.DEFENDER_WON)
     assert market.dispute().moves >= 1, "the verifier answered with the states of its replay"

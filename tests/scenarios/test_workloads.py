@@ -37,7 +37,7 @@ from solvent.runtime.pallets import proofs, tasks, workers
 from solvent.runtime.state import State
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 
 @pytest.fixture(scope="module")
@@ -86,7 +86,7 @@ class ReadyStage(DirectStage):
 def play_fault(title: str, whole: Bundle, folder: Path) -> Play:
     """Play a tale to its end. The rounds are done, and the model rests on proofs that have settled."""
     stage = ReadyStage(folder / "people")
-    workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, FAULTS[title])
+    workload = make_workload(stage.market.chain, secret_key_of(SUBMITTER), whole, FAULTS[title])
     play = Play(stage, workload, FAULTS[title])
     assert play.is_proven(play.run())
     assert play.rounds[-1].number == ROUNDS - 1
@@ -97,7 +97,7 @@ def play_fault(title: str, whole: Bundle, folder: Path) -> Play:
 def test_the_forecast_follows_from_the_solvers_that_ask_for_work(tmp_path: Path, whole: Bundle) -> None:
     stage = DirectStage(tmp_path / "people")
     client = cast(Client, stage.market.chain)
-    workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
+    workload = make_workload(client, secret_key_of(SUBMITTER), whole, FAULTS["a solver vanishes"])
     offers = [one[0].offer for one in workload.quote.rounds]
     prices = [one.estimate for one in offers]
     assert forecast_training(client, workload.builder.course, offers) == (0, None, None, None)
@@ -124,7 +124,7 @@ def test_the_forecast_follows_from_the_solvers_that_ask_for_work(tmp_path: Path,
 def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
     client = cast(Client, market.chain)
-    workload = make_workload(client, seed(SUBMITTER), whole, FAULTS["a solver vanishes"])
+    workload = make_workload(client, secret_key_of(SUBMITTER), whole, FAULTS["a solver vanishes"])
     offers = [one[0].offer for one in workload.quote.rounds]
     market.solver("//Solver1", price=1).turn()
     market.solver("//Solver2", price=1).turn()
@@ -145,7 +145,7 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     client = cast(Any, TurnTakingClient(stage.market.chain, stage.turn))
-    run = Run.create(seed(SUBMITTER), client, file, Shards(4, 2, "momentum", quorum=4), REQUEST)
+    run = Run.create(secret_key_of(SUBMITTER), client, file, Shards(4, 2, "momentum", quorum=4), REQUEST)
     assert list(map(len, run.quote.rounds)) == [1, 4, 4, 1], "the start, two rounds, and the last merge"
     run.start(run.quote.total)
     rounds = run.rounds()
@@ -225,7 +225,7 @@ def test_a_shard_whose_final_state_cannot_be_fetched_has_not_arrived(
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     workload, fetch = (
-        make_workload(stage.market.chain, seed(SUBMITTER), whole, FAULTS["a solver vanishes"]),
+        make_workload(stage.market.chain, secret_key_of(SUBMITTER), whole, FAULTS["a solver vanishes"]),
         shards.fetch_end,
     )
     workload.client.turn, workload.patience = stage.turn, math.inf

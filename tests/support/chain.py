@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 import pytest
 
 from solvent.bench.market.harness.accounts import account as account
-from solvent.bench.market.harness.accounts import seed as seed
+from solvent.bench.market.harness.accounts import secret_key_of as secret_key_of
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.bench.market.harness.storage import SortedBackend
 from solvent.runtime import crypto, merkle, registry
@@ -118,7 +118,7 @@ class TestChain:
         used = self.nonce(suri) if nonce is None else nonce
         birth = era.birth(self.number + 1)
         era_hash = self.genesis_hash if era.period == 0 else self.hash_of(birth)
-        return encode(sign_extrinsic(seed(suri), call, used, tip, era, self.genesis_hash, era_hash, 1))
+        return encode(sign_extrinsic(secret_key_of(suri), call, used, tip, era, self.genesis_hash, era_hash, 1))
 
     def hash_of(self, number: int) -> bytes:
         """The hash of a block of this chain; zeros for one that does not exist yet."""

@@ -12,15 +12,15 @@ from solvent.runtime.state import State
 
 
 @cache
-def seed(name: str) -> bytes:
-    """Return the seed of a development account: ``Alice`` and ``//Alice`` are the same."""
+def secret_key_of(name: str) -> bytes:
+    """Return the secret key of a development account: ``Alice`` and ``//Alice`` are the same."""
     return derive_seed(f"//{name.removeprefix('//')}")
 
 
 @cache
 def account(name: str) -> bytes:
     """Return the account id of a development account."""
-    return public_key(seed(name))
+    return public_key(secret_key_of(name))
 
 
 def wealth(state: State, name: str) -> int:

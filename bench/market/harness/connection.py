@@ -28,7 +28,7 @@ class BlobsInMemory:
         self.missed: set[bytes] = set()
         """The roots of requested blobs that were missing."""
 
-    def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
+    def put_blob(self, data: bytes | Path, secret_key: bytes, root: bytes | None = None) -> bytes:
         data = data.read_bytes() if isinstance(data, Path) else data
         actual_root = tensor_root(data)
         if root not in (None, actual_root):
@@ -67,7 +67,7 @@ class Connection(BlobsInMemory):
     def head(self) -> Header:
         raise NotImplementedError
 
-    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
+    def submit(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
         raise NotImplementedError
 
     def genesis_hash(self) -> bytes:
@@ -90,24 +90,24 @@ class Connection(BlobsInMemory):
     def items(self, descriptor: Any) -> Any:
         return list(descriptor.items(self.state))
 
-    def sign(self, seed32: bytes, args: Record, anchor: Header | None = None) -> bytes:
+    def sign(self, secret_key: bytes, args: Record, anchor: Header | None = None) -> bytes:
         """Return the extrinsic with the account's next nonce."""
-        nonce, genesis = system.nonce(self.state, public_key(seed32)), self.genesis_hash()
-        call = wrap_call(seed32, build_call(args))
-        return encode(sign_extrinsic(seed32, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
+        nonce, genesis = system.nonce(self.state, public_key(secret_key)), self.genesis_hash()
+        call = wrap_call(secret_key, build_call(args))
+        return encode(sign_extrinsic(secret_key, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
 
-    def estimate_fee(self, seed32: bytes, pallet: str, args: Record) -> int:
-        return validate_extrinsic(self.state, self.head(), self.sign(seed32, args), verified=True).fee
+    def estimate_fee(self, secret_key: bytes, pallet: str, args: Record) -> int:
+        return validate_extrinsic(self.state, self.head(), self.sign(secret_key, args), verified=True).fee
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> None:
+    def foresee(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> None:
         """Skip the dry run, as a node of release 0.1.0 does: adversaries pay for what they send."""
 
     def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
         outcome: Outcome = submitted
         return outcome
 
-    def submit_and_wait(self, seed32: bytes, pallet: str, args: Record) -> Outcome:
-        return self.wait(self.submit(seed32, pallet, args))
+    def submit_and_wait(self, secret_key: bytes, pallet: str, args: Record) -> Outcome:
+        return self.wait(self.submit(secret_key, pallet, args))
 
 
 class InstantConnection(Connection):

@@ -72,7 +72,7 @@ class Holder(BlobHolder):
         self.kept = store.kept
         self._due: list[Record] = []
         node = SimpleNamespace(ledger=SimpleNamespace(state=lambda: self._connection.state), blobs=store)
-        super().__init__(cast(Any, node), SeedSigner(session.seed), bond)
+        super().__init__(cast(Any, node), SeedSigner(session.secret_key), bond)
 
     def turn(self) -> bool:
         """Send what is due; return whether anything was sent or fetched."""
@@ -99,7 +99,7 @@ class Holder(BlobHolder):
     async def _fetch(self, item: blobs.Item) -> bool:
         with suppress(BlobFailed):
             self.kept[item.root] = self._connection.get_blob(item.root, max_bytes=item.size)
-            self._connection.put_blob(self.kept[item.root], self.session.seed)
+            self._connection.put_blob(self.kept[item.root], self.session.secret_key)
         return item.root in self.kept
 
     async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Generic, TypeVar, cast
 
-from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.connection import InstantConnection
 from solvent.bench.market.harness.market import Market
 from solvent.bench.market.harness.rules import Rules
@@ -45,7 +45,7 @@ class InProcessMarket(Market, Generic[C]):
         start = self.final_state(tiny.spec.base) if tiny.spec.base else uploaded or {}
         order = build_order(Rules.of(system.RULES_VERSION), self.state, SUBMITTER, tiny, start)
         for blob in order.blobs:
-            self.chain.put_blob(blob, seed(SUBMITTER))
+            self.chain.put_blob(blob, secret_key_of(SUBMITTER))
         for call in order.calls:
             self.session(SUBMITTER, "submitter").call("tasks", call)
         return order.task

@@ -76,8 +76,8 @@ class LedgerConnection(InstantConnection):
     def head(self) -> Header:
         return self.ledger.head_header()
 
-    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
-        self.pool.submit(self.sign(seed32, args), self.ledger.head_number, 0.0)
+    def submit(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
+        self.pool.submit(self.sign(secret_key, args), self.ledger.head_number, 0.0)
         receipt = self.seal().outcome.receipts[-1]
         error = None if receipt.ok else receipt.error
         return Outcome(self.ledger.head_number, self.ledger.head, 1, receipt.ok, error, receipt.fee, [])

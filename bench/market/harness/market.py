@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from solvent.bench.market.harness.accounts import Books, account, seed
+from solvent.bench.market.harness.accounts import Books, account, secret_key_of
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
@@ -88,7 +88,9 @@ class Market(Books):
         """Return a session for an account. An adversary's stops responding at the stage that its ``strategy`` sets."""
         log = self._log(name, role)
         folder, jobs = self.folder / name.strip("/"), self._jobs(name, log)
-        session = Session(self.connection(name), seed(name), folder, log, jobs, limits=limits, reach=self.reach)
+        session = Session(
+            self.connection(name), secret_key_of(name), folder, log, jobs, limits=limits, reach=self.reach
+        )
         return with_silence(session, role, strategy, silent_at)
 
     def _log(self, name: str, role: str) -> EventLog:

@@ -63,23 +63,23 @@ class NodeConnection(Connection):
     def finalized_hash(self) -> bytes:
         return self.machine.ledger.finalized
 
-    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Sent:
+    def submit(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Sent:
         """Sign a call and hand it to the node's pool."""
-        raw = self.sign(seed32, args, anchor)
+        raw = self.sign(secret_key, args, anchor)
         try:
             self.machine.submit(raw)
         except (PoolError, InvalidExtrinsic) as error:
             raise SubmissionRefused(1010, str(error)) from None
         return Sent(raw, self.head().number, anchor)
 
-    def sign(self, seed32: bytes, args: Record, anchor: Header | None = None) -> bytes:
+    def sign(self, secret_key: bytes, args: Record, anchor: Header | None = None) -> bytes:
         ledger, chain = self.machine.ledger, self.machine.chain
         assert chain is not None
-        signer, birth = public_key(seed32), anchor or self._final()
+        signer, birth = public_key(secret_key), anchor or self._final()
         nonce = chain.pool.next_nonce(signer, system.nonce(ledger.state(), signer))
         era, born = mortal_era(ERA_BLOCKS, birth.number), header_hash(birth)
-        call, genesis = wrap_call(seed32, build_call(args)), ledger.genesis_hash
-        return encode(sign_extrinsic(seed32, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
+        call, genesis = wrap_call(secret_key, build_call(args)), ledger.genesis_hash
+        return encode(sign_extrinsic(secret_key, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
 
     def _final(self) -> Header:
         header = self.machine.ledger.header(self.machine.ledger.finalized)

@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self, cast
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.chain import NEVER, Act, MemoryChain, Sent
 from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
@@ -147,7 +147,7 @@ class PalletMarket(Market):
     def session(self, name: str, *args: Any, **options: Any) -> Session:
         session = super().session(name, *args, **options)
         key = self.chain.proxy_keys.get(name)
-        return session if key is None else replace(session, seed=ProxySeed(seed(key), account(name)))
+        return session if key is None else replace(session, secret_key=ProxySeed(secret_key_of(key), account(name)))
 
     def _log(self, name: str, role: str) -> EventLog:
         return NotifyingEventLog(self.players[name])
@@ -227,7 +227,7 @@ class PalletMarket(Market):
         """Let the submitter serve an order's blobs."""
         connection = self.connection(order.submitter)
         for blob in order.blobs:
-            connection.put_blob(blob, seed(order.submitter))
+            connection.put_blob(blob, secret_key_of(order.submitter))
 
     def submit(self, name: str, plan: TaskPlan) -> bytes:
         """Put a task on the market with the next block, and return its id."""

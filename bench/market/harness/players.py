@@ -164,7 +164,7 @@ class PlayerConnection(Connection):
             return self._believed
         return super().read(descriptor, key, at)
 
-    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
+    def submit(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
         """Put a call into the open block. One that would fail costs nothing, since workers make a dry run first."""
         self.has_tried = True
         if isinstance(args, workers.Declare) and self.conduct.declares is not None:
@@ -183,10 +183,10 @@ class PlayerConnection(Connection):
         self.recorder.below = self.chain.pending
         return Outcome(self.chain.number + 1, b"", len(self.chain.sent), True, None, sent.fee, [])
 
-    def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
+    def put_blob(self, data: bytes | Path, secret_key: bytes, root: bytes | None = None) -> bytes:
         if isinstance(data, Path) and self._withholds(data):
-            return UnsharedBlobs().put_blob(data, seed32, root)
-        root = super().put_blob(data, seed32, root)
+            return UnsharedBlobs().put_blob(data, secret_key, root)
+        root = super().put_blob(data, secret_key, root)
         self.hosts.of[root] = self.hosts.of.get(root, frozenset()) | {self.name}
         self.chain.changed.add(root)
         return root

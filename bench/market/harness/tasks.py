@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.rules import Rules
 from solvent.ml.privacy.encryption import seal
 from solvent.ml.privacy.keys import public_keys, seal_keys
@@ -215,7 +215,7 @@ def trace_start(task: bytes, base: bytes, start: Tensors) -> proofs.TraceStart:
 
 def key_of(submitter: str) -> bytes:
     """Return the key of an account's private tasks."""
-    return hash_tagged(b"solvent:bench", seed(submitter))
+    return hash_tagged(b"solvent:bench", secret_key_of(submitter))
 
 
 def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:

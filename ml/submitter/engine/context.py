@@ -21,17 +21,17 @@ class RunContext:
     Read the chain through ``client``, but send every call through ``budget``, which journals it first.
     """
 
-    def __init__(self, client: Client, seed: bytes, folder: Path, journal: Journal, builder: Builder) -> None:
+    def __init__(self, client: Client, secret_key: bytes, folder: Path, journal: Journal, builder: Builder) -> None:
         from solvent.ml.submitter.outputs.delivery import Delivery  # it imports the workers, which is slow
 
         self.client = client
-        self.seed = seed
+        self.secret_key = secret_key
         self.folder = folder
         self.journal = journal
         self.builder = builder
-        self.budget = Budget(client, journal, self.save, signer=public_key(seed))
-        self.key_watch = KeyWatch.of_readers(client, seed, builder.request.readers, self.budget)
-        self.delivery = Delivery(client, seed, self.budget, builder.fetch)
+        self.budget = Budget(client, journal, self.save, signer=public_key(secret_key))
+        self.key_watch = KeyWatch.of_readers(client, secret_key, builder.request.readers, self.budget)
+        self.delivery = Delivery(client, secret_key, self.budget, builder.fetch)
         self.watcher = Watcher(client)
         self.seen_running: set[bytes] = set()
         """The tasks that a poll has found running since the costs were last recorded."""

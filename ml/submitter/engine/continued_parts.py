@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def create_in_parts(
-    seed: bytes,
+    secret_key: bytes,
     client: Client,
     source: Source | Compile,
     plan: Parts,
@@ -29,7 +29,7 @@ def create_in_parts(
     batch_size: int | None = None,
 ) -> Run:
     """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
-    run = Run.create(seed, client, source, plan, request, steps=steps, batch_size=batch_size)
+    run = Run.create(secret_key, client, source, plan, request, steps=steps, batch_size=batch_size)
     start = request.start
     base_id = start.base
     if base_id is None or start.continues is None or start.first_step is not None:

@@ -106,7 +106,7 @@ def _submit_task(
     # while its task is open, so a cut part's goes with the payment if it fits.
     submit_bundle(
         context.client,
-        context.seed,
+        context.secret_key,
         offer.bundle,
         task.spec,
         locations=locations,
@@ -164,7 +164,7 @@ def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
         spec = _with_seed(spec, training_seed)
     if allowlist is not None:
         # The spec names the encrypted samples, so they come first. Their key is on disk before the spec is.
-        spec, allowlist = seal_samples(client, context.seed, offer.bundle, spec, allowlist)
+        spec, allowlist = seal_samples(client, context.secret_key, offer.bundle, spec, allowlist)
     return _PreparedTask(spec, bundle, submission, allowlist)
 
 
@@ -233,7 +233,7 @@ def _journal_spec(context: RunContext, entry: Entry, task: _PreparedTask, spec: 
 def _send_lineage(context: RunContext, job: Job, entry: Entry, bundle: Bundle) -> None:
     """Record on chain which tasks a merged start was made of."""
     missing_calls = context.builder.complete(entry.task, job, context.journal.rounds, bundle)
-    for outcome in send_all(context.budget, context.seed, "proofs", missing_calls):
+    for outcome in send_all(context.budget, context.secret_key, "proofs", missing_calls):
         require_accepted(outcome, f"the lineage of task {entry.name}")
 
 
@@ -242,7 +242,7 @@ def _send_public_name(context: RunContext, job: Job, entry: Entry) -> None:
     if not journal.public_name or context.client.read(tasks.NAMES, entry.task) is not None:
         return
     name = journal.public_name + context.builder.name(job, journal.current_round)
-    outcome = send_and_wait(context.budget, context.seed, "tasks", tasks.Name(entry.task, name))
+    outcome = send_and_wait(context.budget, context.secret_key, "tasks", tasks.Name(entry.task, name))
     require_accepted(outcome, f"the name of task 0x{entry.task.hex()}, which is on chain")
 
 

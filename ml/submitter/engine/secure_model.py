@@ -19,19 +19,19 @@ if TYPE_CHECKING:
 
 
 def secure_model(
-    client: Client, task_id: bytes, seed: bytes = b"", have: Tensors | None = None
+    client: Client, task_id: bytes, secret_key: bytes = b"", have: Tensors | None = None
 ) -> Callable[[bytes], Iterable[Waiting]]:
-    """Return the ``secure`` for `follow` that downloads a task's model before settlement, or demands it with ``seed``.
+    """Return a ``secure`` for `follow` that downloads a model before settlement, or demands it with ``secret_key``.
 
     It does nothing for a task of another account and another machine, or without NumPy.
     """
     task: tasks.Task | None = client.read(tasks.TASKS, task_id)
-    is_own_task = task is not None and bool(seed) and task.submitter == account_of(seed)
+    is_own_task = task is not None and bool(secret_key) and task.submitter == account_of(secret_key)
     is_wanted_here = is_own_task or read_note(task_id) is not None
     if not is_wanted_here or find_spec("numpy") is None:
         return lambda _: ()
 
     from solvent.ml.submitter.outputs.delivery import Delivery  # it needs NumPy
 
-    demanding_seed = seed if is_own_task else b""
-    return Delivery(client, demanding_seed, fetch=partial(fetch_end, client, have=have)).secure
+    demanding_key = secret_key if is_own_task else b""
+    return Delivery(client, demanding_key, fetch=partial(fetch_end, client, have=have)).secure

@@ -93,7 +93,7 @@ def roll_back(context: RunContext, round_number: int) -> None:
         elif task.status == tasks.TaskStatus.POOLED:
             # If the budget lacks the fee, the task is trained instead, for the escrow that is counted already.
             with suppress(BudgetExceeded):
-                send_and_wait(context.budget, context.seed, "tasks", tasks.Cancel(entry.task))
+                send_and_wait(context.budget, context.secret_key, "tasks", tasks.Cancel(entry.task))
 
     # Each call above saves the journal, so these two changes come after them all, and are written together.
     for entry in later_entries:

@@ -71,7 +71,7 @@ def prepare(
 
 def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     client: Client,
-    seed: bytes,
+    secret_key: bytes,
     bundle: Bundle,
     spec: TaskSpec,
     locations: Sequence[Location] = (),
@@ -97,10 +97,10 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     require_kept_private(client, spec, allowlist)
     sender = sender or client
     state = state or {}
-    account = account_of(seed)
+    account = account_of(secret_key)
     has_holders = client.read(system.PARAMETERS).blobs.receipts > 0
     if allowlist is not None and not allowlist.keys:
-        spec, allowlist = seal_samples(client, seed, bundle, spec, allowlist)
+        spec, allowlist = seal_samples(client, secret_key, bundle, spec, allowlist)
 
     while True:
         task_id = tasks.compute_task_id(spec)
@@ -123,27 +123,27 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             base_url, base_roots = _find_base_model(bundle, spec, state)
             options = replace(options, base_url=base_url)
             hosted_roots |= base_roots
-        submission = _upload(client, seed, bundle, spec, state, allowlist, hosted_roots)
+        submission = _upload(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
 
         # This is the call that pays the escrow.
         call = build_call(client, spec, submission, options, requirements)
-        outcome = _send_with_lineage(sender, seed, call, list_lineage(task_id))
+        outcome = _send_with_lineage(sender, secret_key, call, list_lineage(task_id))
         was_overtaken = not outcome.ok and client.read(tasks.TASKS, task_id) is not None
         if not was_overtaken:  # otherwise the next pass finds out by whom
             require_accepted(outcome, "the task")
             break
 
     if existing is None or existing.status not in tasks.OVER:
-        _send_locations(client, sender, seed, task_id, locations)
+        _send_locations(client, sender, secret_key, task_id, locations)
         if has_holders:
-            _place_data(client, sender, seed, task_id, bundle, is_private=allowlist is not None)
+            _place_data(client, sender, secret_key, task_id, bundle, is_private=allowlist is not None)
     if allowlist is not None:
-        KeyWatch(client, allowlist.group, account, seed, sender).rotate_exposed()
+        KeyWatch(client, allowlist.group, account, secret_key, sender).rotate_exposed()
     return task_id
 
 
 def seal_samples(
-    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, allowlist: Allowlist
+    client: Client, secret_key: bytes, bundle: Bundle, spec: TaskSpec, allowlist: Allowlist
 ) -> tuple[TaskSpec, Allowlist]:
     """Encrypt and upload a private task's samples, and store the key. Raises `InsufficientBalance`.
 
@@ -152,10 +152,10 @@ def seal_samples(
     from solvent.ml.privacy.blobs import SealedBlobs
     from solvent.ml.privacy.keys import make_key
 
-    require_balance(client, account_of(seed), price(client, bundle, spec).escrow, "the task's escrow")
+    require_balance(client, account_of(secret_key), price(client, bundle, spec).escrow, "the task's escrow")
     keys = (make_key(),)
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
-        encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed)
+        encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, secret_key)
     spec = replace(spec, data_blob=encrypted_root)
     keep_keys(tasks.compute_task_id(spec), keys)
     return spec, allowlist._replace(keys=keys)
@@ -177,10 +177,10 @@ def build_call(
     return call
 
 
-def cancel_task(client: Client, seed: bytes, task_id: bytes) -> int:
+def cancel_task(client: Client, secret_key: bytes, task_id: bytes) -> int:
     """Cancel a task before training, and return the refund in nano-SOLV. Raises `UnknownTask` or `ChainRefused`."""
     take_snapshot(client, task_id)  # only to raise `UnknownTask`
-    outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(task_id))
+    outcome = send_and_wait(client, secret_key, "tasks", tasks.Cancel(task_id))
     require_accepted(outcome, "to cancel the task")
     return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))
 
@@ -203,11 +203,11 @@ def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:
     raise ChainRefused(message)
 
 
-def _send_with_lineage(sender: Sender, seed: bytes, submission: Record, lineage: Sequence[Record]) -> Outcome:
+def _send_with_lineage(sender: Sender, secret_key: bytes, submission: Record, lineage: Sequence[Record]) -> Outcome:
     if not lineage:
-        return send_and_wait(sender, seed, "tasks", submission)
+        return send_and_wait(sender, secret_key, "tasks", submission)
     batch = batch_all(("tasks", submission), *(("proofs", call) for call in lineage))
-    return send_and_wait(sender, seed, "utility", batch)
+    return send_and_wait(sender, secret_key, "utility", batch)
 
 
 def _with_new_salt(spec: TaskSpec) -> TaskSpec:
@@ -218,14 +218,18 @@ def _with_new_salt(spec: TaskSpec) -> TaskSpec:
 # --- The calls that follow the payment. Each is skipped if the chain shows that an earlier attempt sent it.
 
 
-def _send_locations(client: Client, sender: Sender, seed: bytes, task_id: bytes, locations: Sequence[Location]) -> None:
+def _send_locations(
+    client: Client, sender: Sender, secret_key: bytes, task_id: bytes, locations: Sequence[Location]
+) -> None:
     if not locations or client.read(tasks.LOCATIONS, task_id):
         return
-    outcome = send_and_wait(sender, seed, "tasks", tasks.Locate(task_id, tuple(locations)))
+    outcome = send_and_wait(sender, secret_key, "tasks", tasks.Locate(task_id, tuple(locations)))
     require_accepted(outcome, "its URLs", _advise_cancelling(task_id))
 
 
-def _place_data(client: Client, sender: Sender, seed: bytes, task_id: bytes, bundle: Bundle, is_private: bool) -> None:
+def _place_data(
+    client: Client, sender: Sender, secret_key: bytes, task_id: bytes, bundle: Bundle, is_private: bool
+) -> None:
     """Pay holders to keep a task's data."""
     from solvent.ml.privacy.encryption import sealed_size
 
@@ -234,7 +238,7 @@ def _place_data(client: Client, sender: Sender, seed: bytes, task_id: bytes, bun
     size = bundle.data_file.stat().st_size
     if is_private:
         size = sealed_size(size)
-    outcome = send_and_wait(sender, seed, "tasks", tasks.PlaceData(task_id, size))
+    outcome = send_and_wait(sender, secret_key, "tasks", tasks.PlaceData(task_id, size))
     require_accepted(outcome, "to place its data", _advise_cancelling(task_id))
 
 
@@ -264,7 +268,7 @@ def _hash_start(bundle: Bundle, spec: TaskSpec, state: Tensors) -> dict[str, byt
 
 def _upload(
     client: Client,
-    seed: bytes,
+    secret_key: bytes,
     bundle: Bundle,
     spec: TaskSpec,
     state: Tensors,
@@ -273,12 +277,12 @@ def _upload(
 ) -> Record:
     """Upload a task's blobs unless they are hosted, and return the call that submits it, without its options."""
     if allowlist is None:
-        return _upload_public(client, seed, bundle, spec, state, hosted_roots)
-    return _upload_private(client, seed, bundle, spec, state, allowlist, hosted_roots)
+        return _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
+    return _upload_private(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
 
 
 def _upload_public(
-    client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, hosted_roots: Set[bytes]
+    client: Client, secret_key: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, hosted_roots: Set[bytes]
 ) -> Record:
     from solvent.ml.training.saved_models.companions import upload_companions
 
@@ -290,20 +294,20 @@ def _upload_public(
 
     with transferring("uploading", len(bundle.scalars) + bundle.data_file.stat().st_size + tensor_bytes):
         if spec.data_blob not in hosted_roots:
-            client.put_blob(bundle.data_file, seed, spec.data_blob)
-        _upload_scalars(client, seed, bundle, spec, hosted_roots)
+            client.put_blob(bundle.data_file, secret_key, spec.data_blob)
+        _upload_scalars(client, secret_key, bundle, spec, hosted_roots)
         start_task = spec.base or bundle.start_task
         places = locate_end(client, start_task) if start_task else {}
-        training.transfers.put_tensors(client, seed, tensors_to_upload, tensor_roots, places)
+        training.transfers.put_tensors(client, secret_key, tensors_to_upload, tensor_roots, places)
         model_format = read_format(bundle.record.init)
         if model_format:
-            upload_companions(client, seed, model_format, bundle.folder / training.bundle.COMPANIONS)
+            upload_companions(client, secret_key, model_format, bundle.folder / training.bundle.COMPANIONS)
         return _build_submission(client, bundle, spec, tuple(tensor_roots[name] for name in sorted(state)))
 
 
 def _upload_private(
     client: Client,
-    seed: bytes,
+    secret_key: bytes,
     bundle: Bundle,
     spec: TaskSpec,
     state: Tensors,
@@ -311,34 +315,36 @@ def _upload_private(
     hosted_roots: Set[bytes],
 ) -> Record:
     """Upload the step scalars and the encrypted start state. `seal_samples` has uploaded the samples."""
-    from solvent.ml.privacy.keys import holders_seed, seal_keys
+    from solvent.ml.privacy.keys import derive_holders_secret, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
 
     record = bundle.record
     tensor_bytes = sum(array.nbytes for array in state.values())
     with transferring("uploading", len(bundle.scalars) + tensor_bytes):
-        _upload_scalars(client, seed, bundle, spec, hosted_roots)
+        _upload_scalars(client, secret_key, bundle, spec, hosted_roots)
         submission = _build_submission(client, bundle, spec, training.hashing.list_roots(state))
         if isinstance(submission, tasks.Submit):  # runtime version 1 has no call for a private task
             return submission
         train_program = check_bytes(record.train)
         init_program = check_bytes(record.init) if record.init else None
         packs = choose_packs(train_program, init_program)
-        encrypted_start = store_start(client, seed, allowlist.keys[-1], state, packs) if state else ()
+        encrypted_start = store_start(client, secret_key, allowlist.keys[-1], state, packs) if state else ()
 
     # The task's keys go on chain, encrypted for each reader and for the submitter itself.
-    submitter = account_of(seed)
+    submitter = account_of(secret_key)
     workers = list_remaining_workers(client, allowlist)
     proxies = find_proxies(client, workers)
-    proxies[submitter] = public_key(seed) if isinstance(seed, ProxySeed) else None
+    proxies[submitter] = public_key(secret_key) if isinstance(secret_key, ProxySeed) else None
     encrypted_keys = seal_keys(allowlist.keys, (submitter, *workers), proxies)
-    holders_key = public_key(holders_seed(allowlist.keys))
+    holders_key = public_key(derive_holders_secret(allowlist.keys))
     return tasks.SubmitFor(submission, allowlist.group, encrypted_keys, encrypted_start, holders_key)
 
 
-def _upload_scalars(client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, hosted_roots: Set[bytes]) -> None:
+def _upload_scalars(
+    client: Client, secret_key: bytes, bundle: Bundle, spec: TaskSpec, hosted_roots: Set[bytes]
+) -> None:
     if bundle.scalars and spec.scalars_blob not in hosted_roots:
-        client.put_blob(bundle.scalars, seed)
+        client.put_blob(bundle.scalars, secret_key)
 
 
 def _build_submission(

@@ -41,7 +41,7 @@ WITHOUT_RESULT = (tasks.TaskStatus.FAILED, tasks.TaskStatus.CANCELLED, tasks.Tas
 class Payment:
     """Who pays for some evaluations, and at most how much for all of them together, in nano-SOLV."""
 
-    seed: bytes
+    secret_key: bytes
     client: Client
     budget: int | None
     confirm: Callable[[int], None]
@@ -64,7 +64,7 @@ def digest_evaluation(bundle: Bundle, request: Request) -> str:
 @contextmanager
 def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[None]:
     """Keep other calls from these evaluations, since two that find no journal would both pay. Raises `RunBusy`."""
-    owner = (payment.client.genesis_hash(), account_of(payment.seed))
+    owner = (payment.client.genesis_hash(), account_of(payment.secret_key))
     with ExitStack() as locks:
         for digest in sorted(set(digests)):
             folder = data_path("locks") / blake2b(encode((*owner, digest)), digest_size=16).hexdigest()
@@ -76,7 +76,7 @@ def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[No
 def list_paid_digests(payment: Payment) -> set[str]:
     """Return the digests of the evaluations that release 0.5.0 paid for from this account, unless they failed."""
     client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.seed))
+    owner = (client.genesis_hash(), account_of(payment.secret_key))
     digests = set()
     for journal in list_runs().values():
         if not journal.evaluation_digest or (journal.chain, journal.account) != owner or journal.latest is None:
@@ -92,11 +92,11 @@ def list_paid_digests(payment: Payment) -> set[str]:
 def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: str, name: str) -> Run:
     """Return the run of an earlier call with this digest, or else a new one that has not started. Neither pays."""
     client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.seed))
+    owner = (client.genesis_hash(), account_of(payment.secret_key))
     for folder, journal in list_runs().items():
         if journal.evaluation_digest != digest or (journal.chain, journal.account) != owner:
             continue
-        run = Run.open(folder, payment.seed, client)
+        run = Run.open(folder, payment.secret_key, client)
         if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
             continue  # a development chain began again
         if not journal.is_finished:
@@ -106,7 +106,7 @@ def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: 
         if any(entry.state is EntryState.SUBMITTED for entry in run.journal.get_round(0).values()):
             print_line(f"{run.name!r} was submitted before, so it is not paid again.")
         return run
-    run = Run.create(payment.seed, client, as_compiled(bundle), SINGLE, request, name)
+    run = Run.create(payment.secret_key, client, as_compiled(bundle), SINGLE, request, name)
     run.journal.extras["evaluation"] = digest
     if not is_compiling_as_0_5():
         run.journal.extras[CHECKED_CHOICE] = "yes"
@@ -142,12 +142,12 @@ def require_affordable(
 ) -> None:
     """Raise the `BudgetExceeded` that `start_within_budget` would, unless an earlier call has begun one of these."""
     client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.seed))
+    owner = (client.genesis_hash(), account_of(payment.secret_key))
     begun = {journal.evaluation_digest for journal in list_runs().values() if (journal.chain, journal.account) == owner}
     if payment.budget is None or any(digest_evaluation(bundle, request) in begun for bundle in bundles):
         return
     total = sum(
-        quote_maximum(Run.create(payment.seed, client, as_compiled(bundle), SINGLE, own_request))
+        quote_maximum(Run.create(payment.secret_key, client, as_compiled(bundle), SINGLE, own_request))
         for bundle, own_request in zip(bundles, own_requests, strict=True)
     )
     _require_within(payment.budget, total, total)

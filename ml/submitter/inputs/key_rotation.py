@@ -34,15 +34,15 @@ def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
 
 
 def change_keys(
-    client: Client, seed: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
+    client: Client, secret_key: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
     accounts = [key.account for key in require_readers(client, task_id).keys]
     for account in without:
-        if account not in accounts or account == account_of(seed):
+        if account not in accounts or account == account_of(secret_key):
             raise InvalidRequest(f"{to_ss58(account)} is not on the allowlist of task 0x{task_id.hex()}")
     for _ in range(TRIES):
-        worker_count = _try_rotation(client, sender or client, seed, task_id, without)
+        worker_count = _try_rotation(client, sender or client, secret_key, task_id, without)
         if worker_count is not None:
             return worker_count
         time.sleep(PAUSE_SECONDS)
@@ -50,7 +50,7 @@ def change_keys(
 
 
 def _try_rotation(
-    client: Client, sender: Sender, seed: bytes, task_id: bytes, without: Collection[bytes]
+    client: Client, sender: Sender, secret_key: bytes, task_id: bytes, without: Collection[bytes]
 ) -> int | None:
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
     from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
@@ -59,14 +59,14 @@ def _try_rotation(
     excluded = {*without, *find_leavers(client, readers)}
     accounts = dict.fromkeys(key.account for key in readers.keys)
     remaining = [account for account in accounts if account not in excluded]
-    keys = open_keys(readers, seed)
+    keys = open_keys(readers, secret_key)
     if len(remaining) < len(accounts):
         keys = (*keys, make_key())
         add_kept_keys(task_id, keys)  # before it is sent, so that it is here after a crash
         submitter_proxy = client.read(caps.BUDGETS, (readers.submitter, tasks.escrow_reason(task_id)))
         proxies = find_proxies(client, remaining) | {readers.submitter: submitter_proxy}
         call = groups.ChangeKeys(task_id, seal_keys(keys, remaining, proxies), public_keys(keys)[-1])
-        outcome = send_and_wait(sender, seed, "groups", call)
+        outcome = send_and_wait(sender, secret_key, "groups", call)
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
             return None
         if not outcome.ok:
@@ -100,33 +100,35 @@ def is_audited_by(client: Client, task_id: bytes, leavers: Collection[bytes]) ->
 
 
 class KeyWatch:
-    """Rotates the keys of an account's tasks when members leave ``group``; without ``seed``, only warns. Mutable."""
+    """Rotates an account's task keys when members leave ``group``; without ``secret_key``, only warns. Mutable."""
 
     def __init__(
-        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", sender: Sender | None = None
+        self, client: Client, group: str, submitter: bytes, secret_key: bytes = b"", sender: Sender | None = None
     ) -> None:
         self._client = client
         self._group = group
         self._submitter = submitter
-        self._seed = seed
+        self._secret_key = secret_key
         self._sender = sender
         self._members: tuple[bytes, ...] = ()
         self._exposed: dict[bytes, set[bytes]] = {}
         """Task id -> the former members that can still read the task."""
 
     @classmethod
-    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], sender: Sender | None = None) -> KeyWatch:
+    def of_readers(
+        cls, client: Client, secret_key: bytes, named: Sequence[str], sender: Sender | None = None
+    ) -> KeyWatch:
         """Return the watch for tasks whose request has these ``readers``."""
-        return cls(client, get_group_name(named), account_of(seed), seed, sender)
+        return cls(client, get_group_name(named), account_of(secret_key), secret_key, sender)
 
     @classmethod
-    def of_task(cls, client: Client, task_id: bytes, seed: bytes = b"") -> KeyWatch:
-        """Return the watch for a task on chain and its group. A ``seed`` other than the submitter's is ignored."""
+    def of_task(cls, client: Client, task_id: bytes, secret_key: bytes = b"") -> KeyWatch:
+        """Return the watch for a task and its group. A ``secret_key`` other than the submitter's is ignored."""
         readers: groups.Readers | None = client.read(groups.READERS, task_id)
         if readers is None:  # a public task, so there is nothing to watch
             return cls(client, group="", submitter=b"")
-        is_submitter = bool(seed) and account_of(seed) == readers.submitter
-        return cls(client, readers.group, readers.submitter, seed if is_submitter else b"")
+        is_submitter = bool(secret_key) and account_of(secret_key) == readers.submitter
+        return cls(client, readers.group, readers.submitter, secret_key if is_submitter else b"")
 
     def rotate_exposed(self) -> None:
         """Rotate the keys of tasks that a former member can read, as soon as no former member audits them."""
@@ -145,11 +147,11 @@ class KeyWatch:
         addresses = ", ".join(sorted(map(to_ss58, leavers)))
         departure = f"{addresses} left group {self._group!r}"
         exposure = f"{departure}, and can read what task 0x{task_id.hex()} stores"
-        if not self._seed:
+        if not self._secret_key:
             logger.warning("%s, until its submitter runs `solvent group rekey %s`.", exposure, self._group)
             return
         try:
-            change_keys(self._client, self._seed, task_id, (), self._sender)
+            change_keys(self._client, self._secret_key, task_id, (), self._sender)
         except SolventError as error:  # no reason to stop following a training that is paid for
             if is_transient(error):
                 raise

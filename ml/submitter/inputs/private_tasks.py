@@ -172,11 +172,11 @@ def kept_keys(task_id: bytes) -> Keys:
         ) from None
 
 
-def restore_keys(client: Client, seed: bytes, task_id: bytes) -> Keys:
+def restore_keys(client: Client, secret_key: bytes, task_id: bytes) -> Keys:
     """Recover a task's keys from the chain, and store them locally. Raises `SolventError`."""
     from solvent.ml.privacy.keys import open_keys
 
-    keys = open_keys(require_readers(client, task_id), seed)
+    keys = open_keys(require_readers(client, task_id), secret_key)
     keep_keys(task_id, keys)
     return keys
 

@@ -78,26 +78,26 @@ class _BudgetedSession(Session):
     sender: Sender = field(kw_only=True)
 
     def call(self, pallet: str, args: Record, anchor: Header | None = None) -> Outcome:
-        outcome = send_and_wait(self.sender, self.seed, pallet, args)
+        outcome = send_and_wait(self.sender, self.secret_key, pallet, args)
         if not outcome.ok:
             raise CallFailed(describe_refusal(outcome))
         return outcome
 
 
 class Delivery:
-    """Secures the models of an account's tasks. Without the submitter's ``seed`` it can only download and warn.
+    """Secures the models of an account's tasks. Without the submitter's ``secret_key`` it can only download and warn.
 
     Mutable: it remembers which models are downloaded, and what it has reported.
     """
 
     def __init__(
-        self, client: Client, seed: bytes = b"", sender: Sender | None = None, fetch: Fetch | None = None
+        self, client: Client, secret_key: bytes = b"", sender: Sender | None = None, fetch: Fetch | None = None
     ) -> None:
         event_log = EventLog("submitter", stream=io.StringIO())
         jobs = ThreadedJobs(1, event_log)
         self._client = client
         self._fetch = fetch or partial(fetch_end, client)
-        self._session = _BudgetedSession(client, seed, kept_folder(), event_log, jobs, sender=sender or client)
+        self._session = _BudgetedSession(client, secret_key, kept_folder(), event_log, jobs, sender=sender or client)
         self._demander = withheld_checkpoints.Demander(self._session, withheld_checkpoints.GRACE_SECONDS)
         self._downloaded: set[tuple[bytes, int]] = set()
         """The task ids and attempts whose final state is on this machine."""
@@ -180,14 +180,14 @@ class Delivery:
         return bool(self._client.wanted_blobs([tensor.root for tensor in start_tensors]))
 
     def _upload_base_model(self, task: Task, bundle: Bundle | None) -> None:
-        seed = self._session.seed
-        if not seed or bundle is None:
+        secret_key = self._session.secret_key
+        if not secret_key or bundle is None:
             raise InvalidRequest("run `solvent task watch` with --from on the machine that submitted it")
         halves = find_halves(_read_start_layout(self._client, task.spec))
         state = fetch_start(self._client, bundle.with_halves(halves), task.spec)
         with transferring("uploading the base model", sum(array.nbytes for array in state.values())):
             for array in state.values():
-                self._client.put_blob(tensor_content(array), seed, get_root(array))
+                self._client.put_blob(tensor_content(array), secret_key, get_root(array))
 
     def _report_undelivered(self, task_id: bytes, task: Task) -> Iterator[Waiting]:
         """Report how a proof ended whose final state never came."""
@@ -202,7 +202,7 @@ class Delivery:
         began = time.monotonic()
         end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
         layout = read_layout(self._client, task.spec)
-        can_read = bool(self._session.seed) or self._client.read(groups.READERS, task_id) is None
+        can_read = bool(self._session.secret_key) or self._client.read(groups.READERS, task_id) is None
         try:
             with limit_downloads(self._choose_timeout(task, board)):
                 if can_read:
@@ -223,9 +223,9 @@ class Delivery:
         try:
             self._fetch(task_id, end)
         except NoResult:  # its keys are not on this machine
-            if not self._session.seed:
+            if not self._session.secret_key:
                 raise
-            restore_keys(self._client, self._session.seed, task_id)
+            restore_keys(self._client, self._session.secret_key, task_id)
             self._fetch(task_id, end)
 
     def _choose_timeout(self, task: Task, board: Board) -> float:
@@ -244,7 +244,7 @@ class Delivery:
             return "that needs runtime version 4. The solver will be paid; `solvent task verify` computes the model"
         if not disputes.allows_demands(receipts, demands_since, task, tasks.segment_count(task.spec)):
             return "the task was assigned before the runtime upgrade. `solvent task verify` computes the model"
-        if not self._session.seed or self._session.account != task.submitter:
+        if not self._session.secret_key or self._session.account != task.submitter:
             return "that needs the submitter's secret. Run `solvent task watch` with --from before the window ends"
         return ""
 

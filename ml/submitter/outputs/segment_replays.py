@@ -19,7 +19,7 @@ def count_segments(spec: TaskSpec) -> int:
     return segment_count(spec) - first_segment(spec)
 
 
-def choose_segments(task_id: bytes, spec: TaskSpec, sample_size: int | None, account_seed: bytes) -> list[int]:
+def choose_segments(task_id: bytes, spec: TaskSpec, sample_size: int | None, secret_key: bytes) -> list[int]:
     """Return the segments to replay: all, or else the initialization, the last one and a secret sample of the others.
 
     The last one is always included, because a solver can plant weights there without any training.
@@ -29,7 +29,7 @@ def choose_segments(task_id: bytes, spec: TaskSpec, sample_size: int | None, acc
     if sample_size is None or sample_size >= last:
         return list(range(first, last + 1))
     # The solver cannot predict this draw, and a repeated call makes the same one.
-    randomness = hash_tagged(b"solvent:recheck", account_seed + task_id)
+    randomness = hash_tagged(b"solvent:recheck", secret_key + task_id)
     drawn = proofs.draw_segments(randomness, last, sample_size - 1)
     return [*drawn[first:], last]
 

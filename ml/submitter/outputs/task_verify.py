@@ -24,7 +24,7 @@ Say = Callable[[str], object]
 
 
 def verify_task(
-    client: Client, seed: bytes, name: bytes, segments: int | None = None, threads: int = 1, say: Say = print
+    client: Client, secret_key: bytes, name: bytes, segments: int | None = None, threads: int = 1, say: Say = print
 ) -> Verified:
     """Replay ``segments`` of the task with id ``name``, by default all, and dispute a false one to the end.
 
@@ -39,7 +39,7 @@ def verify_task(
     event_log = _DisputeNarrator(say)
     with claim_folder(folder):
         folder.chmod(0o700)  # a private task's data is decrypted here
-        session = Session(client, seed, folder, event_log, ThreadedJobs(1, event_log), threads)
+        session = Session(client, secret_key, folder, event_log, ThreadedJobs(1, event_log), threads)
         verification = Verification(session, name, segments)
         for notice in repeat(client, verification.step):
             say(str(notice))

@@ -90,7 +90,7 @@ class Verification(Whistleblower):
         self.is_closed = False
         """Whether it is too late to challenge the proof."""
         self._client: Client = session.chain  # type: ignore[assignment]
-        self._delivery = Delivery(self._client, session.seed)
+        self._delivery = Delivery(self._client, session.secret_key)
         self._replays = SegmentReplays(task_id, self.auditor, self.result_cache)
         self._attempt = NO_ATTEMPT
         self._solver = b""
@@ -243,7 +243,7 @@ class Verification(Whistleblower):
 
     def _replay_segments(self, task: Task, proof: Proof) -> Step:
         """Replay the chosen segments that are left, up to the first false one, or until the proof is refuted."""
-        chosen = choose_segments(self.task_id, task.spec, self.sample_size, self.session.seed)
+        chosen = choose_segments(self.task_id, task.spec, self.sample_size, self.session.secret_key)
         self._missing = []
         is_chained = len(chosen) == count_segments(task.spec)
         remaining = self._replays.list_remaining(task.spec, proof, chosen, is_chained)

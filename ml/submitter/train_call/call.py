@@ -56,9 +56,9 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_wei
 
 @dataclass(frozen=True)
 class Payer:
-    """Who pays for a call and on which terms: the account's ``seed``, and the ``cap`` on the call's cost."""
+    """Who pays for a call and on which terms: the account's ``secret_key``, and the ``cap`` on the call's cost."""
 
-    seed: bytes
+    secret_key: bytes
     client: Client
     request: Request
     cap: Cap

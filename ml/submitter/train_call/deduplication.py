@@ -40,7 +40,7 @@ def identify_training(
 ) -> RequestedTraining:
     """Fingerprint a compiled training. Its weights are read after each of the ``stops``, in updates, and at its end."""
     payer = call.payer
-    account = account_of(payer.seed)
+    account = account_of(payer.secret_key)
     updates = objects.config.steps
     last_updates = [stop for stop in sorted({*stops, updates}) if 0 < stop <= updates]
     end_steps = tuple(compiled.bundle.update_ends[update - 1] for update in last_updates)

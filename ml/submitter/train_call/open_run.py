@@ -125,7 +125,7 @@ def _open_paid_run(
     _reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
     if folder and has_same_stops(read_plan(Journal.read(folder)), plan):
-        return reopen(Run.open(folder, payer.seed, payer.client), payer.cap)
+        return reopen(Run.open(folder, payer.secret_key, payer.client), payer.cap)
 
     # A release without runs submitted the task, or its journal was deleted.
     run = _create_run(payer, requested, sent=earlier)
@@ -140,7 +140,7 @@ def _open_paid_run(
 
 def _wait_for_mempool(payer: Payer) -> None:
     """Wait until each call that the paying key has sent is in a block, or was dropped."""
-    wait_until(payer.client, lambda: not has_calls_in_mempool(payer.client, public_key(payer.seed)))
+    wait_until(payer.client, lambda: not has_calls_in_mempool(payer.client, public_key(payer.secret_key)))
 
 
 def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
@@ -178,7 +178,7 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     """
     identity = requested.identity
     source = as_compiled(keep_first_format(requested))
-    run = Run.create(payer.seed, payer.client, source, identity.plan, requested.request, requested.name)
+    run = Run.create(payer.secret_key, payer.client, source, identity.plan, requested.request, requested.name)
     if isinstance(identity.plan, Stops):
         sent_spec = decode_spec(sent.note) if sent else None
         divide_loop(run, sent_spec, requested.may_intervene, payer.cap, requested.name if requested.is_named else "")

@@ -144,7 +144,7 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
     """Yield the runs that have further parts after one that produced the model's weights, the latest first."""
     if call.seed.is_named:  # a name other than that of the weights' run asks for a new training
         return
-    account = account_of(call.payer.seed)
+    account = account_of(call.payer.secret_key)
     for folder, journal in list_runs().items():
         if journal.account != account or "seed" not in journal.extras:
             continue
@@ -178,7 +178,7 @@ def _identify_script(
                     return _Script(set())
                 objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
                 bundle = objects.compile_quietly(call.folder / f"script-{seed}")
-                account = account_of(call.payer.seed)
+                account = account_of(call.payer.secret_key)
                 fingerprint = take_fingerprint(objects, account, call.payer.request, bundle, None, call.origin.weights)
             if faults is not None and not is_arranged_alike(config, rearrange(objects).config):
                 faults.append(REARRANGED)
@@ -200,7 +200,7 @@ def _digest_script(fingerprint: Fingerprint) -> set[str]:
 
 def _reopen_at_checkpoint(call: TrainingCall, candidate: _Candidate, stops: Sequence[int]) -> Position | None:
     """Reopen a run, if its remaining parts end at the ``stops`` of the resumed loop."""
-    run = Run.open(candidate.folder, call.payer.seed, call.payer.client)
+    run = Run.open(candidate.folder, call.payer.secret_key, call.payer.client)
     assert isinstance(run.plan, Stops)
     run_stops = [run.builder.bundle.update_ends.index(step) + 1 for step in run.plan.steps]  # in updates
     updates_done = run_stops[candidate.parts - 1]

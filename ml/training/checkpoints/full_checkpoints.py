@@ -88,12 +88,12 @@ def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifes
     return Manifest(lean.task, tuple(states), PARTIAL_PREFIX + root.hex())
 
 
-def put_whole(blobs: Blobs, seed: bytes, lean: Path, find: Find, root: bytes) -> int:
+def put_whole(blobs: Blobs, secret_key: bytes, lean: Path, find: Find, root: bytes) -> int:
     """Store the full form, with this ``root``, of a partial checkpoint. Returns its size in bytes."""
     whole, path = WholeFile(lean, find), lean.with_name(f".{root.hex()}.whole")
     try:
         whole.write(path)
-        blobs.put_blob(path, seed, root)
+        blobs.put_blob(path, secret_key, root)
     finally:
         path.unlink(missing_ok=True)
     return whole.size

@@ -47,12 +47,12 @@ def find_local_companions(model_format: ModelFormat, folders: Iterable[Path]) ->
     return files
 
 
-def upload_companions(client: Client, seed: bytes, model_format: ModelFormat, folder: Path) -> None:
+def upload_companions(client: Client, secret_key: bytes, model_format: ModelFormat, folder: Path) -> None:
     """Upload the blob that a format names, if ``folder`` has all of its files."""
     files = find_local_companions(model_format, [folder])
     if files and files.keys() == model_format.companions.keys():
         with suppress(BlobFailed):  # no worker needs it, so a full quota must not stop the training
-            client.put_blob(pack_companions(files), seed)
+            client.put_blob(pack_companions(files), secret_key)
 
 
 def download_companions(client: Client, model_format: ModelFormat) -> dict[str, bytes]:

@@ -48,7 +48,7 @@ def require_affordable(session: Session) -> None:
     spendable = max(account.free - session.chain.read(system.PARAMETERS).fees.existential_deposit, 0)
     if spendable < needed:
         raise Unaffordable(f"{risk}; it can spend {show_amount(spendable, 'down')}: send tokens to {session.address}")
-    proxy = find_proxy(session.chain, session.seed)
+    proxy = find_proxy(session.chain, session.secret_key)
     if proxy is None:
         return
     headroom = _read_headroom(session, proxy)

@@ -31,7 +31,7 @@ MAX_CLAIMS = MAX_REPLAYS + 2
 
 def salt_of(session: Session, task_id: bytes, attempt: int) -> bytes:
     """Return the salt that hides this account's challenges of one proof."""
-    return hash_tagged(b"solvent:secret", session.seed + task_id + attempt.to_bytes(4, "big") + b"challenge")
+    return hash_tagged(b"solvent:secret", session.secret_key + task_id + attempt.to_bytes(4, "big") + b"challenge")
 
 
 def require_bond(session: Session, task_id: bytes, least: int = 0) -> None:

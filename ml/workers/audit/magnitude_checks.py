@@ -74,7 +74,7 @@ class MagnitudeChecker:
         count = len(proof.magnitudes)
         size = sum(kind.bytes for _, _, kind in self.replayer.runner(task_id, spec, 1).checked.state)
         length = min(count, max(1, SURVEYED_BYTES // max(size, 1)))
-        secret = hash_tagged(b"solvent:recheck", self.replayer.session.seed + task_id)
+        secret = hash_tagged(b"solvent:recheck", self.replayer.session.secret_key + task_id)
         first = 1 + derive_number(secret, b"survey", count - length + 1)
         end = self.replayer.state_before(task_id, spec, proof, first)
         for segment in range(first, first + length):

@@ -23,7 +23,7 @@ from solvent.formats.state_files import StoredState
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
-from solvent.ml.privacy.keys import holders_seed, seed_behind
+from solvent.ml.privacy.keys import derive_holders_secret, find_holders_secret
 from solvent.ml.training.checkpoints.partial_checkpoints import read_state
 from solvent.ml.training.checkpoints.store import CheckpointStore, checkpoint_name
 from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_content
@@ -188,7 +188,7 @@ def _fetch_placed(
 ) -> Tensors:
     items = session.chain.read(blobs.ITEMS, demand.placement) or ()
     sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
-    seed = b"" if sealed is None else seed_behind(find_keys(session, key.task), sealed.public)
+    secret_key = b"" if sealed is None else find_holders_secret(find_keys(session, key.task), sealed.public)
     state: Tensors = {}
     tensors = zip(items, sorted(layout.items()), strict=True)
     for index, (item, (name, (dtype, shape))) in enumerate(tensors):
@@ -198,7 +198,7 @@ def _fetch_placed(
             raise StateMissing(key.segment, str(error), demand.placement, index, item.size) from None
         if sealed is not None:
             size = tensor_bytes(dtype, shape)
-            data = _unseal(seed, key, demand.placement, index, data, size, sealed.tensors[index])
+            data = _unseal(secret_key, key, demand.placement, index, data, size, sealed.tensors[index])
         state[name] = np.frombuffer(data, DTYPES[dtype]).reshape(shape).copy()
     if compute_state_root(state) != root:
         raise ArtifactError(f"the tensors placed for segment {key.segment} are not state {root.hex()}")
@@ -206,13 +206,13 @@ def _fetch_placed(
 
 
 def _unseal(
-    seed: bytes, key: disputes.DemandKey, placement: bytes, item: int, sealed: bytes, size: int, root: bytes
+    secret_key: bytes, key: disputes.DemandKey, placement: bytes, item: int, sealed: bytes, size: int, root: bytes
 ) -> bytes:
     """Decrypt a tensor of a private task's state, as its holders store it. Raises `StateForged`."""
     try:
-        return open_tensor(seed, placement, item, sealed, size, root)
+        return open_tensor(secret_key, placement, item, sealed, size, root)
     except OtherTensor as error:
-        parts = show_part(seed, placement, item, sealed, size, error.part)
+        parts = show_part(secret_key, placement, item, sealed, size, error.part)
         shown = disputes.RejectState(key.task, key.segment, item, error.part, parts)
         raise StateForged(key.segment, str(error), shown) from None
 
@@ -404,10 +404,10 @@ def _hand_over(
     keys = find_keys(session, key.task)
     if not keys:
         for content, root in zip(contents, roots, strict=True):
-            shared.put_blob(content, session.seed, root)
+            shared.put_blob(content, session.secret_key, root)
         return disputes.PlaceState(key.task, key.segment, roots)
     plain = shared.blobs if isinstance(shared, SealedBlobs) else shared
-    seed = holders_seed(keys)
-    sealed = (seal_tensor(seed, placement, item, content) for item, content in enumerate(contents))
-    stored = tuple(plain.put_blob(tensor, session.seed) for tensor in sealed)
-    return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(seed))
+    secret_key = derive_holders_secret(keys)
+    sealed = (seal_tensor(secret_key, placement, item, content) for item, content in enumerate(contents))
+    stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)
+    return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(secret_key))

@@ -120,7 +120,7 @@ class ShareWitness(Witness):
 
 def secret_of(session: Session, task_id: bytes, attempt: int, label: bytes) -> bytes:
     """Derive a secret of this account for one audit."""
-    return hash_tagged(b"solvent:secret", session.seed + task_id + attempt.to_bytes(4, "big") + label)
+    return hash_tagged(b"solvent:secret", session.secret_key + task_id + attempt.to_bytes(4, "big") + label)
 
 
 def forcing_secret(session: Session, task_id: bytes, attempt: int, segments: int = 0) -> bytes:

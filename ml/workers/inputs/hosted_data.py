@@ -85,6 +85,6 @@ class HostedBlobs:
         self.session.log.event("fetched_by_url", root=root.hex(), bytes=size)
         try:
             for data in blobs:
-                self.session.chain.put_blob(data, self.session.seed)
+                self.session.chain.put_blob(data, self.session.secret_key)
         except ClientError as error:
             self.session.log.warn("not_shared", root=root.hex(), error=str(error))

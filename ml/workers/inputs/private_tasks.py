@@ -26,10 +26,10 @@ def can_read(session: Session, task_id: bytes) -> bool:
     readers = find_readers(session, task_id)
     if readers is None:
         return True
-    if not isinstance(session.seed, ProxySeed):
+    if not isinstance(session.secret_key, ProxySeed):
         return any(reader.account == session.account for reader in readers.keys)
     try:
-        return bool(open_keys(readers, session.seed))
+        return bool(open_keys(readers, session.secret_key))
     except ArtifactError:
         return False
 
@@ -55,7 +55,7 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
         return ()
     key_file = session.folder / task_id.hex() / KEY_FILE
     try:
-        keys = open_keys(readers, session.seed)
+        keys = open_keys(readers, session.secret_key)
     except ArtifactError:
         if not key_file.exists():
             raise

@@ -114,7 +114,9 @@ class StartState:
         """Make sure that the node has the blobs of some of these tensors, uploading only the missing ones."""
         shared = {tensor.blob: tensor for tensor in self._locate(wanted)}.values()
         self.find([tensor for tensor in shared if not self._path(tensor.blob).exists()])
-        put_files(self._session.chain, self._session.seed, {tensor.blob: self._path(tensor.blob) for tensor in shared})
+        put_files(
+            self._session.chain, self._session.secret_key, {tensor.blob: self._path(tensor.blob) for tensor in shared}
+        )
 
     def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:
         """Return where tensors are read from. Locations that a file names are ignored, or its author could make a

@@ -89,7 +89,7 @@ class Session:
     """A worker's identity, and its connection to the chain."""
 
     chain: Chain
-    seed: bytes
+    secret_key: bytes
     folder: Path
     log: EventLog
     jobs: Jobs
@@ -136,7 +136,7 @@ class Session:
 
     @cached_property
     def account(self) -> bytes:
-        return account_of(self.seed)
+        return account_of(self.secret_key)
 
     @property
     def address(self) -> str:
@@ -209,7 +209,7 @@ class Session:
         if isinstance(self.chain, CachingClient) and _may_overtake(pallet, args):
             with suppress(WaitTimedOut):
                 return self.chain.wait(submitted, timeout=max(held_up_at - time.monotonic(), 0.0))
-            submitted = self.chain.overtake(self.seed, submitted)
+            submitted = self.chain.overtake(self.secret_key, submitted)
         return self.chain.wait(submitted)
 
     def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
@@ -218,7 +218,7 @@ class Session:
         name = f"{pallet}.{type(args).__name__}"
         is_routine = isinstance(args, disputes.Play) and name in self.metrics.trusted
         try:
-            return send(self.chain, self.seed, pallet, args, anchor=anchor, is_routine=is_routine)
+            return send(self.chain, self.secret_key, pallet, args, anchor=anchor, is_routine=is_routine)
         except WouldFail as error:
             raise CallFailed(f"{name}: {error}") from None
 
@@ -232,7 +232,7 @@ class Session:
     def _has_backlog(self) -> bool:
         if not self.metrics.pending_calls or not isinstance(self.chain, CachingClient):
             return False
-        return self.chain.count_waiting(self.seed) >= MAX_WAITING_CALLS
+        return self.chain.count_waiting(self.secret_key) >= MAX_WAITING_CALLS
 
     def _leave_behind(self, submitted: Any, name: str) -> None:
         self.metrics.pending_calls.append(PendingCall(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))

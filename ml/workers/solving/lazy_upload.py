@@ -164,11 +164,11 @@ class LazyUploader:
     def _put(self, root: bytes, file: LocalFile) -> int:
         """Upload a blob to the node, and return its file's size in bytes."""
         blobs = self._session.chain if file.is_verbatim else blobs_of(self._session, file.task)
-        seed = self._session.seed
+        secret_key = self._session.secret_key
         if file.is_made_whole:
-            return put_whole(blobs, seed, file.path, partial(self._find_frozen, file.task), root)
+            return put_whole(blobs, secret_key, file.path, partial(self._find_frozen, file.task), root)
         if isinstance(blobs, SealedBlobs):
-            blobs.bring(file.path, seed, root)
+            blobs.bring(file.path, secret_key, root)
         else:
-            blobs.put_blob(file.path, seed, root)
+            blobs.put_blob(file.path, secret_key, root)
         return file.path.stat().st_size

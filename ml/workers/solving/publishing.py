@@ -22,14 +22,14 @@ class Publisher:
     def __init__(
         self,
         blobs: Blobs,
-        seed: bytes,
+        secret_key: bytes,
         log: EventLog,
         is_kept: Callable[[int], bool] = lambda step: False,
         name: Name = plain_blob_root,
     ) -> None:
         """Create a publisher. For a step whose state ``is_kept`` locally, ``name`` only computes the blob's root."""
         self._blobs = blobs
-        self._seed = seed
+        self._secret_key = secret_key
         self._log = log
         self._is_kept = is_kept
         self._name = name
@@ -65,7 +65,7 @@ class Publisher:
                 if self._is_kept(step):
                     self.roots[step] = self._name(path, root)
                 else:
-                    self.roots[step] = self._blobs.put_blob(path, self._seed, root)
+                    self.roots[step] = self._blobs.put_blob(path, self._secret_key, root)
             except (SolventError, OSError) as error:
                 if not self._has_failed:
                     self._log.warn("published_later", step=step, error=f"{type(error).__name__}: {error}")

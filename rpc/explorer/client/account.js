@@ -72,14 +72,14 @@ export async function seedOf(secret) {
   if (!phrase && !path.length) throw new SecretError("the secret is empty; for a development key, use //Alice");
   if ([phrase, ...path].some((part) => part.includes("/")) || path.includes(""))
     throw new SecretError("only hard derivation paths, such as //name, are supported");
-  let seed;
+  let secretKey;
   if (/^0x[0-9a-fA-F]{64}$/.test(phrase)) {
     if (password !== undefined) throw new SecretError("only a mnemonic takes a password (///...)");
-    seed = fromHex(phrase);
-  } else seed = await mnemonicSeed(phrase || DEVELOPMENT_PHRASE, password ?? "");
+    secretKey = fromHex(phrase);
+  } else secretKey = await mnemonicSeed(phrase || DEVELOPMENT_PHRASE, password ?? "");
   return path.reduce(
     (parent, junction) => blake2b(concat([compact(utf8("Ed25519HDKD")), parent, chainCode(junction)])),
-    seed,
+    secretKey,
   );
 }
 

@@ -17,7 +17,7 @@ from solvent.errors import InsufficientBalance, WaitTimedOut
 from solvent.proxies import batch_all
 from solvent.runtime.pallets import balances, democracy, staking, workers
 from solvent.runtime.parameters import TOKEN
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 
 BOND = workers.Register("solver", 100 * TOKEN, 1, 1)
@@ -26,7 +26,7 @@ BOND = workers.Register("solver", 100 * TOKEN, 1, 1)
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     with running_node(tmp_path_factory.mktemp("node"), seal_seconds=3600.0) as (_, client):
-        assert client.submit_and_wait(seed("//Dave"), "workers", BOND).ok
+        assert client.submit_and_wait(secret_key_of("//Dave"), "workers", BOND).ok
         yield client
 
 
@@ -61,14 +61,14 @@ def test_a_call_with_an_unknown_outcome_is_named(client: Client, monkeypatch: py
 
 
 def test_transfer_all_warns_of_a_bond_and_leaving_says_what_is_missing(client: Client) -> None:
-    assert client.submit_and_wait(seed("//Eve"), "workers", BOND).ok
+    assert client.submit_and_wait(secret_key_of("//Eve"), "workers", BOND).ok
     done = run(client, "transfer-all", "--from", "//Eve", "--to", "//Bob")
     assert done.exit_code == 0
     assert "this leaves 100 SOLV bonded or locked" in done.stderr
     with pytest.raises(InsufficientBalance, match=r"too little for fees: send it 0\.049 SOLV"):
-        list(leave(client, seed("//Eve"), account("//Eve")))
+        list(leave(client, secret_key_of("//Eve"), account("//Eve")))
     assert run(client, "transfer", "0.05", "--from", "//Bob", "--to", "//Eve").stderr == ""
-    assert "unbonded the solver's bond" in list(leave(client, seed("//Eve"), account("//Eve")))
+    assert "unbonded the solver's bond" in list(leave(client, secret_key_of("//Eve"), account("//Eve")))
 
 
 @pytest.mark.parametrize(

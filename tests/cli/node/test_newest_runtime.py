@@ -28,7 +28,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.releases.versions import newest_sealed
 from tests.scenarios.market import InlineJobs
 from tests.support import validators
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 
 ROOT = Path(__file__).resolve().parents[3]
 NEWEST = {str(newest_sealed()): 1}
@@ -145,7 +145,7 @@ def test_a_worker_and_a_submitter_warn_once(
     chain.skip(blocks)
     log = EventLog("solver", stream=io.StringIO())
     turns = [True, True, True]
-    session = Session(chain, seed("//Solver"), Path(), log, InlineJobs(), stopped=lambda: not turns)
+    session = Session(chain, secret_key_of("//Solver"), Path(), log, InlineJobs(), stopped=lambda: not turns)
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
     assert log.names().count("runtime_outdated") == warnings
 

@@ -35,7 +35,7 @@ from solvent.runtime.pallets.tasks import Task, compute_task_id
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import check_program, decode_program
 from tests.scenarios.market import SUBMITTER, Market
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 from tests.support.web import serve_files, serving
 
 SOURCE = """
@@ -87,7 +87,7 @@ def settle(market: Market, bundle: Bundle, start: Start, order: bytes = b"", see
     bundle = choose_start(client, bundle, start)
     spec = spec_of(client, bundle, request)
     spec = replace(spec, data=replace(spec.data, order_seed=order or spec.data.order_seed))
-    name = submit_bundle(client, seed(SUBMITTER), bundle, spec, state=fetch_start(client, bundle, spec))
+    name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, spec, state=fetch_start(client, bundle, spec))
     return market.run_until(name, "settled")
 
 

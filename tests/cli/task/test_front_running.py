@@ -16,7 +16,7 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import compute_task_id
 from tests.cli.task.test_continued_tasks import REQUEST, SOURCE
 from tests.scenarios.market import SUBMITTER, Market
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 
 @pytest.mark.extended
@@ -26,7 +26,7 @@ def test_a_copied_submission_is_sent_again_with_another_salt(tmp_path: Path) -> 
     client = cast(Client, market.chain)
     spec = spec_of(client, bundle, REQUEST)
     market.chain.chain.submit("//Alice", tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ()))
-    name = submit_bundle(client, seed(SUBMITTER), bundle, spec)
+    name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, spec)
     assert name != compute_task_id(spec)
     assert market.task(name).submitter == account(SUBMITTER)
     assert market.task(compute_task_id(spec)).submitter == account("//Alice")

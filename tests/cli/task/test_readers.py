@@ -16,7 +16,7 @@ from solvent.ml.submitter.inputs.task_files import capture
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
 from tests.cli.task.test_local import SOURCE
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.extended
@@ -37,7 +37,7 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         url = ["--url", client.url]
         for role in workers.ROLES:
             for call in (workers.Register(role, 10**13, 50, 4), workers.Declare(role, system.RULES_VERSION)):
-                assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
+                assert client.submit_and_wait(secret_key_of("//Bob"), "workers", call).ok
 
         assert "Sent the group 'friends'" in invoke(group, "create", "friends", "--from", "//Alice", *url)
         assert "GroupExists" in invoke(group, "create", "friends", "--from", "//Bob", *url)
@@ -117,14 +117,14 @@ def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_working_o
         owner = ("--from", "//Alice", "--url", client.url)
         offer = workers.Register("verifier", 10**13, 1, 4), workers.SetTerms("verifier", 10**13, private=True)
         for call in (*offer, workers.Declare("verifier", system.RULES_VERSION)):
-            assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
+            assert client.submit_and_wait(secret_key_of("//Bob"), "workers", call).ok
         invoke(group, "create", "friends", *owner)
         for who in ("//Bob", "//Dave"):
             invoke(group, "add", "friends", who, *owner)
         terms = ("--for", "friends", "--mode", "tolerant", "--from", "//Alice", "--yes", "--json", *owner[2:])
         name = json.loads(invoke(task, "submit", str(tmp_path / "model.py"), *terms))["task"]
         for _ in range(3):  # blocks for the draw of who profiles it
-            client.submit_and_wait(seed("//Eve"), "system", system.Remark(b""))
+            client.submit_and_wait(secret_key_of("//Eve"), "system", system.Remark(b""))
         assert client.read(workers.LOCKS, (account("//Bob"), bytes.fromhex(name[2:]))) is not None
         assert "solvent group rekey friends" in invoke(group, "remove", "friends", "//Bob", *owner)
         assert len(client.call("tasks_get", name)["readers"]["accounts"]) == 2

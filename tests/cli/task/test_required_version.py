@@ -21,7 +21,7 @@ from solvent.runtime.pallets.tasks.programs import CACHE
 from solvent.runtime.pallets.tasks.storage import EXPIRED
 from solvent.runtime.vm.operators import OPERATORS
 from tests.cli.task.test_local import SOURCE
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 
 NOW = system.RULES_VERSION
@@ -53,7 +53,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
         url = ["--url", client.url]
         for role, version in (("solver", NOW), ("verifier", NOW - 1)):
             for call in (workers.Register(role, BOND, 10**6, 4), workers.Declare(role, version)):
-                assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
+                assert client.submit_and_wait(secret_key_of("//Bob"), "workers", call).ok
         come_with(NOW)
         found = outline(bundle)
         assert describe_networks(found.rules, found.newest).startswith(
@@ -65,7 +65,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
         for limit, obstacle in (("1000000", "^$"), ("1000000000000", "It would wait for a solver: it locks")):
             priced = json.loads(invoke("estimate", str(bundle.folder), "--json", "--price-limit", limit, *url))
             assert re.search(obstacle, priced["obstacle"])
-        assert client.submit_and_wait(seed("//Bob"), "workers", workers.SetLimits("verifier", 2**30, 2**20)).ok
+        assert client.submit_and_wait(secret_key_of("//Bob"), "workers", workers.SetLimits("verifier", 2**30, 2**20)).ok
         priced = json.loads(invoke("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
         assert "wait for a verifier: it needs 3 MiB of memory and 2 MiB of disk, and 0 allow" in priced["obstacle"]
         output = invoke("submit", str(bundle.folder), "--from", "//Alice", "--yes", *url)
@@ -79,7 +79,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
         assert waiting.stage == f"waiting for a solver with runtime version {NOW}"
         task_id = bytes.fromhex(task["task"][2:])
         assert Watcher(client).poll([task_id])[task_id].stage == waiting.stage
-        assert client.submit_and_wait(seed("//Bob"), "workers", workers.Declare("verifier", NOW)).ok
+        assert client.submit_and_wait(secret_key_of("//Bob"), "workers", workers.Declare("verifier", NOW)).ok
         assert Watcher(client).poll([task_id])[task_id].stage == "waiting for a solver"
         ended = replace(waiting, task=changed(waiting.task, status=EXPIRED))
         assert f"no solver with runtime version {NOW}" in ended.failure

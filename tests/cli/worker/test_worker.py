@@ -32,7 +32,7 @@ from tests.rpc.transport.test_protocol import View, ask
 from tests.scenarios.market import BALANCE, HOLDERS, InlineJobs, Market
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import solvent
 
 
@@ -112,7 +112,7 @@ def test_options_above_a_containers_limits_are_named(
 def session_of(folder: Path) -> Session:
     chain: Any = None
     log = EventLog("solver", stream=io.StringIO())
-    return Session(chain, seed("//Solver1"), folder, log, InlineJobs(), limits=Limits(1000, 2000))
+    return Session(chain, secret_key_of("//Solver1"), folder, log, InlineJobs(), limits=Limits(1000, 2000))
 
 
 def scrape(port: int) -> dict[tuple[str, ...], float]:

@@ -37,7 +37,7 @@ from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.runtime.pallets import tasks, workers
 from tests.solvent.certificates.chains import SOLVER
 from tests.solvent.certificates.test_command import list_standings, verify
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.notebook import Notebook
 
@@ -472,7 +472,7 @@ def test_the_refund_of_a_cancelled_task_does_not_count_as_paid(tmp_path: Path, m
         ):
             solvent.evaluate(model, rows, **terms_of(notebook))
         (task_id,) = notebook.tasks
-        assert notebook.client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+        assert notebook.client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
         with pytest.raises(BudgetExceeded) as refusal:
             solvent.evaluate(model, rows, **terms_of(notebook) | {"budget": 1e-6})
         (journal,) = list_runs().values()

@@ -21,7 +21,7 @@ from solvent.runtime.pallets import groups, proofs
 from tests.ml.submitter.compat.test_submitter import SOURCE
 from tests.ml.submitter.test_run import open_market
 from tests.scenarios.market import SUBMITTER
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 
 @pytest.mark.story
@@ -106,7 +106,9 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
 def test_the_price_covers_every_round(tmp_path: Path) -> None:
     (tmp_path / "shared.py").write_text(SOURCE)
     client = open_market(tmp_path)
-    run = Run.create(seed(SUBMITTER), client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30)
+    run = Run.create(
+        secret_key_of(SUBMITTER), client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30
+    )
     fees = [one[0].offer.estimate for one in run.quote.rounds]
     assert len(fees) == 6
     assert len({one.escrow for one in fees[1:5]}) == 1, "all but the first begin with a merge"

@@ -20,7 +20,7 @@ from solvent.ml.submitter.run import Run
 from tests.cli.task.test_train import SOURCE
 from tests.ml.submitter.test_run import open_market
 from tests.scenarios.market import SUBMITTER
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 
 PRICING_COMMANDS = {
     "estimate": [],
@@ -110,6 +110,6 @@ def test_every_option_survives_the_journal(tmp_path: Path, monkeypatch: pytest.M
     for name in TASK_OPTIONS:
         request = build_request(name)
         request = replace(request, price_limit=request.price_limit or 50)  # or else the run fills one in
-        run = Run.create(seed(SUBMITTER), client, bundle, request=request)
+        run = Run.create(secret_key_of(SUBMITTER), client, bundle, request=request)
         run.journal.write(run.folder)
         assert Run.open(run.folder, SUBMITTER, client).request == request

@@ -46,7 +46,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BALANCE, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.test_workloads import DirectStage
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 pytestmark = pytest.mark.extended
 SEEDED = replace(REQUEST, seed=5, audits=1, checkpoint_interval=8)
@@ -95,7 +95,7 @@ def open_market(folder: Path, has_holders: bool = False, has_validator: bool = F
 
 def start(client: Any, compiled: Compile, plan: Plan) -> Run:
     """Start a run whose budget is just its quote."""
-    run = Run.create(seed(SUBMITTER), client, compiled, plan, SEEDED, "digits")
+    run = Run.create(secret_key_of(SUBMITTER), client, compiled, plan, SEEDED, "digits")
     run.start(run.quote.total)
     return run
 
@@ -238,7 +238,9 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
 def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(compiled: Compile, tmp_path: Path) -> None:
     client = open_market(tmp_path)
     default, patient, brief = (
-        Run.create(seed(SUBMITTER), client, compiled, Single(), replace(SEEDED, challenge_blocks=blocks), "digits")
+        Run.create(
+            secret_key_of(SUBMITTER), client, compiled, Single(), replace(SEEDED, challenge_blocks=blocks), "digits"
+        )
         for blocks in (None, "replay", 1)
     )
     assert brief.quote.total == default.quote.total < patient.quote.total
@@ -278,7 +280,7 @@ def test_a_submitter_spends_no_more_than_the_budget(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path
 ) -> None:
     client = open_market(tmp_path, has_holders)
-    run = Run.create(seed(SUBMITTER), client, compiled, PLANS[name], SEEDED)
+    run = Run.create(secret_key_of(SUBMITTER), client, compiled, PLANS[name], SEEDED)
     escrows = sum(price.offer.estimate.escrow for price in run.quote.rounds[0])
     run.start(escrows)
     with pytest.raises(BudgetExceeded, match="the next task may cost"):
@@ -341,7 +343,7 @@ def test_wrong_arguments_are_named_before_anything_is_compiled(tmp_path: Path) -
 
 
 def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: Path) -> None:
-    assert Run.create(seed(SUBMITTER), open_market(tmp_path), compiled).quote.total > 0
+    assert Run.create(secret_key_of(SUBMITTER), open_market(tmp_path), compiled).quote.total > 0
     assert not list(data_path("runs").iterdir())
 
 
@@ -359,7 +361,7 @@ def test_another_process_does_not_get_the_name_of_a_run_that_is_not_on_chain_yet
         return subprocess.check_output([sys.executable, "-c", CLAIM, client.url], text=True).strip()
 
     client = open_market(tmp_path)
-    run = Run.create(seed(SUBMITTER), client, compiled, name="twin")
+    run = Run.create(secret_key_of(SUBMITTER), client, compiled, name="twin")
     assert (run.name, claim_elsewhere()) == ("twin", "twin-2")
     del run
     assert claim_elsewhere() == "twin"
@@ -368,7 +370,7 @@ def test_another_process_does_not_get_the_name_of_a_run_that_is_not_on_chain_yet
 def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, tmp_path: Path) -> None:
     client = open_market(tmp_path)
     run = start(client, compiled, Single())
-    outcome: Outcome = client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(run.submit_round()[0]))
+    outcome: Outcome = client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(run.submit_round()[0]))
     assert outcome.ok
     for _ in range(2):
         with pytest.raises(PartFailed, match="ended as cancelled"):
@@ -386,7 +388,7 @@ def test_the_cost_of_a_task_that_ends_between_two_polls_is_journaled_before_the_
     (task_id,) = run.submit_round()
     events = iter(run)
     assert isinstance(next(events), TaskProgress)
-    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    assert client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
     with pytest.raises(PartFailed, match="ended as cancelled"):
         list(events)
     (entry,) = run.journal.entries
@@ -400,7 +402,7 @@ def test_the_cost_of_a_task_that_ends_while_nobody_follows_it_is_journaled(compi
     events = run.follow()
     next(events)
     events.close()
-    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    assert client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
     list(run.check_proofs())
     (entry,) = run.journal.entries
     assert entry.paid is not None
@@ -431,7 +433,7 @@ def pass_retention(client: Any) -> None:
 
 
 def cancel_and_prune(client: Any, task_id: bytes) -> None:
-    assert client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
+    assert client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task_id)).ok
     pass_retention(client)
     assert client.read(tasks.TASKS, task_id) is None
 
@@ -442,7 +444,7 @@ def test_a_paid_task_that_the_chain_has_pruned_is_paid_again_only_on_request_and
 ) -> None:
     monkeypatch.setattr(tasks.storage, "RETENTION", SHORT_RETENTION)
     client = open_market(tmp_path)
-    run = Run.create(seed(SUBMITTER), client, compiled, Single(), SEEDED, "digits")
+    run = Run.create(secret_key_of(SUBMITTER), client, compiled, Single(), SEEDED, "digits")
     run.start(run.quote.total + run.quote.fees)  # room for another transaction fee, but not for another escrow
     method = getattr(Budget, killed_after)
 
@@ -612,7 +614,7 @@ def test_an_adopted_task_that_the_chain_has_pruned_is_replaced_only_on_request(
             earlier.submit_round()
     (sent,) = earlier.journal.entries
 
-    run = Run.create(seed(SUBMITTER), client, compiled, Single(), SEEDED, "adopter")
+    run = Run.create(secret_key_of(SUBMITTER), client, compiled, Single(), SEEDED, "adopter")
     if has_arrived:
         assert client.submit(*mempool.call_args.args).ok
     run.adopt(sent.task, sent.read_spec())

@@ -27,7 +27,7 @@ from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system, tasks
 from tests.scenarios.market import BALANCE, BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import STEPS, tiny_task
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 
 
 class Script:
@@ -37,7 +37,7 @@ class Script:
         self.turns = list(turns)
         self.log = EventLog("script", as_json=True, stream=io.StringIO())
         self.session = Session(
-            DirectChain(), seed("//Solver1"), Path(), self.log, InlineJobs(), stopped=lambda: not self.turns
+            DirectChain(), secret_key_of("//Solver1"), Path(), self.log, InlineJobs(), stopped=lambda: not self.turns
         )
 
     def turn(self) -> bool:
@@ -146,7 +146,7 @@ def test_no_fee_is_paid_for_an_offer_that_the_chain_cannot_admit(tmp_path: Path,
 class DryRunChain(DirectChain):
     """A chain whose node says what would become of a call."""
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: object = None) -> Failure | None:  # type: ignore[override]
+    def foresee(self, secret_key: bytes, pallet: str, args: Record, anchor: object = None) -> Failure | None:  # type: ignore[override]
         return Failure("tasks", "UnknownTask", "there is none") if isinstance(args, tasks.Accept) else None
 
 

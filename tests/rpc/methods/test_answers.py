@@ -21,7 +21,7 @@ from tests.rpc.schemas import document, require_answer
 from tests.rpc.view import ask
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE
 from tests.scenarios.market import SUBMITTER
-from tests.support.chain import account, build_call, seed
+from tests.support.chain import account, build_call, secret_key_of
 
 UNANSWERED = {"grandpa_roundState": "no finality votes", "faucet_request": "no faucet"}
 """Methods that this chain has no answer to, and what they say; another test gives them one."""
@@ -35,7 +35,10 @@ def transfer(disputed_chain: DisputedTaskChain, suri: str) -> str:
     )
     genesis = disputed_chain.chain.ledger.genesis_hash
     return (
-        "0x" + encode(sign_extrinsic(seed(suri), call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)).hex()
+        "0x"
+        + encode(
+            sign_extrinsic(secret_key_of(suri), call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)
+        ).hex()
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from unittest import mock
 
 from solvent.bench.market.harness import tasks as harness
-from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
 from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.bench.market.harness.market import BALANCE, Market
@@ -67,7 +67,7 @@ class Site:
         tiny, session = build_task(plan, start), self.market.session(SUBMITTER, "submitter")
         order = build_order(Rules.of(system.RULES_VERSION), self.market.state, SUBMITTER, tiny, start, plan.readers)
         for blob in order.blobs:
-            self.market.connection(SUBMITTER).put_blob(blob, seed(SUBMITTER))
+            self.market.connection(SUBMITTER).put_blob(blob, secret_key_of(SUBMITTER))
         for call in order.calls:
             session.call("tasks", call)
         if origin:

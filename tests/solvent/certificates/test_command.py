@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.cli.verify import command
 from solvent.client import Client
 from solvent.errors import NodeUnreachable
@@ -207,7 +207,7 @@ def test_task_verify_counts_segments_as_a_certificate_does(
     # A task that continues another one has no initialization. `task verify` can replay it only until it settles.
     unsettled = site.submit(PLAN._replace(salt=13, base=dev.task))
     site.market.run(lambda: client.read(proofs.PROOFS, unsettled) is not None)
-    checks = [verify_task(client, seed(SUBMITTER), task_id) for task_id in (dev.task, unsettled)]
+    checks = [verify_task(client, secret_key_of(SUBMITTER), task_id) for task_id in (dev.task, unsettled)]
     assert [check.segments for check in checks] == [len(check.replayed) for check in checks] == [5, 4]
     site.market.run_to_status(unsettled, "settled")
 

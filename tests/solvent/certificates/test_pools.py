@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.bench.market.growth import pruning_after
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.harness.market import BOND
 from solvent.certificates import InvalidCertificate, collecting, verify_folder
@@ -41,7 +41,9 @@ def narrow(tmp_path_factory: pytest.TempPathFactory) -> Settled:
     """A task with a wide pool, which continues one whose price limit left out three quarters of the stake."""
     folder = tmp_path_factory.mktemp("narrow")
     site = start_development(folder)
-    site.market.connection(SUBMITTER).submit(seed(SUBMITTER), "balances", balances.Transfer(account(RICH), 4 * BOND))
+    site.market.connection(SUBMITTER).submit(
+        secret_key_of(SUBMITTER), "balances", balances.Transfer(account(RICH), 4 * BOND)
+    )
     site.market.verifier(RICH, price=PLAN.limit + 1, bond=3 * BOND)
     base = site.settle(PLAN)
     name = site.settle(PLAN._replace(base=base, price_limit=PLAN.limit + 1))
@@ -158,8 +160,8 @@ def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
     site = start_development(tmp_path, version if version == 4 else draft_version())
     market = site.market
     connection: Any = market.connection(SUBMITTER)
-    connection.submit(seed(SUBMITTER), "balances", balances.Transfer(account(DECLINER), 2 * BOND))
-    assert connection.submit(seed(DECLINER), "workers", workers.Register("verifier", BOND * 9 // 10, 1, 8)).ok
+    connection.submit(secret_key_of(SUBMITTER), "balances", balances.Transfer(account(DECLINER), 2 * BOND))
+    assert connection.submit(secret_key_of(DECLINER), "workers", workers.Register("verifier", BOND * 9 // 10, 1, 8)).ok
 
     def is_drawn(task: bytes) -> bool:
         return workers.locked(market.state, account(DECLINER), task) > 0
@@ -169,11 +171,11 @@ def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
         market.run(lambda name=name: is_drawn(name) or market.task(name).status == "settled")  # type: ignore[misc]
         if is_drawn(name):
             break
-    assert connection.submit(seed(DECLINER), "proofs", proofs.Decline(name)).ok
+    assert connection.submit(secret_key_of(DECLINER), "proofs", proofs.Decline(name)).ok
     with pruning_after(version, 10), mock.patch.object(site, "submit", return_value=name):
         site.settle()
         notices: list[str] = []
-        verify_task(connection, seed(SUBMITTER), name, say=notices.append)
+        verify_task(connection, secret_key_of(SUBMITTER), name, say=notices.append)
         assert "Warning: 1 verifier that was drawn declined" in " ".join(notices)
         folders = [site.certify(name, tmp_path / "fresh")]
         market.play(lambda: False, 15)

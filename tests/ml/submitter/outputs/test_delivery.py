@@ -80,7 +80,7 @@ def watch(market: PalletMarket, task: bytes, secret: bytes | None = None) -> lis
     """Let the submitter follow its task; returns what it is told, from now on."""
 
     def build(session: Session) -> Buyer:
-        delivery = Delivery(cast(Client, session.chain), session.seed if secret is None else secret)
+        delivery = Delivery(cast(Client, session.chain), session.secret_key if secret is None else secret)
         return Buyer(session, lambda: delivery.secure(task))
 
     return market.enrol(SUBMITTER, "whistleblower", build).messages

@@ -23,7 +23,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_workloads import ReadyStage
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 
 pytestmark = pytest.mark.extended
 OTHERS = ("//Solver2", "//Mallory", "//Whistle")
@@ -61,13 +61,13 @@ def logged(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 def start(client: Any, bundle: Bundle, request: Request = REQUEST) -> Run:
-    run = Run.create(seed(SUBMITTER), client, bundle.folder, request=request)
+    run = Run.create(secret_key_of(SUBMITTER), client, bundle.folder, request=request)
     run.start(10 * run.quote.total)
     return run
 
 
 def reopen(run: Run) -> Run:
-    return Run.open(run.folder, seed(SUBMITTER), run.client)
+    return Run.open(run.folder, secret_key_of(SUBMITTER), run.client)
 
 
 def add_small_verifiers(stage: ReadyStage, client: Any, bundle: Bundle) -> Request:

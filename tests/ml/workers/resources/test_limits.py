@@ -32,7 +32,7 @@ from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.tasks import compute_footprint, segment_count
 from tests.scenarios.market import BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 from tests.support.node import ROOT
 
 TINY = tiny_task()
@@ -124,7 +124,7 @@ def session_of(folder: Path, limits: Limits) -> Session:
     programs = {checked.root: program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
     chain.read = lambda one, key=None, at=None: programs.get(key) if key else one.default  # type: ignore[method-assign, assignment, misc]
     return Session(
-        chain, seed("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), InlineJobs(), limits=limits
+        chain, secret_key_of("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), InlineJobs(), limits=limits
     )
 
 

@@ -17,7 +17,7 @@ from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.rpc.methods.subscriptions import MAX_KEYS
 from solvent.runtime.pallets import system, tasks
 from tests.scenarios.market import DirectChain, InlineJobs
-from tests.support.chain import seed
+from tests.support.chain import secret_key_of
 from tests.support.node import running_node
 
 
@@ -50,7 +50,7 @@ class RecordingWorker:
         log = EventLog("sleeper", stream=io.StringIO())
         self.session = Session(
             DirectChain(),
-            seed("//Solver1"),
+            secret_key_of("//Solver1"),
             Path(),
             log,
             clock,
@@ -109,7 +109,7 @@ def test_a_worker_is_notified_of_requests_for_blobs_that_it_keeps(tmp_path: Path
     kept, strange, rings = b"k" * 32, b"s" * 32, Queue[None]()
     with running_node(tmp_path) as (_, client):
         for _ in range(3):  # the rules change with the first blocks, which is news, too
-            client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
+            client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
         notifications = Notifications(client, lambda: rings.put(None))
         notifications.keep([kept])
         for _ in ("the first word of the market", "that requests are heard"):
@@ -117,7 +117,7 @@ def test_a_worker_is_notified_of_requests_for_blobs_that_it_keeps(tmp_path: Path
         for root in (strange, kept):
             with pytest.raises(BlobFailed):
                 client.get_blob(root)
-            client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
+            client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
         rings.get(timeout=10)
         assert rings.empty(), "others' blobs are none of its business"
 
@@ -139,7 +139,7 @@ def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_reported_a_request
         assert len(asked) == 1
         with pytest.raises(BlobFailed):
             client.get_blob(kept)
-        client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
+        client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
         while not notifications.find_wanted([kept]):
             rings.get(timeout=10)
 

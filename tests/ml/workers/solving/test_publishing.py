@@ -20,10 +20,10 @@ class Node(BlobsInMemory):
         super().__init__()
         self.is_full = True
 
-    def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
+    def put_blob(self, data: bytes | Path, secret_key: bytes, root: bytes | None = None) -> bytes:
         if self.is_full:
             raise BlobFailed(507, "no room")
-        return super().put_blob(data, seed32, root)
+        return super().put_blob(data, secret_key, root)
 
 
 def checkpoints(folder: Path, count: int) -> list[Path]:
@@ -60,10 +60,10 @@ def test_a_stopped_publisher_starts_no_further_checkpoint(tmp_path: Path) -> Non
     is_busy, may_go_on = Event(), Event()
 
     class Slow(BlobsInMemory):
-        def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
+        def put_blob(self, data: bytes | Path, secret_key: bytes, root: bytes | None = None) -> bytes:
             is_busy.set()
             may_go_on.wait(30)
-            return super().put_blob(data, seed32, root)
+            return super().put_blob(data, secret_key, root)
 
     publisher = Publisher(Slow(), b"", EventLog("solver", stream=io.StringIO()))
     for step, path in enumerate(checkpoints(tmp_path, 3)):

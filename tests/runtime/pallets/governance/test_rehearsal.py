@@ -22,7 +22,7 @@ from solvent.runtime.state import State
 from tests.rpc.market_chains import LedgerChain
 from tests.runtime.pallets.staking.network import Network
 from tests.scenarios.market import SUBMITTER
-from tests.support.chain import TestChain, account, build_call, seed
+from tests.support.chain import TestChain, account, build_call, secret_key_of
 from tests.support.validators import FIRST_SLOT, Authorities
 
 REHEARSE = democracy.ScheduleRules(system.REHEARSAL, 0)
@@ -81,7 +81,7 @@ def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_runtime
         def submit(args: Record) -> None:
             nonce = system.nonce(ledger.state(), account("//Alice"))
             genesis = ledger.genesis_hash
-            signed = sign_extrinsic(seed("//Alice"), build_call(args), nonce, 0, IMMORTAL, genesis, genesis, 1)
+            signed = sign_extrinsic(secret_key_of("//Alice"), build_call(args), nonce, 0, IMMORTAL, genesis, genesis, 1)
             network.pool.submit(encode(signed), ledger.head_number, 0.0)
 
         until(system.NUMBER.get)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from types import UnionType
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
-from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Overrides, Rules, build_call
@@ -48,7 +48,7 @@ class ProxiedMarket(PalletMarket):
 
     def session(self, name: str, *args: Any, **options: Any) -> Session:
         session = super().session(name, *args, **options)
-        return replace(session, seed=ProxySeed(seed(KEY), account(OWNER))) if name == OWNER else session
+        return replace(session, secret_key=ProxySeed(secret_key_of(KEY), account(OWNER))) if name == OWNER else session
 
     @property
     def proxy(self) -> caps.Proxy:

@@ -26,7 +26,7 @@ from solvent.runtime.pallets import system, workers
 from solvent.runtime.parameters import TOKEN
 from tests.cli.task.test_local import SOURCE
 from tests.cli.task.test_readers import invoke
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 
 ALICE, BOB, DAVE = (to_ss58(account(who)) for who in ("//Alice", "//Bob", "//Dave"))
@@ -36,7 +36,7 @@ def test_a_proxys_secret_names_its_account(tmp_path: Path) -> None:
     (tmp_path / "key").write_text("//Key")
     for found in (seed_of(f"proxy:{ALICE}://Key"), read_secret(f"proxy:{ALICE}:@{tmp_path / 'key'}")):
         copied = pickle.loads(pickle.dumps(found))
-        assert (copied, account_of(copied)) == (seed("//Key"), account("//Alice"))
+        assert (copied, account_of(copied)) == (secret_key_of("//Key"), account("//Alice"))
 
 
 def test_a_malformed_proxy_secret_is_refused_without_being_quoted() -> None:
@@ -100,12 +100,12 @@ def test_a_proxy_is_added_submits_a_private_task_and_is_removed(
 def test_a_chain_of_version_2_says_that_it_has_no_proxies(tmp_path: Path) -> None:
     genesis = development_genesis() | {"upgrades": {"2": 1, "4": 10**6}}
     with running_node(tmp_path / "node", genesis=genesis) as (_, client):
-        assert client.submit_and_wait(seed("//Bob"), "system", system.Remark(b"")).ok
+        assert client.submit_and_wait(secret_key_of("//Bob"), "system", system.Remark(b"")).ok
         out = tmp_path / "key"
         adding = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", "--out", str(out), "--url", client.url]
         assert "need runtime version 4" in invoke(proxy, *adding)
         assert not out.exists()
         assert "no cap applies" in invoke(proxy, *adding, "--or-own-key")
-        assert read_secret(f"@{out}") == seed("//Bob")
+        assert read_secret(f"@{out}") == secret_key_of("//Bob")
         with pytest.raises(BadArgument, match="need runtime version 4"):
-            client.submit(ProxySeed(seed("//Key"), account("//Bob")), "system", system.Remark(b""))
+            client.submit(ProxySeed(secret_key_of("//Key"), account("//Bob")), "system", system.Remark(b""))

@@ -20,7 +20,7 @@ from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import BALANCE, SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, seed
+from tests.support.chain import account, secret_key_of
 
 
 class AllProxied(Market):
@@ -30,7 +30,7 @@ class AllProxied(Market):
         kind = caps.SUBMITTER if name == SUBMITTER else caps.WORKER
         assert self.chain.submit(name, proxy.AddProxy(account(f"{name}//key"), kind, BALANCE // 2)).ok
         session = super().session(name, role, *args, **options)
-        return replace(session, seed=ProxySeed(seed(f"{name}//key"), account(name)))
+        return replace(session, secret_key=ProxySeed(secret_key_of(f"{name}//key"), account(name)))
 
 
 @pytest.mark.extended

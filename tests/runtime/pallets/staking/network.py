@@ -16,7 +16,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, offences, session, staking
 from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.votes import SignedVote, Stage, Vote, sign_vote
-from tests.support.chain import TestChain, account, seed
+from tests.support.chain import TestChain, account, secret_key_of
 
 STAKES = {"//Alice": 4_000 * TOKEN, "//Bob": 3_000 * TOKEN, "//Charlie": 2_000 * TOKEN}
 EPOCH, SESSIONS, UNBONDING = 4, 2, 3
@@ -100,7 +100,7 @@ class Network(TestChain):
 
     def set_keys(self, suri: str, key: str) -> session.SetKeys:
         message = session.possession_message(self.genesis_hash, account(suri))
-        return session.SetKeys(account(key), crypto.sign(seed(key), message))
+        return session.SetKeys(account(key), crypto.sign(secret_key_of(key), message))
 
     def issuance(self) -> int:
         return balances.ISSUANCE.get(self.state)
@@ -111,12 +111,12 @@ class Network(TestChain):
         """A header sealed by a validator for a slot; another ``salt`` makes another header."""
         key = f"{suri}//session"
         bare = Header(bytes(32), 1 + salt, bytes(32), bytes(32), (Slot(slot, account(key)),))
-        seal = Seal(crypto.sign(seed(key), seal_message(bare, genesis or self.genesis_hash)))
+        seal = Seal(crypto.sign(secret_key_of(key), seal_message(bare, genesis or self.genesis_hash)))
         return replace(bare, digest=(*bare.digest, seal))
 
     def vote(self, suri: str, set_id: int, round_: int = 3, stage: Stage = "prevote", salt: int = 0) -> SignedVote:
         vote = Vote(stage, set_id, round_, bytes([salt]) * 32, 5)
-        return sign_vote(seed(f"{suri}//session"), self.genesis_hash, vote)
+        return sign_vote(secret_key_of(f"{suri}//session"), self.genesis_hash, vote)
 
     def ownership(self, suri: str, index: int | None = None) -> session.KeyOwnership:
         """Proof of a validator's key in a session that had the present members."""
