@@ -81,7 +81,7 @@ class Readers(Record):
     """The encrypted blobs of the start state, if there is one."""
     publics: tuple[Hash, ...]
     """The public key for each of the task's keys, newest last. Holders keep states encrypted with the matching secret
-    (`solvent.runtime.sealed_tensors`)."""
+    (`solvent.runtime.encrypted_tensors`)."""
 
 
 # --- storage
