@@ -352,7 +352,7 @@ class SocketHost(BaseHost):
                 if is_paced:
                     engine.paced.add(peer.id)
                 if networks and self._prefix not in networks:
-                    engine.nursery.start_soon(self._part_with, peer.id, min(networks))
+                    engine.nursery.start_soon(self._disconnect_foreign, peer.id, min(networks))
                     return
                 if peer.id in self.reserved:  # its address is not for others
                     self.reserved.on_identified(peer.id)
@@ -365,7 +365,7 @@ class SocketHost(BaseHost):
         except Exception as error:
             _log.debug("identify of %s: %r", peer.id, error)
 
-    async def _part_with(self, peer: PeerId, network: str) -> None:
+    async def _disconnect_foreign(self, peer: PeerId, network: str) -> None:
         """Disconnect a node of another chain, without a penalty for others at its address."""
         level = logging.DEBUG
         if self._get_named_address(peer) is not None:

@@ -23,7 +23,7 @@ from solvent.ml.capture.task import capture_task
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Array, Backend, Machine, Placement
 from solvent.ml.exact.executor import Executor
-from solvent.ml.exact.kernels import CpuBackend, Plan, ffi
+from solvent.ml.exact.kernels import CpuBackend, PlacedInstructions, ffi
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import ALIGNMENT
@@ -50,7 +50,9 @@ class Case:
 
     def encode(self) -> bytes:
         """Return the case as bench/kernels/cross.c reads it; pointers are 1 + an offset, code is an index."""
-        plan = Plan([*self.placement.once, *self.placement.schedule], [offset + 1 for offset in self.placement.offset])
+        plan = PlacedInstructions(
+            [*self.placement.once, *self.placement.schedule], [offset + 1 for offset in self.placement.offset]
+        )
         words: list[int] = []
         for record, code in zip(plan.records, plan.codes, strict=False):
             record.code = ffi.cast("int32_t *", len(words))

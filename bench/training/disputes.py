@@ -22,7 +22,7 @@ from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.models import Segment, Shape, build_segment, capture_step, describe_job
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, kept_values
-from solvent.ml.dispute.tracer import ElementRun
+from solvent.ml.dispute.tracer import ElementTrace
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import State, StepRunner, replay
 from solvent.runtime.codec import encode
@@ -141,7 +141,7 @@ class MisreadingTracer(ExecutorTracer):
 
     runner: MisreadingRunner
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         fault = self.runner.fault
         assert fault is not None
         if (self.job.first_step + step - 1, value, element) != (fault.step, fault.value, fault.element):
@@ -153,7 +153,7 @@ class MisreadingTracer(ExecutorTracer):
             result = load_group(recipe, group, registers[-1], load)
             registers.append(result.registers_after)
             operands.append(result.operands)
-        return ElementRun(tuple(registers), tuple(operands))
+        return ElementTrace(tuple(registers), tuple(operands))
 
 
 class MispackingRunner(StepRunner):

@@ -50,17 +50,17 @@ class SlotAuthor:
         self._held_since = -1
         """The first slot in which this node held back because it could not keep up; -1 when it did not."""
         self._filled_slot = -1
-        self._job: tuple[BlockBuilder, SlotSigner, int] | None = None
+        self._in_progress: tuple[BlockBuilder, SlotSigner, int] | None = None
 
     @property
     def has_work(self) -> bool:
         """Whether a block is being made."""
-        return self._job is not None
+        return self._in_progress is not None
 
     def on_time(self, now: float, is_swamped: bool = False) -> None:
         """Start authoring if the current slot is this node's. ``is_swamped`` says that the importer is overloaded."""
         slot = self._clock.slot_at(now)
-        if slot <= self._last_slot or self._job is not None or not self._keys:
+        if slot <= self._last_slot or self._in_progress is not None or not self._keys:
             return
         self._last_slot = slot
         if is_swamped and self._held_since < 0:
@@ -80,7 +80,7 @@ class SlotAuthor:
             return
         time, report = self._clock.milliseconds_of(slot), self._evidence.build_inherent
         builder = BlockBuilder(self._ledger, self._pool, Slot(slot, signer.public), time, now, claim.output, report)
-        self._job = (builder, signer, slot)
+        self._in_progress = (builder, signer, slot)
 
     def observe(self, header: Header) -> list[KeyInUse]:
         """Check an announced header for use of this node's key by another node, after the last block authored here."""
@@ -100,15 +100,15 @@ class SlotAuthor:
 
     def work(self, now: float, out_of_time: Callable[[], bool]) -> tuple[Layer | None, list[Effect]]:
         """Continue or finish the block. Return it once it is done, and the effects."""
-        assert self._job is not None
-        builder, signer, slot = self._job
+        assert self._in_progress is not None
+        builder, signer, slot = self._in_progress
         deadline = self._clock.start_of(slot) + self._clock.slot_milliseconds / 1000 / BUILDING_SHARE
         # An overloaded node starts after the deadline. It still gets one time slice, or all its blocks would be empty.
         may_fill, self._filled_slot = now < deadline or self._filled_slot != slot, slot
         while may_fill and builder.step():
             if out_of_time():
                 return None, []
-        self._job = None
+        self._in_progress = None
         if signer.public not in self._keys:
             return None, []
         layer = builder.finish(signer)

@@ -1,9 +1,9 @@
 """State sync: download a finalized block's state in pieces from several peers, each piece with its own proof.
 
-The places of the state's tree are cut into equal *parts*; each part's pieces are requested in order, from any idle
+The places of the state's tree are cut into equal *spans*; each span's pieces are requested in order, from any idle
 peer. A piece comes with a proof that it is all there is between two places (`solvent.runtime.merkle_range`), so a peer
 that changes, adds or leaves out an entry is known at once, and nothing that it sent is kept. A proved piece goes into
-the store's spare generation together with the *record* of how far the parts are: a restarted node resumes there.
+the store's spare generation together with the *record* of how far the spans are: a restarted node resumes there.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.merkle_range import LAST_PLACE, RangeProof, verify_range
 
 DOWNLOAD = META + b"download"
-PARTS = 16
+SPANS = 16
 PIECES_PER_PEER = 2
 REFUSED_SECONDS = 15.0
 """How long a peer is left alone that does not give a piece; it may lack that state, or have too much to do."""
 FALSE_POINTS, MALFORMED_POINTS = 100, 50
 WIPED_AT_ONCE = 2048
 DONE = b""
-"""In place of the next place: the part is complete."""
+"""In place of the next place: the span is complete."""
 
 
 class DownloadRecord(Record):
-    """A download's progress: the block, its finality proof, and each part's next place to request."""
+    """A download's progress: the block, its finality proof, and each span's next place to request."""
 
     target: Header
     justification: bytes
@@ -50,7 +50,7 @@ class DownloadRecord(Record):
 
 
 @dataclass(slots=True)
-class Part:
+class Span:
     """The places from ``next`` to ``last`` are missing. ``peer`` is who is being asked."""
 
     next: int
@@ -62,10 +62,10 @@ class Part:
         return self.next > self.last
 
 
-def cut_places(count: int = PARTS) -> list[Part]:
-    """Divide all places into parts of equal size."""
+def cut_places(count: int = SPANS) -> list[Span]:
+    """Divide all places into spans of equal size."""
     size = (LAST_PLACE + 1) // count
-    return [Part(number * size, (number + 1) * size - 1) for number in range(count)]
+    return [Span(number * size, (number + 1) * size - 1) for number in range(count)]
 
 
 class StateDownload:
@@ -77,7 +77,7 @@ class StateDownload:
         self.target, self.justification, self.hash = target, justification, header_hash(target)
         self._ledger, self._requests = ledger, requests
         self._spare = ledger.store.spare_columns
-        self._parts = cut_places()
+        self._spans = cut_places()
         self._is_wiped = not is_new
         self._refused: dict[str, float] = {}
 
@@ -89,8 +89,8 @@ class StateDownload:
             return None
         record: DownloadRecord = decode(data, DownloadRecord)
         download = cls(ledger, requests, record.target, record.justification, is_new=False)
-        for part, place in zip(download._parts, record.parts, strict=True):
-            part.next = part.last + 1 if place == DONE else int.from_bytes(place, "big")
+        for span, place in zip(download._spans, record.parts, strict=True):
+            span.next = span.last + 1 if place == DONE else int.from_bytes(place, "big")
         return download
 
     # --- reading
@@ -103,16 +103,16 @@ class StateDownload:
     @property
     def is_complete(self) -> bool:
         """Whether the whole state is there."""
-        return self._is_wiped and all(part.is_complete for part in self._parts)
+        return self._is_wiped and all(span.is_complete for span in self._spans)
 
     @property
     def share(self) -> float:
         """The downloaded share of the state, from 0 to 1. Places are hashes, so entries are spread evenly."""
-        return 1 - sum(part.last + 1 - part.next for part in self._parts) / (LAST_PLACE + 1)
+        return 1 - sum(span.last + 1 - span.next for span in self._spans) / (LAST_PLACE + 1)
 
     def is_stuck(self, peers: list[str], now: float) -> bool:
         """Return whether none of the peers that should have this state gives it."""
-        is_asking = any(part.peer for part in self._parts)
+        is_asking = any(span.peer for span in self._spans)
         return not is_asking and all(self._refused.get(peer, 0.0) > now for peer in peers)
 
     # --- events
@@ -129,10 +129,10 @@ class StateDownload:
         effects: list[Effect] = []
         if not self._is_wiped:
             return effects
-        for part in self._parts:
-            peer = None if part.peer or part.is_complete else self._choose(peers, now)
+        for span in self._spans:
+            peer = None if span.peer or span.is_complete else self._choose(peers, now)
             if peer is not None:
-                effects.append(self._ask(part, peer, now))
+                effects.append(self._ask(span, peer, now))
         return effects
 
     def finish(self) -> Batch:
@@ -150,11 +150,11 @@ class StateDownload:
     # --- pieces
 
     def _record(self) -> DownloadRecord:
-        places = (DONE if part.is_complete else part.next.to_bytes(32, "big") for part in self._parts)
+        places = (DONE if span.is_complete else span.next.to_bytes(32, "big") for span in self._spans)
         return DownloadRecord(self.target, self.justification, tuple(places))
 
     def _choose(self, peers: list[str], now: float) -> str | None:
-        busy = Counter(part.peer for part in self._parts)
+        busy = Counter(span.peer for span in self._spans)
         free = [
             (busy[peer], peer)
             for peer in peers
@@ -162,21 +162,21 @@ class StateDownload:
         ]
         return min(free)[1] if free else None
 
-    def _ask(self, part: Part, peer: str, now: float) -> Ask:
-        part.peer = peer
-        first = part.next.to_bytes(32, "big")
-        request = StateRequest(self.hash, first, part.last.to_bytes(32, "big"), MAX_STATE_ENTRIES)
+    def _ask(self, span: Span, peer: str, now: float) -> Ask:
+        span.peer = peer
+        first = span.next.to_bytes(32, "big")
+        request = StateRequest(self.hash, first, span.last.to_bytes(32, "big"), MAX_STATE_ENTRIES)
 
         def take(data: bytes | None, later: float) -> list[Effect]:
-            part.peer = ""
+            span.peer = ""
             if data is None:
                 self._refused[peer] = later + REFUSED_SECONDS
                 return []
-            return self._take(part, peer, data)
+            return self._take(span, peer, data)
 
         return self._requests.ask(peer, STATE, request, MAX_RESPONSE_BYTES, now, take)
 
-    def _take(self, part: Part, peer: str, data: bytes) -> list[Effect]:
+    def _take(self, span: Span, peer: str, data: bytes) -> list[Effect]:
         try:
             piece = decode_message(StateResponse, data)
         except MalformedMessage as error:
@@ -186,8 +186,8 @@ class StateDownload:
             (int.from_bytes(merkle.hash_place(entry.key), "big"), merkle.hash_value(entry.value))
             for entry in piece.entries
         ]
-        last = part.last if piece.complete or not leaves else leaves[-1][0]
-        is_true = verify_range(self.target.state_root, part.next, last, leaves, RangeProof(piece.proof))
+        last = span.last if piece.complete or not leaves else leaves[-1][0]
+        is_true = verify_range(self.target.state_root, span.next, last, leaves, RangeProof(piece.proof))
         if not is_true or not (piece.complete or leaves):
             return [
                 Punish(
@@ -199,6 +199,6 @@ class StateDownload:
         batch: Batch = {}
         update = merkle.update(self._spare.nodes.get, dict(entries))
         self._spare.stage_entries(batch, entries, update.nodes)
-        part.next = last + 1
+        span.next = last + 1
         batch[DOWNLOAD] = encode(self._record())
         return [Commit(batch)]

@@ -51,7 +51,7 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
     """Import the file's new blocks and print the result. A damaged file is imported up to the damage, then fails."""
     with file.open("rb") as source:
         contents = survey(source)
-    job = ArchiveImport(ledger, contents)
+    archive_import = ArchiveImport(ledger, contents)
     head = contents.head
     start = ledger.head_number
     left_to_network = 0
@@ -60,7 +60,7 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
         _, blocks = read_archive(source)
         for count in range(1, total + 1):
             data = next(blocks)
-            effects = job.take(data, time.time())
+            effects = archive_import.take(data, time.time())
             if effects is None:
                 left_to_network = data.block.header.number
                 break
@@ -74,7 +74,7 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
     database.write({}, sync=True)
     if start >= head.first:
         say(f"Resumed after block {start}, which was already imported")
-    say(f"Imported {job.imported} blocks: best #{ledger.head_number}, final #{ledger.finalized_number}")
+    say(f"Imported {archive_import.imported} blocks: best #{ledger.head_number}, final #{ledger.finalized_number}")
     if left_to_network:
         say(f"Blocks from {left_to_network} on are too recent to import from a file; the node will sync them.")
     if contents.broken:

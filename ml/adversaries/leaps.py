@@ -12,7 +12,7 @@ from dataclasses import replace
 import numpy as np
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.dispute.tracer import Buffer, ElementRun
+from solvent.ml.dispute.tracer import Buffer, ElementTrace
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State
@@ -55,7 +55,7 @@ class MisstatingTracer(ExecutorTracer):
     def step_values(self, step: int) -> Sequence[Buffer]:
         return [*super().step_values(step)[:-1], tensor_content(self._end)]
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         run = super().run_element(step, value, element)
         if value != len(self.checked.values) - 1:
             return run

@@ -47,7 +47,7 @@ from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_st
 from solvent.ml.capture.user_step.eager_step import Loop, as_loop
 from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
-from solvent.ml.capture.user_step.step_arguments import find_parts
+from solvent.ml.capture.user_step.step_arguments import find_built_objects
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap
 from solvent.ml.capture.validate.checkpointing import Blocks, describe_checkpointing
 from solvent.ml.capture.validate.coercion import fit_data, types_of
@@ -331,7 +331,9 @@ class _Capture:
         """Capture a step that the user wrote."""
         config, step = self.config, trainer.step
         validate_built(trainer.parts)
-        parts = find_parts(trainer.parts, step, list(config.train.fields), config.preprocess, types_of(config.train))
+        parts = find_built_objects(
+            trainer.parts, step, list(config.train.fields), config.preprocess, types_of(config.train)
+        )
         train, test = config.train.select(parts.fields), config.test.select(parts.fields)
         self.dropped = describe_dropped(config, parts.fields)
         first = {name: array[: self.batch_size] for name, array in train.fields.items()}

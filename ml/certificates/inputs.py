@@ -28,7 +28,7 @@ from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, i
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.inputs.task_files import capture, open_task
 from solvent.ml.submitter.outputs.results import SCORED
-from solvent.ml.training.bundle import Bundle, describe_local_part
+from solvent.ml.training.bundle import Bundle, describe_local_layers
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.precision.half_programs import Formats
@@ -253,7 +253,7 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
         root = data_root_of(samples, data.fields, advance)
     local = (
         "; the submitter preprocessed it locally, so pass its compiled folder"
-        if describe_local_part(data.fields)
+        if describe_local_layers(data.fields)
         else ""
     )
     require(

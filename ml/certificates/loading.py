@@ -80,8 +80,8 @@ def _undo_rounding(verified: Verified, model: nn.Module) -> None:
     """Give a half-precision model the folder's tensors of another dtype unrounded, such as a trained head."""
     loaded = list_tensors(model)
     for name, stored in Trained(verified.certified.last.id, _map_model(verified), None).model().items():
-        parts = name.split(".")
-        endings = (".".join(parts[start:]) for start in range(len(parts)))  # the folder leaves out a wrapper
+        components = name.split(".")
+        endings = (".".join(components[start:]) for start in range(len(components)))  # the folder leaves out a wrapper
         tensor = next((loaded[ending] for ending in endings if ending in loaded), None)
         if tensor is not None and tensor.dtype != stored.dtype and torch.equal(tensor, stored.to(tensor.dtype)):
             tensor.data = stored.clone()

@@ -110,8 +110,8 @@ def _is_merge(certified: Certified, task: SettledTask, layout: Layout, bases: li
 
     The program alone does not show that: with two origins swapped, momentum would point backwards.
     """
-    tensor_counts = Counter(part for _, part, _ in read_by_merge(layout, mix))  # in the order of the origins
-    expected = [(bases[part], count) for part, count in tensor_counts.items()]
+    tensor_counts = Counter(shard for _, shard, _ in read_by_merge(layout, mix))  # in the order of the origins
+    expected = [(bases[shard], count) for shard, count in tensor_counts.items()]
     if [(origin.base, origin.tensors) for origin in task.origins] != expected:
         return False
     return is_same_init(certified, task.spec, encode(merge_program(layout, mix)))

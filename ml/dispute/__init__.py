@@ -6,6 +6,6 @@ same program and inputs and one of them a wrong value anywhere, and the game end
 
 from solvent.ml.dispute.challenger import Challenger
 from solvent.ml.dispute.defender import Defender
-from solvent.ml.dispute.tracer import ElementRuns, Tracer, Trees
+from solvent.ml.dispute.tracer import ElementTracer, Tracer, Trees
 
-__all__ = ["Challenger", "Defender", "ElementRuns", "Tracer", "Trees"]
+__all__ = ["Challenger", "Defender", "ElementTracer", "Tracer", "Trees"]

@@ -165,9 +165,9 @@ def _measure_step(workload: Workload, number: int, speed: float) -> _Work:
     """Return the work for the roots of the values of step ``number``."""
     program = workload.program
     replay = _measure_replay(workload, number, speed)
-    parts = require_schedule(program).launches if workload.recompute else 0
+    launches = require_schedule(program).launches if workload.recompute else 0
     return _Work(
-        replay.python + TENSOR_SECONDS * (2 * len(program.values) + parts),
+        replay.python + TENSOR_SECONDS * (2 * len(program.values) + launches),
         replay.native + HASH_SECONDS * program.value_bytes,
         replay.allowed + BYTE_OVERHEAD * program.value_bytes / speed,
         replay.overhead + BYTE_OVERHEAD * program.value_bytes,

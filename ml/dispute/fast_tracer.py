@@ -19,10 +19,10 @@ from itertools import islice
 
 import numpy as np
 
-from solvent.ml.dispute import ElementRuns
+from solvent.ml.dispute import ElementTracer
 from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.dispute.scratch import Kept, Records
-from solvent.ml.dispute.tracer import Buffer, ElementRun
+from solvent.ml.dispute.tracer import Buffer, ElementTrace
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Overwrite, Step, StepResult
 from solvent.ml.training.datasets.data import build_data_top, data_tree_of
@@ -68,7 +68,7 @@ class Fault:
     bits: int
 
 
-class ExecutorTracer(ElementRuns):
+class ExecutorTracer(ElementTracer):
     """Replays a segment on the kernels. Mutable: it caches its results."""
 
     def __init__(self, runner: StepRunner, job: Job, start: State) -> None:
@@ -251,7 +251,7 @@ class ExecutorTracer(ElementRuns):
         field = self.job.data.fields[address.tensor % len(self.job.data.fields)]
         return read_element(self.sample_field(address.tensor), field.dtype, address.element)
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         """Run an element's recipe, reproducing the fault if it has one."""
         run = super().run_element(step, value, element)
         fault = self.runner.fault if isinstance(self.runner, FaultyRunner) else None
@@ -414,13 +414,13 @@ def faulty_trace(recipe: Recipe, load: Load, operation: int, flip: int) -> list[
         if operation not in numbers:
             trace.append(load_group(recipe, group, trace[-1], load).registers_after)
             continue
-        wrong = evaluate(_part(recipe, trace[-1], range(numbers.start, operation + 1)), load)
+        wrong = evaluate(_slice_recipe(recipe, trace[-1], range(numbers.start, operation + 1)), load)
         wrong = _with_flip(wrong, recipe.instruction(operation).destination, flip)
-        trace.append(evaluate(_part(recipe, wrong, range(operation + 1, numbers.stop)), load))
+        trace.append(evaluate(_slice_recipe(recipe, wrong, range(operation + 1, numbers.stop)), load))
     return trace
 
 
-def _part(recipe: Recipe, before: Registers, numbers: range) -> Recipe:
+def _slice_recipe(recipe: Recipe, before: Registers, numbers: range) -> Recipe:
     """Some consecutive operations of a recipe as one of its own."""
     return replace(
         recipe, constants=before, length=len(numbers), instruction=lambda i: recipe.instruction(numbers.start + i)

@@ -36,10 +36,10 @@ class RecomputedValues:
         roots = {value: root for name, value, _ in start_state if (root := get_root(self.step.state[name]))}
         begun: dict[int, _Hasher] = {}
 
-        def watch(value: int, start: int, part: Array) -> None:
+        def watch(value: int, start: int, piece: Array) -> None:
             if value not in roots:
                 hasher = begun.setdefault(value, _Hasher(self.types[value].bytes))
-                hasher.update(part)
+                hasher.update(piece)
                 if not hasher.missing:
                     roots[value] = begun.pop(value).builder.build().root
 
@@ -49,15 +49,15 @@ class RecomputedValues:
     def build_tree(self, value: int, scratch: Scratch | None = None) -> Tree:
         """Return the tree over a value's chunks. Its leaves take 1/128 of the value's bytes in ``scratch``."""
         hasher = _Hasher(self.types[value].bytes, scratch or Scratch())
-        self.executor.trace(self.step, lambda _, start, part: hasher.update(part), (value,))
+        self.executor.trace(self.step, lambda _, start, piece: hasher.update(piece), (value,))
         return hasher.builder.build()
 
     def read_chunk(self, value: int, index: int) -> bytes:
         """Return one chunk of a value."""
         low, content = index * CHUNK_BYTES, bytearray()
 
-        def watch(_: int, start: int, part: Array) -> None:
-            content.extend(part[max(low - start, 0) : max(low + CHUNK_BYTES - start, 0)].data)
+        def watch(_: int, start: int, piece: Array) -> None:
+            content.extend(piece[max(low - start, 0) : max(low + CHUNK_BYTES - start, 0)].data)
 
         self.executor.trace(self.step, watch, (value,))
         return bytes(content)
@@ -92,9 +92,9 @@ class RecomputedValues:
             elements = np.unique(np.asarray(numbers, np.int64))
             gathered[value] = elements, np.zeros(len(elements), f"<u{ITEM_BYTES[self.types[value].dtype]}")
 
-        def watch(value: int, start: int, part: Array) -> None:
+        def watch(value: int, start: int, piece: Array) -> None:
             elements, bits = gathered[value]
-            words, first = part.view(bits.dtype), start // bits.itemsize
+            words, first = piece.view(bits.dtype), start // bits.itemsize
             low, high = elements.searchsorted((first, first + len(words)))
             bits[low:high] = words[elements[low:high] - first]
 
@@ -111,11 +111,11 @@ class _Hasher:
         self._rest = b""
         """The beginning of a chunk."""
 
-    def update(self, part: Array) -> None:
-        self.missing -= len(part)
+    def update(self, piece: Array) -> None:
+        self.missing -= len(piece)
         if self._rest:
-            part = np.concatenate([np.frombuffer(self._rest, np.uint8), part])
-        whole = len(part) - len(part) % CHUNK_BYTES if self.missing else len(part)
-        self._rest = part[whole:].tobytes()
+            piece = np.concatenate([np.frombuffer(self._rest, np.uint8), piece])
+        whole = len(piece) - len(piece) % CHUNK_BYTES if self.missing else len(piece)
+        self._rest = piece[whole:].tobytes()
         if whole:
-            self.builder.add(chunk_leaves(part[:whole].data))
+            self.builder.add(chunk_leaves(piece[:whole].data))

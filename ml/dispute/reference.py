@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import count
 
-from solvent.ml.dispute.tracer import Buffer, ElementRun, ElementRuns
+from solvent.ml.dispute.tracer import Buffer, ElementTrace, ElementTracer
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
@@ -68,7 +68,7 @@ class Inputs:
     scalars: Buffer
 
 
-class ReferenceTracer(ElementRuns):
+class ReferenceTracer(ElementTracer):
     """Replays a segment element by element. ``fault`` makes it a cheat."""
 
     def __init__(self, checked: CheckedProgram, job: Job, inputs: Inputs, fault: Fault | None = None) -> None:
@@ -115,7 +115,7 @@ class ReferenceTracer(ElementRuns):
         dtype = self.job.data.fields[address.tensor % len(self.job.data.fields)].dtype
         return read_element(self.sample_field(address.tensor), dtype, address.element)
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         fault = self.fault
         if (
             isinstance(fault, WrongPack)
@@ -138,7 +138,7 @@ class ReferenceTracer(ElementRuns):
                 after = Registers((Scalar(kind, bits ^ fault.flip), *after.cells[1:]))
             registers.append(after)
             operands.append(result.operands)
-        return ElementRun(tuple(registers), tuple(operands))
+        return ElementTrace(tuple(registers), tuple(operands))
 
     def _state_root(self, step: int) -> bytes:
         tensors = zip(self.checked.state, self._states[step], strict=True)

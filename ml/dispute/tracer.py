@@ -69,14 +69,14 @@ class Tracer(Protocol):
 
 
 @dataclass(frozen=True)
-class ElementRun:
+class ElementTrace:
     """One element's recipe, run: registers at every leaf of its trace, and the operands that each group loads."""
 
     registers: Sequence[Registers]
     operands: Sequence[tuple[int, ...]]
 
 
-class ElementRuns(ABC):
+class ElementTracer(ABC):
     """Gives `Tracer` its values' hashes from `step_values`, and its registers and operands from `load`.
 
     A cheat overrides `run_element` to hand out the registers or operands of a run that never happened.
@@ -87,7 +87,7 @@ class ElementRuns(ABC):
         self.job = job
         self.scratch = Scratch()
         """A worker replaces it with that of the task, before the first move."""
-        self._runs: dict[tuple[int, int, int], ElementRun] = {}
+        self._element_traces: dict[tuple[int, int, int], ElementTrace] = {}
 
     @abstractmethod
     def load(self, step: int, address: Address) -> int:
@@ -113,14 +113,14 @@ class ElementRuns(ABC):
     def recipe(self, step: int, value: int, element: int) -> Recipe:
         return element_recipe(self.checked, self.job, self.job.first_step + step - 1, value, element)
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         """Run a recipe group by group."""
         recipe = self.recipe(step, value, element)
         load = self.load_operands(step, recipe)
         if recipe.groups <= SHORT_GROUPS:
             results = list(_run_groups(recipe, load))
             after = (result.registers_after for result in results)
-            return ElementRun((recipe.constants, *after), tuple(result.operands for result in results))
+            return ElementTrace((recipe.constants, *after), tuple(result.operands for result in results))
         registers = Records(self.scratch, Registers.to_bytes, Registers.from_bytes)
         operands = Records[tuple[int, ...]](self.scratch, tuple, tuple)
         registers.append(recipe.constants)
@@ -129,7 +129,7 @@ class ElementRuns(ABC):
             operands.append(result.operands)
         registers.finish()
         operands.finish()
-        return ElementRun(registers, operands)
+        return ElementTrace(registers, operands)
 
     def registers(self, step: int, value: int, element: int) -> Sequence[Registers]:
         return self._run(step, value, element).registers
@@ -137,10 +137,10 @@ class ElementRuns(ABC):
     def operands(self, step: int, value: int, element: int, group: int) -> Sequence[int]:
         return self._run(step, value, element).operands[group - 1]
 
-    def _run(self, step: int, value: int, number: int) -> ElementRun:
-        if (step, value, number) not in self._runs:
-            self._runs[step, value, number] = self.run_element(step, value, number)
-        return self._runs[step, value, number]
+    def _run(self, step: int, value: int, number: int) -> ElementTrace:
+        if (step, value, number) not in self._element_traces:
+            self._element_traces[step, value, number] = self.run_element(step, value, number)
+        return self._element_traces[step, value, number]
 
 
 class Trees:

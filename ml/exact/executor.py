@@ -46,7 +46,7 @@ Patch = Callable[[int, Array], None]
 Watch = Callable[[int, int, Array], None]
 """watch(value number, first byte, bytes): called with the parts of a value in order, each once. The bytes are valid
 only during the call."""
-PART_BYTES = 1 << 22
+WATCHED_BYTES = 1 << 22
 """The most that a `Watch` gets at once, so that a GPU's values need little memory on the host."""
 
 
@@ -104,8 +104,8 @@ class Executor:
         selftest.check(self.backend)
         self._instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
         self._lock = threading.Lock()
-        self._compact: _Run | None = None
-        self._open: _Run | None = None
+        self._compact: _PlacedProgram | None = None
+        self._open: _PlacedProgram | None = None
 
     # -- Resident ---------------------------------------------------------------------------------------------------
 
@@ -120,10 +120,10 @@ class Executor:
         ``batch`` holds the step's samples by field, ``scalars`` one row of the table, in order of ``job.scalar_names``.
         """
         with self._exclusive():
-            run = self._resident()
-            run.load_step(job, batch, scalars)
-            run.execute(step)
-            return run.metrics()
+            placed = self._resident()
+            placed.load_step(job, batch, scalars)
+            placed.execute(step)
+            return placed.metrics()
 
     def state(self, room: Arrays | None = None) -> dict[str, Array]:
         """Copy the resident state by name, into the arrays of ``room`` where it has them.
@@ -169,13 +169,13 @@ class Executor:
     ) -> StepResult:
         """Execute one step from ``state``. With ``keep_values`` or ``patch`` no buffer is shared between values."""
         with self._exclusive():
-            run = self._resident() if patch is None and not keep_values else self._opened()
-            run.load_state(state)
-            run.load_step(job, batch, scalars)
-            run.execute(step, patch)
-            values = [run.machine.read(value) for value in range(len(self.checked.values))] if keep_values else None
-            homes = run.homes if run is self._compact else run.outputs
-            return StepResult(run.state(homes), run.metrics(), values)
+            placed = self._resident() if patch is None and not keep_values else self._opened()
+            placed.load_state(state)
+            placed.load_step(job, batch, scalars)
+            placed.execute(step, patch)
+            values = [placed.machine.read(value) for value in range(len(self.checked.values))] if keep_values else None
+            homes = placed.homes if placed is self._compact else placed.outputs
+            return StepResult(placed.state(homes), placed.metrics(), values)
 
     # -- Traces, of an executor that has a schedule -------------------------------------------------------------------
 
@@ -186,30 +186,30 @@ class Executor:
         operands of one node, and the step is paused there. Another look at that node then computes only the node.
         """
         with self._exclusive():
-            run = self._resident()
-            assert isinstance(run, _ScheduledRun), "only a schedule can be traced"
-            run.trace(step, watch, wanted)
+            placed = self._resident()
+            assert isinstance(placed, _ScheduledProgram), "only a schedule can be traced"
+            placed.trace(step, watch, wanted)
 
     def complete(self, step: Step) -> dict[str, Array]:
         """Execute a step with its `Step.overwrite`, leave the next state resident, and return the metrics."""
         with self._exclusive():
-            run = self._resident()
-            assert isinstance(run, _ScheduledRun), "only a schedule can be traced"
-            run.complete(step)
-            return run.metrics()
+            placed = self._resident()
+            assert isinstance(placed, _ScheduledProgram), "only a schedule can be traced"
+            placed.complete(step)
+            return placed.metrics()
 
-    def _resident(self) -> _Run:
+    def _resident(self) -> _PlacedProgram:
         if self._compact is None and self.schedule is not None:
             unrolled = unroll(self.checked, self.schedule, self._instructions)
-            self._compact = _ScheduledRun(self.checked, self.schedule, unrolled, self.backend)
+            self._compact = _ScheduledProgram(self.checked, self.schedule, unrolled, self.backend)
         if self._compact is None:
-            self._compact = _Run(self.checked, self.plan(), self.backend)
+            self._compact = _PlacedProgram(self.checked, self.plan(), self.backend)
         return self._compact
 
-    def _opened(self) -> _Run:
+    def _opened(self) -> _PlacedProgram:
         if self._open is None:
             placement = place_separately(self.checked, self._instructions)
-            self._open = _Run(self.checked, placement, self.backend)
+            self._open = _PlacedProgram(self.checked, placement, self.backend)
         return self._open
 
     @contextmanager
@@ -225,7 +225,7 @@ class Executor:
             self._lock.release()
 
 
-class _Run:
+class _PlacedProgram:
     """A placed program: its machine, and the value numbers of inputs and outputs by name. Mutable."""
 
     def __init__(
@@ -334,7 +334,7 @@ class _Run:
         self.machine.write(value, array)
 
 
-class _ScheduledRun(_Run):
+class _ScheduledProgram(_PlacedProgram):
     """A program that is placed by a schedule. Mutable: it may be paused in a step."""
 
     def __init__(self, checked: CheckedProgram, schedule: Schedule, unrolled: Unrolled, backend: Backend) -> None:
@@ -368,9 +368,9 @@ class _ScheduledRun(_Run):
         def show(piece: Piece) -> None:
             if shown.get(piece.value) == piece.start:
                 shown[piece.value] += piece.size
-                for at in range(0, piece.size, PART_BYTES):
-                    part = self.machine.read_bytes(piece.buffer, at, min(at + PART_BYTES, piece.size))
-                    watch(piece.value, piece.start + at, part)
+                for at in range(0, piece.size, WATCHED_BYTES):
+                    content = self.machine.read_bytes(piece.buffer, at, min(at + WATCHED_BYTES, piece.size))
+                    watch(piece.value, piece.start + at, content)
 
         inputs = len(self.checked.program.inputs)
         if wanted is not None and self._paused and self._paused[0] is step and _has_all(self._paused[1], shown):

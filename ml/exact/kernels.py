@@ -1,8 +1,8 @@
 """The CPU backend: Python bindings for the compiled kernels, their thread pool and instruction sets.
 
-A *plan* is an array of C records, one per operator application, whose buffers are already placed; executing a range of
-it is one call that releases the GIL. A plan owns no memory of tensors: its builder keeps the buffers alive, as
-`CpuBackend` does with one block of memory for all values of a program.
+`PlacedInstructions` is an array of C records, one per operator application; executing a range of it is one call that
+releases the GIL. It owns no memory of tensors: its builder keeps the buffers alive, as `CpuBackend` does with one block
+of memory for all values of a program.
 
 ::
 
@@ -102,7 +102,7 @@ class Pool:
         self.handle: Any = ffi.gc(handle, lib.solvent_pool_close)
 
 
-class Plan:
+class PlacedInstructions:
     """Instructions with placed buffers, ready to run. ``addresses[value]`` is a value's address in memory."""
 
     def __init__(self, instructions: Sequence[Instruction], addresses: Sequence[int]) -> None:
@@ -136,14 +136,14 @@ class CpuBackend:
 
 
 class CpuMachine(HostMemory):
-    """A placed program's memory and the plan over it (`solvent.ml.exact.backend.Machine`). Mutable."""
+    """A placed program's memory and its instructions (`solvent.ml.exact.backend.Machine`). Mutable."""
 
     def __init__(self, backend: CpuBackend, placement: Placement, types: Sequence[TensorType]) -> None:
         super().__init__(placement, types)
         self.backend = backend
         addresses = self.list_addresses()
-        self.plan = Plan(placement.schedule, addresses)
-        Plan(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
+        self.instructions = PlacedInstructions(placement.schedule, addresses)
+        PlacedInstructions(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
         self._readers: dict[int, list[tuple[int, int, int]]] = {}
         """(instruction, input, first byte) of each use of a read-only input, by its offset."""
         for index, instruction in enumerate(placement.schedule if placement.read_only else ()):
@@ -153,7 +153,7 @@ class CpuMachine(HostMemory):
 
     def moved(self, offset: int, address: int) -> None:
         for index, slot, start in self._readers.get(offset, ()):
-            getattr(self.plan.records[index], "in")[slot] = ffi.cast("void *", address + start)
+            getattr(self.instructions.records[index], "in")[slot] = ffi.cast("void *", address + start)
 
     def run(self, first: int, last: int, step: int) -> None:
-        self.plan.run(self.backend.pool, self.backend.name, first, last, step)
+        self.instructions.run(self.backend.pool, self.backend.name, first, last, step)

@@ -51,12 +51,12 @@ def load_saved(folder: Path) -> Any:
         raise DataMalformed(f"{folder} is not a complete result of save_to_disk: {error}") from None
 
 
-def read_splits(train: Any, test: Any | None, target: str | None) -> tables.Parts:
+def read_splits(train: Any, test: Any | None, target: str | None) -> tables.Splits:
     """Convert both splits: as a table if each cell has a single value, else to one field per numeric column."""
     parts = [_read_columns(part) for part in (train, test) if part is not None and (part is train or len(part))]
     is_flat = all(type(kind).__name__ in ("Value", "ClassLabel") for kind in train.features.values())
     if is_flat and train.format["type"] is None and len(train.column_names) >= FEWEST_COLUMNS:
-        return tables.build_parts(parts[0], parts[1] if parts[1:] else None, target)
+        return tables.build_splits(parts[0], parts[1] if parts[1:] else None, target)
     split_fields, layout = _to_fields(parts, target)
     note = str(layout) if layout else ""
     names = ColumnNames(layout.target, classes=layout.classes) if layout else ColumnNames()

@@ -54,7 +54,7 @@ def _find_splits(folder: Path) -> tuple[Classes, Classes]:
     return ({} if trains and all(map(split_in, classes)) else classes), {}
 
 
-def read_class_folders(folder: Path) -> tables.Parts | None:
+def read_class_folders(folder: Path) -> tables.Splits | None:
     """Read the fields ``image`` and ``label``, with classes numbered by name; None if no subfolder has images."""
     train, test = _find_splits(folder)
     if not train:
@@ -78,7 +78,7 @@ def find_image(folder: Path) -> Path | None:
     return next(filter(_is_image, visible_files(folder)), None)
 
 
-def read_with_metadata(folder: Path, target: str | None) -> tables.Parts | None:
+def read_with_metadata(folder: Path, target: str | None) -> tables.Splits | None:
     """Read the images that metadata files list, with their other columns; None if the folders tell the labels."""
     pieces: list[tuple[str, Path, Columns]] = []
     for file in visible_files(folder):
@@ -95,7 +95,7 @@ def read_with_metadata(folder: Path, target: str | None) -> tables.Parts | None:
     if target is None and _repeats_folders(train, _find_splits(folder)[0]):
         return None
     label = tables.find_layout(train, target).target
-    return tables.build_parts(
+    return tables.build_splits(
         train,
         next((candidate for candidate in map(join, held_out) if has_labels(candidate, train, label)), None),
         label,

@@ -12,7 +12,7 @@ import numpy as np
 
 from solvent.ml.samples import arrow_tables, hugging_face, image_folders, tables
 from solvent.ml.samples.splits import group_splits, has_labels, split_in
-from solvent.ml.samples.tables import Parts
+from solvent.ml.samples.tables import Splits
 from solvent.ml.samples.text_tables import Columns
 from solvent.ml.training.datasets.data import (
     TEST_FRACTION,
@@ -42,7 +42,7 @@ def load_path(
         return load_mnist()
     path = beside / Path(source).expanduser()
     if tables.is_table(path) and not path.is_dir():
-        train, test = tables.build_parts(tables.read_table(path, target), None, target)
+        train, test = tables.build_splits(tables.read_table(path, target), None, target)
     elif path.suffix.lower() == ".npz":
         return load_arrays(path, holds_out)
     elif path.is_dir():
@@ -76,12 +76,12 @@ def load_pair(train: str | Path, test: str | Path, beside: Path, target: str | N
         if not files:
             raise DataMissing(f"{path} is not a table: pass one folder that holds both splits, called train and test")
         parts.append(_read_shards(files, path if path.is_dir() else path.parent, target))
-    train_set, held_out = tables.build_parts(parts[0], parts[1], target)
+    train_set, held_out = tables.build_splits(parts[0], parts[1], target)
     assert held_out is not None
     return train_set, held_out
 
 
-def _read_folder(folder: Path, target: str | None) -> Parts | None:
+def _read_folder(folder: Path, target: str | None) -> Splits | None:
     """Read whatever layout a folder has; None if it has neither tables nor images."""
     if hugging_face.is_saved(folder):
         saved = hugging_face.load_saved(folder)
@@ -114,7 +114,7 @@ def _read_folder(folder: Path, target: str | None) -> Parts | None:
             "metadata.csv, and its column of paths to file_name"
         )
     candidates = (_read_shards(group, folder, target) for group in held_out)
-    return tables.build_parts(
+    return tables.build_splits(
         train,
         next((candidate for candidate in candidates if has_labels(candidate, train, layout.target)), None),
         target,

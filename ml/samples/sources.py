@@ -49,7 +49,7 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
         return require_same_fields(*hugging_face.read_splits(train, test, target))
     if tables.is_frame(train) and not is_hugging_face(train):
         held_out = None if test is None else tables.frame_columns(test, target)
-        return require_same_fields(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
+        return require_same_fields(*tables.build_splits(tables.frame_columns(train, target), held_out, target))
     if isinstance(test, DataLoader) and test.collate_fn is not default_collate and not has_fixed_samples(test):
         train, test = as_released(train, test)  # the held-out samples may be padded to several lengths
     lacks_test = test is None or (isinstance(test, Mapping) and not test)

@@ -26,7 +26,7 @@ from solvent.ml.training.large_arrays import allocate_array
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray
-Parts = tuple[Dataset, Dataset | None]
+Splits = tuple[Dataset, Dataset | None]
 TEXTS = (".csv", ".tsv", ".tab", ".txt", ".csv.gz", ".tsv.gz")
 SUFFIXES = (*TEXTS, *arrow_tables.FORMATS)
 INDEX = re.compile(r"Unnamed: \d+(\.\d+)*|__index_level_\d+__")
@@ -146,7 +146,7 @@ def named_target(names: Iterable[str], target: str | None) -> str | None:
     return target if target is not None else next(conventional, None)
 
 
-def build_parts(train: Columns, test: Columns | None, target: str | None) -> Parts:
+def build_splits(train: Columns, test: Columns | None, target: str | None) -> Splits:
     """Convert both splits of a table with the target and the classes of the first."""
     layout = find_layout(train, target)
     first, *others = images.decode_columns([train] if test is None else [train, test])

@@ -56,7 +56,7 @@ LOCAL_TENSORS_FILE, FORMAT_FILE = "home.safetensors", "format.txt"
 MAP = "map of "
 """In `LOCAL_TENSORS_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
-LOCAL_PARTS = {
+LOCAL_LAYERS = {
     MAPPED_FIELD: "reads mapped samples, and the map is",
     FEATURES_FIELD: "starts with layers that ran locally, whose weights are",
 }
@@ -408,12 +408,12 @@ class Bundle:
     @property
     def is_whole(self) -> bool:
         """Whether the local tensors, if any, are present. A folder that was read from a URL lacks them."""
-        return not describe_local_part(self.record.fields) or (self.folder / LOCAL_TENSORS_FILE).is_file()
+        return not describe_local_layers(self.record.fields) or (self.folder / LOCAL_TENSORS_FILE).is_file()
 
     def require_whole(self) -> None:
         """Raise `ArtifactError` if the local tensors are missing."""
         if not self.is_whole:
-            require_no_local_part(self.record.fields)
+            require_no_local_layers(self.record.fields)
 
     def accuracy(self, state: Mapping[str, np.ndarray], threads: int = 1) -> float | None:
         """Return the fraction of test samples, or of their positions, that the model classifies correctly.
@@ -559,14 +559,14 @@ def save_scalar_bounds(folder: Path, bounds: Mapping[str, tuple[float, float]]) 
         write_atomically(folder / SCALAR_BOUNDS_FILE, json.dumps(bounds, sort_keys=True).encode())
 
 
-def describe_local_part(fields: Iterable[Field]) -> str:
+def describe_local_layers(fields: Iterable[Field]) -> str:
     """Describe what a model lacks without its local tensors; empty if it has none."""
-    return next((LOCAL_PARTS[field.name] for field in fields if field.name in LOCAL_PARTS), "")
+    return next((LOCAL_LAYERS[field.name] for field in fields if field.name in LOCAL_LAYERS), "")
 
 
-def require_no_local_part(fields: Iterable[Field]) -> None:
+def require_no_local_layers(fields: Iterable[Field]) -> None:
     """Raise `ArtifactError` if a model needs local tensors to be complete."""
-    if missing := describe_local_part(fields):
+    if missing := describe_local_layers(fields):
         raise ArtifactError(
             f"this model {missing} in {LOCAL_TENSORS_FILE} in the compiled task's folder on the submitter's machine: "
             "run the command there, and pass that folder with --bundle"

@@ -99,9 +99,9 @@ class JobInputs:
         done = 0
         while done < len(rows):
             epoch, within = divmod(first + done, data.sample_count)
-            part = self._order(epoch).take(within, len(rows) - done)
-            rows[done : done + len(part)] = part
-            done += len(part)
+            taken = self._order(epoch).take(within, len(rows) - done)
+            rows[done : done + len(taken)] = taken
+            done += len(taken)
         return rows
 
     def batch(self, step: int) -> dict[str, Array]:

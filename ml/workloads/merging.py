@@ -60,18 +60,20 @@ class Mix(NamedTuple):
 
 def read_by_merge(layout: Layout, mix: Mix) -> list[tuple[str, int, str]]:
     """List a merge's inputs, sorted by name, as (name in the merge, task number, name in that task)."""
-    return sorted((prefixed(part, name), part, name) for name, shares in mix.shares(layout).items() for part in shares)
+    return sorted(
+        (prefixed(shard, name), shard, name) for name, shares in mix.shares(layout).items() for shard in shares
+    )
 
 
 def merge_program(layout: Layout, mix: Mix) -> Program:
     """Build the init program that merges into a state of this layout."""
     read = read_by_merge(layout, mix)
     builder = Builder([Input("state", full, layout[name][0], tuple(layout[name][1])) for full, _, name in read])
-    places = {(part, name): Ref(value) for value, (_, part, name) in enumerate(read)}
+    places = {(shard, name): Ref(value) for value, (_, shard, name) in enumerate(read)}
     state = {}
     for name, shares in mix.shares(layout).items():
         if is_averaged(name, layout) and name not in mix.frozen:
-            merged = _weigh(builder, [places[part, name] for part in shares], list(shares.values()))
+            merged = _weigh(builder, [places[shard, name] for shard in shares], list(shares.values()))
         else:
             merged = places[mix.own, name]
         state[name] = builder.materialise(merged).value
@@ -88,14 +90,14 @@ def _weigh(builder: Builder, tensors: Sequence[Ref], shares: Sequence[float]) ->
     return first
 
 
-def prefixed(part: int, name: str) -> str:
+def prefixed(shard: int, name: str) -> str:
     """Return a merge's name for a tensor of one of its tasks."""
-    return f"{part}/{name}"
+    return f"{shard}/{name}"
 
 
 def merge_start(layout: Layout, ends: Sequence[Tensors], mix: Mix) -> Tensors:
     """Collect a merge's input tensors from its tasks' final states."""
-    return {full: ends[part][name] for full, part, name in read_by_merge(layout, mix)}
+    return {full: ends[shard][name] for full, shard, name in read_by_merge(layout, mix)}
 
 
 def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> list[proofs.TraceStart]:
@@ -103,26 +105,26 @@ def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> 
     that the chain requires. ``layout`` is that of the merge's output."""
     roots = [base.roots for base in bases]
     read = read_by_merge(layout, mix)
-    start = Tree([state_leaf(full, *layout[name], roots[part][name]) for full, part, name in read])
-    places = {(part, name): place for place, (_, part, name) in enumerate(read)}
+    start = Tree([state_leaf(full, *layout[name], roots[shard][name]) for full, shard, name in read])
+    places = {(shard, name): place for place, (_, shard, name) in enumerate(read)}
     calls = []
-    for part in sorted(range(len(bases)), key=lambda index: prefixed(index, "")):
-        base, end = bases[part].task, bases[part].end
+    for shard in sorted(range(len(bases)), key=lambda index: prefixed(index, "")):
+        base, end = bases[shard].task, bases[shard].end
         kinds = layout_of(end)
-        tree = Tree([state_leaf(name, *kinds[name], roots[part][name]) for name in kinds])
+        tree = Tree([state_leaf(name, *kinds[name], roots[shard][name]) for name in kinds])
         shared = tuple(
             proofs.Shared(
                 name=name,
                 dtype=kinds[name][0],
                 shape=kinds[name][1],
-                root=roots[part][name],
-                place=places[part, name],
-                path=start.path(places[part, name]),
+                root=roots[shard][name],
+                place=places[shard, name],
+                path=start.path(places[shard, name]),
                 base_place=there,
                 base_path=tree.path(there),
             )
             for there, name in enumerate(kinds)
-            if (part, name) in places
+            if (shard, name) in places
         )
-        calls.append(proofs.TraceStart(task, base, prefixed(part, ""), len(read), len(kinds), shared))
+        calls.append(proofs.TraceStart(task, base, prefixed(shard, ""), len(read), len(kinds), shared))
     return calls

@@ -146,7 +146,7 @@ def _read_workload(path: Path, client: Client, account: bytes, request: Request,
         limit=agreed["most"],
         fees=int(notes.get("fees", {}).get("0", 0)),
     )
-    count = sum(part.isdecimal() and bool(notes[part]) for part in notes)
+    count = sum(section.isdecimal() and bool(notes[section]) for section in notes)
     listed = [(n, str(int(shard) + 1), task_hex) for n in range(count) for shard, task_hex in notes[str(n)].items()]
     listed += [(count, MERGED, task_hex) for task_hex in notes.get(MERGED, {}).values()]
     set_aside = [(-1, "", task_hex) for task_hex in notes.get("aside", {})]

@@ -51,17 +51,17 @@ class InMemoryStartBundle(Bundle):
         return dict(self.tensors)
 
 
-def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
-    """Split a bundle into ``parts`` folders. Part k has every ``parts``-th sample from the k-th, so that sorted samples
+def cut_samples(whole: Bundle, folder: Path, shards: int) -> list[Bundle]:
+    """Split a bundle into folders. Shard k has every ``shards``-th sample from the k-th, so that sorted samples
     are spread evenly. Raises `InvalidRequest` if there are too few."""
     record = whole.record
-    least = record.samples // parts
+    least = record.samples // shards
     if least < record.batch_size:
         raise InvalidRequest(
-            f"{record.samples:,} samples in {parts} parts leave {least:,} for each, and a batch has "
+            f"{record.samples:,} samples in {shards} parts leave {least:,} for each, and a batch has "
             f"{record.batch_size:,}: use fewer parts"
         )
-    return [_cut(whole, folder / f"shard-{part}" / FIRST, slice(part, None, parts)) for part in range(parts)]
+    return [_cut(whole, folder / f"shard-{shard}" / FIRST, slice(shard, None, shards)) for shard in range(shards)]
 
 
 def deal_samples(whole: Bundle, folder: Path, places: range) -> Bundle:

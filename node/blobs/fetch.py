@@ -35,7 +35,7 @@ from solvent.chain.network.messages import (
     encode_message,
 )
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobUnavailable
-from solvent.node.blobs.parts import Part
+from solvent.node.blobs.parts import PartialBlob
 from solvent.node.blobs.server import STREAMS_PER_PEER
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, unit_count, verify_unit
@@ -117,7 +117,7 @@ class Fetch:
         self._has_begun = store.fetching_path(root).exists()
         """Whether the first units were requested, in this fetch or an earlier one."""
         self._tried: set[PeerId] = set()
-        self._part: Part | None = None
+        self._part: PartialBlob | None = None
         self._failure: BlobError | None = None
         self._is_stored = False
         self._is_held = False
@@ -319,7 +319,7 @@ class Fetch:
         self._progress_time = trio.current_time()
         self._tell()
 
-    async def _fill(self, nursery: trio.Nursery, source: _Source, part: Part) -> None:
+    async def _fill(self, nursery: trio.Nursery, source: _Source, part: PartialBlob) -> None:
         """Request runs whenever the window has room. An idle source is asked for what others have yet to send."""
         idle_since = math.inf
         while not part.is_whole and not source.is_short:

@@ -102,7 +102,7 @@ class Upload:
         self._on_end(self, self._unit_roots)
 
 
-class Part:
+class PartialBlob:
     """A partial blob that is being fetched from peers. Mutable. Only verified units are written, each with its root.
 
     After a crash a unit counts only if it still hashes to the root beside it (`recover`); nothing need be synced before

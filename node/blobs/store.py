@@ -21,7 +21,7 @@ from pathlib import Path
 import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge, BlobUnavailable
-from solvent.node.blobs.parts import UNITS_SUFFIX, Part, Upload, read_pieces
+from solvent.node.blobs.parts import UNITS_SUFFIX, PartialBlob, Upload, read_pieces
 from solvent.node.blobs.units import UnitHasher, unit_count
 from solvent.node.blobs.wanted import RequestedBlobs
 from solvent.node.keystore import sync_folder
@@ -59,7 +59,7 @@ class BlobStore:
         for arrivals in (self._incoming, self._fetching):
             arrivals.mkdir(parents=True, exist_ok=True)
         self._uploads: dict[bytes, Upload] = {}
-        self._parts: dict[bytes, Part] = {}
+        self._parts: dict[bytes, PartialBlob] = {}
         self._entries: dict[bytes, Entry] = {}
         self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
         self.wanted = RequestedBlobs()
@@ -149,7 +149,7 @@ class BlobStore:
                 f"{size} more bytes would exceed this node's quota of {self.account_capacity} per account"
             )
 
-    def begin_fetch(self, root: bytes, size: int) -> Part:
+    def begin_fetch(self, root: bytes, size: int) -> PartialBlob:
         """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobTooLarge` or ``OSError``."""
         path, is_reserved = self.fetching_path(root), self._is_reserved(root, size)
         if not is_reserved and any(
@@ -161,7 +161,7 @@ class BlobStore:
             self._make_room(size - kept, path, for_cache=not is_reserved)
         except BlobQuotaExceeded as error:
             raise BlobTooLarge(size, str(error)) from None
-        part = self._parts[root] = Part(path, root, size)
+        part = self._parts[root] = PartialBlob(path, root, size)
         return part
 
     def _make_room(self, size: int, wanted: Path, for_cache: bool = False) -> None:
@@ -221,7 +221,7 @@ class BlobStore:
             self._write_unit_roots(upload.root, unit_roots)
             self._accept(upload.path, upload.root, upload.size, upload.owner)
 
-    def end_fetch(self, part: Part, is_synced: bool) -> None:
+    def end_fetch(self, part: PartialBlob, is_synced: bool) -> None:
         """Close a fetch: store its blob if it is complete and synced, or else keep the part for a later attempt."""
         part.close()
         del self._parts[part.root]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from solvent.node.keystore import SeedSigner
-from solvent.node.simulation.plan import Plan
+from solvent.node.simulation.plan import Scenario
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import newest_version
@@ -15,9 +15,9 @@ EPOCH_SLOTS, ERA_SESSIONS = 8, 2
 """Short, so that a run of a minute sees authority sets come and go."""
 
 
-def validator_genesis(plan: Plan) -> dict[str, Any]:
-    """Return the genesis of a chain whose authorities are the plan's validators."""
-    accounts = [public_key(derive_seed(f"//Validator//{index}")) for index in range(plan.count)]
+def validator_genesis(scenario: Scenario) -> dict[str, Any]:
+    """Return the genesis of a chain whose authorities are the scenario's validators."""
+    accounts = [public_key(derive_seed(f"//Validator//{index}")) for index in range(scenario.count)]
     users = [public_key(derive_seed(f"//User//{index}")) for index in range(USERS)]
     return {
         "id": "simulation",
@@ -29,7 +29,7 @@ def validator_genesis(plan: Plan) -> dict[str, Any]:
             {
                 "account": to_ss58(account),
                 "session_key": to_ss58(session_signer(index).public),
-                "stake": str(plan.stakes[index] * TOKEN),
+                "stake": str(scenario.stakes[index] * TOKEN),
             }
             for index, account in enumerate(accounts)
         ],

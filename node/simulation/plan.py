@@ -1,6 +1,6 @@
-"""The fault plan that a seed generates: nodes, link quality, crashes and Byzantine validators.
+"""The scenario that a seed generates: nodes, link quality, crashes and Byzantine validators.
 
-Everything is drawn before the run, so that a plan can be printed, and a test can set its own. Times are seconds after
+Everything is drawn before the run, so that it can be printed, and a test can set its own. Times are seconds after
 the start. Less than a third of the stake is Byzantine; what is broken is healed at ``heals_at``, and from then on the
 network must come to agree again.
 """
@@ -54,8 +54,8 @@ class Joiner:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
-    """The fault plan of one simulation. ``stakes`` has one entry for each validator, in tokens."""
+class Scenario:
+    """The scenario of one simulation. ``stakes`` has one entry for each validator, in tokens."""
 
     seed: int
     stakes: tuple[int, ...]
@@ -93,15 +93,15 @@ class Plan:
         return tuple(index for index in range(self.count) if index not in self.liars)
 
 
-def draw_plan(seed: int, slots: int = 60) -> Plan:
-    """Draw a seed's plan, with as many blocks as slots. Faults come in the first half; the second shows that the
+def draw_scenario(seed: int, slots: int = 60) -> Scenario:
+    """Draw a seed's scenario, with as many blocks as slots. Faults come in the first half; the second shows that the
     network recovers."""
     random = Random(f"plan {seed}")
     count = random.randint(4, 7)
     stakes = tuple(random.choice((100_000, 100_000, 100_000, 120_000)) for _ in range(count))
     troubled = slots * SLOT_SECONDS / 2
     joiners, crashes = _draw_joiners(seed, count, troubled)
-    return Plan(
+    return Scenario(
         seed,
         stakes,
         slots,
@@ -122,8 +122,8 @@ def draw_plan(seed: int, slots: int = 60) -> Plan:
     )
 
 
-def draw_harsh_plan(seed: int) -> Plan:
-    """Draw a plan with constant faults: every node crashes several times, partitions recur, and links are slow.
+def draw_harsh_scenario(seed: int) -> Scenario:
+    """Draw a scenario with constant faults: every node crashes several times, partitions recur, and links are slow.
 
     This is the hardest test of finality: each node remembers a different part of a round.
     """
@@ -156,7 +156,7 @@ def draw_harsh_plan(seed: int) -> Plan:
     )
     extrinsic_seconds = random.choice((0.5, 2.0))
     work_seconds = tuple(random.choice((0.001, 0.02, 0.1)) for _ in range(count))
-    return Plan(
+    return Scenario(
         seed,
         stakes,
         90,
@@ -174,7 +174,7 @@ def draw_harsh_plan(seed: int) -> Plan:
 def _draw_joiners(seed: int, count: int, until: float) -> tuple[tuple[Joiner, ...], tuple[Crash, ...]]:
     """Draw at most one late joiner, and perhaps its crash, in the second half of the faults.
 
-    It uses a separate generator, so that the rest of a seed's plan is unaffected.
+    It uses a separate generator, so that the rest of a seed's scenario is unaffected.
     """
     random = Random(f"joiners {seed}")
     if random.random() < 0.5:

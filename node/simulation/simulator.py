@@ -1,7 +1,7 @@
 """The network simulator: consensus, sync and storage in one process and virtual time, under seeded faults.
 
 The nodes are the `ChainNode` objects that real nodes run, the network is `solvent.p2p.memory`, disks are
-`MemoryDatabase`. A *plan* (`solvent.node.simulation.plan`) says what goes wrong: links that drop, duplicate and reorder
+`MemoryDatabase`. A `Scenario` says what goes wrong: links that drop, duplicate and reorder
 packets, partitions, crashes, and Byzantine validators. Everything happens on one heap of timed events, so the same seed
 gives the same history, to the last byte; `Report.digest` sums it up. What must hold is checked as it happens, and when
 the run ends (`solvent.node.simulation.checks`): whatever fails is raised as `SimulationFailed`, which names the seed.
@@ -30,7 +30,7 @@ from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.faults import ByzantineValidator
 from solvent.node.simulation.genesis import USERS, session_signer, validator_genesis
 from solvent.node.simulation.machine import Machine, MachineConfig
-from solvent.node.simulation.plan import SLOT_SECONDS, Crash, Partition, Plan, draw_harsh_plan, draw_plan
+from solvent.node.simulation.plan import SLOT_SECONDS, Crash, Partition, Scenario, draw_harsh_scenario, draw_scenario
 from solvent.node.simulation.world import SimulatedWorld, VerifiedSignatures
 from solvent.p2p.memory import Delivery, Gossip, Request, Response
 from solvent.runtime.block import IMMORTAL, Call, sign_extrinsic
@@ -75,32 +75,32 @@ class Report:
 
 
 class Simulation(SimulatedWorld):
-    """One simulation of a plan. Mutable; `run` it once."""
+    """One simulation of a scenario. Mutable; `run` it once."""
 
-    def __init__(self, plan: Plan) -> None:
-        super().__init__(plan.seed, plan.link, START)
-        self.plan = plan
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__(scenario.seed, scenario.link, START)
+        self.scenario = scenario
         self.watch = InvariantChecker()
         self.extrinsics = 0
-        self._random = Random(f"run {plan.seed}")
+        self._random = Random(f"run {scenario.seed}")
         self._partitions: list[Partition] = []
         self._accused: set[bytes] = set()
-        """Session keys of those who were caught before the end of the plan."""
+        """Session keys of those who were caught before the end of the scenario."""
         self._history = blake2b(digest_size=16)
-        genesis, signatures = validator_genesis(plan), VerifiedSignatures()
+        genesis, signatures = validator_genesis(scenario), VerifiedSignatures()
         fresh = MemoryDatabase("genesis")
         open_ledger(fresh, genesis, is_primary=slots.is_primary)
-        for index in range(plan.count):
-            work_seconds = plan.work_seconds[index] if plan.work_seconds else 0.0
+        for index in range(scenario.count):
+            work_seconds = scenario.work_seconds[index] if scenario.work_seconds else 0.0
             signer = session_signer(index)
             disk, setup = fresh.copy(f"node{index}"), MachineConfig(genesis, signatures.verify, work_seconds)
             machine = Machine(self, f"node{index}", signer, disk, self._new_random(), setup)
-            if index in plan.liars:
-                machine.traitor = ByzantineValidator(plan.liars[index], signer, self._new_random())
+            if index in scenario.liars:
+                machine.traitor = ByzantineValidator(scenario.liars[index], signer, self._new_random())
             self.machines.append(machine)
-        for index, joiner in enumerate(plan.joiners, start=plan.count):
+        for index, joiner in enumerate(scenario.joiners, start=scenario.count):
             disk, warp = fresh.copy(f"node{index}"), WarpOptions(least_gap=WARP_GAP) if joiner.warp else None
-            setup, random = MachineConfig(genesis, signatures.verify, warp=warp), Random(f"joiner {plan.seed}")
+            setup, random = MachineConfig(genesis, signatures.verify, warp=warp), Random(f"joiner {scenario.seed}")
             self.machines.append(Machine(self, f"node{index}", None, disk, random, setup))
         self._schedule()
 
@@ -108,15 +108,15 @@ class Simulation(SimulatedWorld):
         return Random(self._random.getrandbits(64))
 
     def _schedule(self) -> None:
-        for machine in self.machines[: self.plan.count]:
+        for machine in self.machines[: self.scenario.count]:
             self.at(START + self._random.uniform(0, 1), machine.start)
-        for joiner, machine in zip(self.plan.joiners, self.machines[self.plan.count :], strict=True):
+        for joiner, machine in zip(self.scenario.joiners, self.machines[self.scenario.count :], strict=True):
             self.at(START + joiner.at, machine.start)
-        for crash in self.plan.crashes:
+        for crash in self.scenario.crashes:
             self._schedule_crash(crash)
-        for partition in self.plan.partitions:
+        for partition in self.scenario.partitions:
             self._schedule_partition(partition)
-        self.at(START + self._random.expovariate(1 / self.plan.extrinsic_seconds), self._use)
+        self.at(START + self._random.expovariate(1 / self.scenario.extrinsic_seconds), self._use)
 
     @property
     def honest(self) -> list[Machine]:
@@ -125,7 +125,7 @@ class Simulation(SimulatedWorld):
     # --- running
 
     def run(self) -> Report:
-        """Run to the end of the plan, and on until the network has recovered. Raises `SimulationFailed`."""
+        """Run to the end of the scenario, and on until the network has recovered. Raises `SimulationFailed`."""
         try:
             return self._run()
         except SimulationFailed:
@@ -133,12 +133,12 @@ class Simulation(SimulatedWorld):
         except Exception as error:
             where = f"after {self.now - START:.3f} s, in event {self.events}"
             raise SimulationFailed(
-                f"seed {self.plan.seed}, {where}: {error or type(error).__name__}\n{self.plan}"
+                f"seed {self.scenario.seed}, {where}: {error or type(error).__name__}\n{self.scenario}"
             ) from error
 
     def _run(self) -> Report:
-        ends_at = START + self.plan.ends_at
-        healed_at = START + self.plan.heals_at
+        ends_at = START + self.scenario.ends_at
+        healed_at = START + self.scenario.heals_at
         self.run_until(healed_at)
         height = max((machine.finalized_number for machine in self.honest), default=0)
         recovered_at: float | None = None
@@ -148,14 +148,14 @@ class Simulation(SimulatedWorld):
             if self.now < ends_at:
                 # Who joined late is no validator, makes no block, and so cannot report what it alone noticed.
                 self._accused |= accused_by(
-                    [honest for honest in self.honest if honest in self.machines[: self.plan.count]]
+                    [honest for honest in self.honest if honest in self.machines[: self.scenario.count]]
                 )
             self.run_until(self.now + 1.0)
             if recovered_at is None and has_recovered(self.honest, height, self._slot_of(healed_at)):
                 recovered_at = self.now
         assert recovered_at is not None
         check_agreement(self.honest)
-        liars = {self._account(index) for index in self.plan.liars}
+        liars = {self._account(index) for index in self.scenario.liars}
         assert self._punished() <= liars, "an honest validator was slashed"
         for machine in self.honest:
             check_state(machine)
@@ -168,15 +168,15 @@ class Simulation(SimulatedWorld):
             return "finality has not resumed"
         if self._is_anybody_at_large():
             return "an equivocation is not punished"
-        if min(machine.finalized_number for machine in self.honest) < self.plan.blocks:
-            return f"{self.plan.blocks} blocks are not final"
+        if min(machine.finalized_number for machine in self.honest) < self.scenario.blocks:
+            return f"{self.scenario.blocks} blocks are not final"
         if any(machine.chain is None or machine.chain.history.missing for machine in self.honest):
             return "a warp-synced node has not downloaded the block history"
         return ""
 
     def _is_anybody_at_large(self) -> bool:
         """Return whether an offender was accused in time, but is not yet slashed in every finalized state."""
-        keys = {session_signer(index).public: self._account(index) for index in range(self.plan.count)}
+        keys = {session_signer(index).public: self._account(index) for index in range(self.scenario.count)}
         return not {keys[key] for key in self._accused} <= self._punished()
 
     def _punished(self) -> set[bytes]:
@@ -209,7 +209,7 @@ class Simulation(SimulatedWorld):
         best = max(ledgers, key=lambda ledger: ledger.finalized_number)
         sets = max(machine.chain.finality.set_id for machine in self.honest if machine.chain)
         return Report(
-            self.plan.seed,
+            self.scenario.seed,
             max(ledger.head_number for ledger in ledgers),
             best.finalized_number,
             sets,
@@ -298,7 +298,7 @@ class Simulation(SimulatedWorld):
 
     def _use(self) -> None:
         """Submit a user's extrinsic to some node."""
-        self.at(self.now + self._random.expovariate(1 / self.plan.extrinsic_seconds), self._use)
+        self.at(self.now + self._random.expovariate(1 / self.scenario.extrinsic_seconds), self._use)
         machine = self._random.choice(self.machines)
         if machine.is_up:
             raw = self._make_extrinsic(machine)
@@ -311,7 +311,7 @@ class Simulation(SimulatedWorld):
     def _make_extrinsic(self, machine: Machine) -> bytes:
         args: Record
         if self._random.random() < 0.2:
-            secret_key = derive_seed(f"//Validator//{self._random.randrange(self.plan.count)}")
+            secret_key = derive_seed(f"//Validator//{self._random.randrange(self.scenario.count)}")
             args = staking.BondMore(self._random.randint(1, 1_000) * TOKEN)
             call = Call("staking", "bond_more", encode(args))
         else:
@@ -329,4 +329,4 @@ class Simulation(SimulatedWorld):
 
 def simulate(seed: int, slots: int = 60, harsh: bool = False) -> Report:
     """Run one seed. Raises `SimulationFailed`."""
-    return Simulation(draw_harsh_plan(seed) if harsh else draw_plan(seed, slots)).run()
+    return Simulation(draw_harsh_scenario(seed) if harsh else draw_scenario(seed, slots)).run()

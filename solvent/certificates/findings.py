@@ -126,7 +126,7 @@ def show_some(items: Iterable[object]) -> str:
     return f"{shown} and {len(names) - MAX_LISTED:,} more" if len(names) > MAX_LISTED else shown
 
 
-def show_runs(segments: Iterable[int]) -> str:
+def show_ranges(segments: Iterable[int]) -> str:
     """List ascending numbers, with three or more consecutive ones as a range."""
     runs = [[number for _, number in run] for _, run in groupby(enumerate(segments), lambda pair: pair[1] - pair[0])]
     return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 2 else ", ".join(map(str, run)) for run in runs)
@@ -191,7 +191,7 @@ def _describe_task(settled: SettledTask) -> Iterator[str]:
     )
     yield f"Solver {to_ss58(settled.task.solver)} posted its result{_show_stake(settled.stake)}."
     for verifier, segments, stake in settled.replays or ():
-        yield f"Verifier {to_ss58(verifier)} passed segments {show_runs(segments)}{_show_stake(stake)}."
+        yield f"Verifier {to_ss58(verifier)} passed segments {show_ranges(segments)}{_show_stake(stake)}."
     if settled.replays is None and settled.is_audited:
         yield "At least one verifier passed its audit."
     if settled.stake is None:

@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.reference import ReferenceTracer
-from solvent.ml.dispute.tracer import ElementRun
+from solvent.ml.dispute.tracer import ElementTrace
 from solvent.runtime.codec import decode, encode, replace
 from solvent.runtime.commitments import registers_leaf
 from solvent.runtime.dispute.moves import Move, Party, Phase, PostGroup, TraceRoot
@@ -24,12 +24,12 @@ PRODUCT, ELEMENT = 2, 1
 class StopsEarly(ReferenceTracer):
     """Claims the sum after the first group for the whole sum, and carries it on."""
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         run = super().run_element(step, value, element)
         if (value, element) != (PRODUCT, ELEMENT):
             return run
         last = Registers((run.registers[1][0], *run.registers[-1].cells[1:]))
-        return ElementRun((*run.registers[:-1], last), run.operands)
+        return ElementTrace((*run.registers[:-1], last), run.operands)
 
 
 class HidesRegisters(Defender):

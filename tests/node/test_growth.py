@@ -19,7 +19,7 @@ from solvent.chain.network.messages import BLOCKS, EXTRINSICS, VOTES, Extrinsics
 from solvent.chain.pool import PoolLimits
 from solvent.chain.signature_cache import MAX_REMEMBERED
 from solvent.node.simulation.disk import MemoryDatabase
-from solvent.node.simulation.plan import SLOT_SECONDS, Plan
+from solvent.node.simulation.plan import SLOT_SECONDS, Scenario
 from solvent.node.simulation.simulator import Simulation
 from solvent.p2p.memory import Link
 from solvent.runtime.block import IMMORTAL, Call, sign_extrinsic
@@ -51,7 +51,7 @@ def run(simulation: Simulation, slots: int) -> Counter[str]:
 
 
 def network() -> Simulation:
-    return Simulation(Plan(1, (100_000,) * 4, SLOTS, Link(0.05, 0.02), extrinsic_seconds=1.0))
+    return Simulation(Scenario(1, (100_000,) * 4, SLOTS, Link(0.05, 0.02), extrinsic_seconds=1.0))
 
 
 def require_bounded(before: Counter[str], after: Counter[str]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.node.simulation.plan import SLOT_SECONDS, Plan
+from solvent.node.simulation.plan import SLOT_SECONDS, Scenario
 from solvent.node.simulation.simulator import START, Simulation
 from solvent.p2p.memory import Link
 
@@ -15,7 +15,7 @@ STRETCH = 20
 def overloaded(work_seconds: float) -> Simulation:
     """Four validators that take so long for each piece of work; a block takes some of these."""
     link = Link(0.05, 0.02)
-    return Simulation(Plan(1, (100_000,) * 4, 5 * STRETCH, link, work_seconds=(work_seconds,) * 4))
+    return Simulation(Scenario(1, (100_000,) * 4, 5 * STRETCH, link, work_seconds=(work_seconds,) * 4))
 
 
 @pytest.mark.extended(except_cases=["4.0-2"])

@@ -15,7 +15,7 @@ from solvent.chain.grandpa.messages import decode_gossip
 from solvent.chain.network.messages import BLOCKS, CATCH_UP, VOTES, Votes, decode_message
 from solvent.node.simulation import faults
 from solvent.node.simulation.machine import Machine
-from solvent.node.simulation.plan import Fault, Plan
+from solvent.node.simulation.plan import Fault, Scenario
 from solvent.node.simulation.simulator import Simulation
 from solvent.p2p.memory import Delivery, Gossip, Request
 from solvent.runtime.votes import SignedVote, Vote
@@ -30,7 +30,7 @@ class ScriptedDelivery:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(faults, "LYING_SHARE", 0.0)  # the fourth keeps all rules; it just goes away
-        self.simulation = Simulation(Plan(1, STAKES, 30, liars={3: Fault.TWO_BLOCKS}))
+        self.simulation = Simulation(Scenario(1, STAKES, 30, liars={3: Fault.TWO_BLOCKS}))
         self.first, self.second, self.third, self.fourth = self.simulation.machines
         self._deliver = self.simulation.deliver
         self._is_third_behind = self._is_fourth_far = False

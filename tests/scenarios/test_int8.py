@@ -34,8 +34,10 @@ def bundle(tmp_path_factory):
 
 
 def test_one_instruction_set_trains_and_another_audits(bundle, tmp_path, monkeypatch):
-    used, run_plan = set(), kernels.Plan.run
-    monkeypatch.setattr(kernels.Plan, "run", lambda *given: (used.add(given[2]), run_plan(*given)))
+    used, run_instructions = set(), kernels.PlacedInstructions.run
+    monkeypatch.setattr(
+        kernels.PlacedInstructions, "run", lambda *given: (used.add(given[2]), run_instructions(*given))
+    )
     best, baseline = kernels.INSTRUCTION_SETS[0], kernels.INSTRUCTION_SETS[-1]
     market = start_market(tmp_path)
     market.verifier("//Verifier1")

@@ -29,7 +29,7 @@ from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer, validator_genesis
 from solvent.node.simulation.machine import Machine, MachineConfig
-from solvent.node.simulation.plan import SLOT_SECONDS, Plan
+from solvent.node.simulation.plan import SLOT_SECONDS, Scenario
 from solvent.node.simulation.world import SimulatedWorld, VerifiedSignatures
 from solvent.p2p.memory import Link
 from solvent.runtime import registry
@@ -77,7 +77,7 @@ def build_genesis(
     names: tuple[str, ...], parameters: dict[str, dict[str, Any]], validators: int = VALIDATORS
 ) -> dict[str, Any]:
     """Return a genesis that funds these accounts."""
-    genesis = validator_genesis(Plan(1, (100_000,) * validators, 0))
+    genesis = validator_genesis(Scenario(1, (100_000,) * validators, 0))
     rich = {to_ss58(account(name)): str(BALANCE) for name in names}
     overrides = {group: PARAMETERS.get(group, {}) | parameters.get(group, {}) for group in PARAMETERS | parameters}
     return {**genesis, "balances": genesis["balances"] | rich, "parameters": overrides}

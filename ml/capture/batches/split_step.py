@@ -40,7 +40,7 @@ class _Stopped(BaseException):
 
 
 @dataclass(frozen=True, slots=True)
-class _FirstPart(Objective):
+class _FirstLoss(Objective):
     """The loss on which the step, which is ``loss``, first calls ``backward()``."""
 
     def compute(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Tensor:
@@ -137,7 +137,7 @@ def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
         with mock.patch.object(optimizer, "zero_grad"):
             return run({name: tensor.repeat(parts, *[1] * (tensor.ndim - 1)) for name, tensor in batch.items()})
 
-    objective = _FirstPart(repeated, tuple(Argument(name, name) for name in data.fields), ())
+    objective = _FirstLoss(repeated, tuple(Argument(name, name) for name in data.fields), ())
     parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
     trained = [parameter for parameter in parameters if parameter.requires_grad]
     for seed in range(CHECKED_BATCHES):

@@ -19,27 +19,27 @@ def is_prepared_optimizer(optimizer: Any) -> bool:
     return isinstance(optimizer, _get_class("optimizer", "AcceleratedOptimizer"))
 
 
-def unwrap_prepared(part: Any) -> Any:
+def unwrap_prepared(component: Any) -> Any:
     """Return the optimizer or scheduler inside Accelerate's wrapper, and anything else as it is.
 
     Raises `TaskFileError` if the accelerator makes the loop more than one update per batch in one process.
     """
-    if isinstance(part, _get_class("scheduler", "AcceleratedScheduler")):
-        return unwrap_prepared(part.scheduler)
-    if not is_prepared_optimizer(part):
-        return part
-    processes = part.accelerator_state.num_processes
+    if isinstance(component, _get_class("scheduler", "AcceleratedScheduler")):
+        return unwrap_prepared(component.scheduler)
+    if not is_prepared_optimizer(component):
+        return component
+    processes = component.accelerator_state.num_processes
     if processes > 1:
         raise TaskFileError(
             f"the Accelerator has {processes} processes, but one worker trains a task: start the script with `python`"
         )
-    batches = part.gradient_state.num_steps
+    batches = component.gradient_state.num_steps
     if batches > 1:
         raise TaskFileError(
             f"the Accelerator has gradient_accumulation_steps={batches}, but a plain loop updates after every batch: "
             f"set it to 1 and make the loader's batches {batches} times as large, or use a Trainer"
         )
-    return unwrap_prepared(part.optimizer)
+    return unwrap_prepared(component.optimizer)
 
 
 @contextmanager

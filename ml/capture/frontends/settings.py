@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from torch import nn
 from torch.optim import Optimizer
 
-from solvent.ml.capture.passes.features import find_first_part
+from solvent.ml.capture.passes.features import find_first_layers
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.user_step.step_arguments import bind_step, find_all
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -206,4 +206,4 @@ def _may_name_part(model: nn.Module, first: Any) -> bool:
     A misspelt name counts, and is rejected later: ignoring it would upload samples that were meant to stay local.
     """
     is_misspelt = isinstance(first, str) and get_close_matches(first, dict(model.named_modules()), cutoff=0.8)
-    return bool(is_misspelt or find_first_part(model, first))
+    return bool(is_misspelt or find_first_layers(model, first))

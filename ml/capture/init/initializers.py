@@ -44,7 +44,7 @@ class UnsupportedInitialiser(SolventError):
 
 
 @dataclass(frozen=True)
-class InitPlan:
+class Initialization:
     """How a model is initialised: the init program makes some tensors, and reads the uploaded (``brought``) ones."""
 
     made: Mapping[str, Emit]
@@ -53,7 +53,7 @@ class InitPlan:
 
 def plan_init(
     model: nn.Module, tensors: Mapping[str, Tensor], explicit: Mapping[str, Draw], frozen: Collection[str] = ()
-) -> InitPlan:
+) -> Initialization:
     """Decide how each parameter and buffer is initialised. ``explicit`` has explicit distributions by name.
 
     The ``frozen`` tensors keep their values. Tensors whose values are unknown, from the meta device, count as
@@ -70,8 +70,8 @@ def plan_init(
     made |= _draw_anew({name: rest[name] for name in rest if name not in frozen}, _find_origins(model, rest))
     kept = {name: tensor for name, tensor in rest.items() if name not in made}
     if not unknown and _is_short(kept.values()):
-        return InitPlan(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
-    return InitPlan(made, tuple(sorted({*kept, *unknown})))
+        return Initialization(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
+    return Initialization(made, tuple(sorted({*kept, *unknown})))
 
 
 def list_fresh(model: nn.Module) -> list[str]:

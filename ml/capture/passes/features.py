@@ -17,7 +17,7 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.passes.local_layers import (
     Batch,
-    FirstPartDone,
+    FirstLayersDone,
     RemoteTraining,
     leaving_out,
     reproduces_output,
@@ -61,7 +61,7 @@ def extract_features_locally(
     return RemoteTraining(model, rest, train, test, home, note, parts)
 
 
-def find_first_part(model: nn.Module, first: Any) -> list[str]:
+def find_first_layers(model: nn.Module, first: Any) -> list[str]:
     """Return the modules that ``first`` counts or names, in order; none if it does neither."""
     modules = dict(model.named_modules())
     if isinstance(first, str) and first in modules and first:
@@ -72,7 +72,7 @@ def find_first_part(model: nn.Module, first: Any) -> list[str]:
 
 
 def _find(model: nn.Module, first: Any) -> list[str]:
-    if names := find_first_part(model, first):
+    if names := find_first_layers(model, first):
         return names
     known = ", ".join(name for name, _ in model.named_children())
     length = f"a number from 1 to {len(model) - 1}, or " if isinstance(model, nn.Sequential) else ""
@@ -85,7 +85,7 @@ def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Te
 
     def note(_: nn.Module, __: Any, output: Any) -> None:
         seen.append(output)
-        raise FirstPartDone
+        raise FirstLayersDone
 
     run_until(last.register_forward_hook(note), partial(run, batch))
     if not seen or not isinstance(seen[0], Tensor) or not seen[0].is_floating_point():

@@ -1,4 +1,4 @@
-"""Shared code of ``FEATURES`` and ``MAPPED``: a model's first part runs locally, and the network trains the rest."""
+"""Shared code of ``FEATURES`` and ``MAPPED``: a model's first layers run locally, and the network trains the rest."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.tensors import Tensors
 
 ROWS = 256
-"""Samples that go through the first part at once."""
+"""Samples that go through the first layers at once."""
 TOLERANCE = 1e-4
 """The tolerance between two ways to compute the same outputs."""
 
 Batch = Mapping[str, Tensor]
 
 
-class FirstPartDone(Exception):
-    """Stops a forward pass at the end of the first part."""
+class FirstLayersDone(Exception):
+    """Stops a forward pass at the end of the first layers."""
 
 
 @dataclass(frozen=True)
 class RemoteTraining:
-    """What the network trains: the ``model`` without its first part, on that part's outputs."""
+    """What the network trains: the ``model`` without its first layers, on their outputs."""
 
     model: nn.Module
     objective: Objective
@@ -88,11 +88,11 @@ def send_through(data: Dataset, objective: Objective, field: str, make: Callable
 
 
 def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
-    """Run a forward pass until a hook raises `FirstPartDone`."""
+    """Run a forward pass until a hook raises `FirstLayersDone`."""
     try:
         with torch.no_grad():
             run()
-    except FirstPartDone:
+    except FirstLayersDone:
         pass
     finally:
         handle.remove()

@@ -29,7 +29,7 @@ from solvent.machine.directories import data_path
 from solvent.ml.capture.passes.local_layers import (
     ROWS,
     Batch,
-    FirstPartDone,
+    FirstLayersDone,
     RemoteTraining,
     leaving_out,
     reproduces_output,
@@ -132,7 +132,7 @@ def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -
 
     def note(_: nn.Module, arguments: tuple[Tensor, ...]) -> None:
         seen.extend(arguments)
-        raise FirstPartDone
+        raise FirstLayersDone
 
     hook = model.get_submodule(layer).register_forward_pre_hook(note)
     run_until(hook, partial(objective.output, model, batch))

@@ -35,7 +35,7 @@ from solvent.ml.capture.user_step.eager import (
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.capture.user_step.side_effects import OutsideTensorFinder
-from solvent.ml.capture.user_step.step_arguments import ALL_FIELDS, Parts, Step
+from solvent.ml.capture.user_step.step_arguments import ALL_FIELDS, BuiltObjects, Step
 
 Stepped = torch.optim.Optimizer | LRScheduler
 RATES_IN_A_STEP = (
@@ -52,7 +52,7 @@ class Loop(Trainable):
     and ``constants`` (outside tensors that the step reads).
     """
 
-    parts: Parts
+    parts: BuiltObjects
     function: Step
     order: tuple[Stepped, ...] = ()
     courses: tuple[RecordedSchedule, ...] = ()
@@ -216,7 +216,7 @@ def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> L
     rates = training.rates or [tuple(float(group["lr"]) for group in groups)] * steps
     momenta = training.momenta or [tuple(momentum_of(group) for group in groups)] * steps
     types = {name: torch.from_numpy(array[:0]).dtype for name, array in data.items()}
-    parts = Parts(
+    parts = BuiltObjects(
         given=(model, optimizer),
         places=("model", "optimizer"),
         model=model,

@@ -23,7 +23,7 @@ Step = Callable[..., Any]
 
 
 @dataclass(frozen=True)
-class Parts:
+class BuiltObjects:
     """The objects that ``build`` returned, bound to the parameters of ``step``.
 
     ``model`` holds every model under its parameter's name; a single model is used directly, with its own ``state_dict``
@@ -68,13 +68,13 @@ class Parts:
         return tensor.long() if tensor.dtype == torch.int32 else scale_bytes(tensor)
 
 
-def find_parts(
+def find_built_objects(
     built: Any,
     step: Step,
     data: Sequence[str],
     prepare: Preprocess | None = None,
     types: Mapping[str, torch.dtype] | None = None,
-) -> Parts:
+) -> BuiltObjects:
     """Bind the result of ``build`` and the fields ``data`` to ``step``. Raises `ObjectiveError`."""
     objects = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
     places, names = bind_step(step, len(objects), data)
@@ -86,7 +86,7 @@ def find_parts(
         raise ObjectiveError("build() returned no model; it must return the models that step() trains")
     whole = next(iter(models.values())) if len(models) == 1 else nn.ModuleDict(models)
     widen(whole)
-    return Parts(
+    return BuiltObjects(
         objects,
         tuple(places),
         whole,

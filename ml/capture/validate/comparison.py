@@ -125,7 +125,7 @@ class ComparisonInputs:
 
 
 @dataclass(frozen=True)
-class ComparedRuns:
+class ComparedTrainings:
     """Two ways to run ``count`` updates from the present state of ``training``. Both show each update's state."""
 
     training: Trainable
@@ -229,7 +229,7 @@ def compare_training(
 
     def compare(plain: Trainable, batches: Sequence[Batch]) -> str | None:
         pytorch = partial(_by_pytorch, plain, replace_fields(course, batches=batches))
-        return find_difference(ComparedRuns(training, captured, len(steps), pytorch, program, is_long), validate)
+        return find_difference(ComparedTrainings(training, captured, len(steps), pytorch, program, is_long), validate)
 
     @cache
     def validate() -> None:
@@ -276,7 +276,7 @@ def validate_static_on_trial(training: Trainable, batch: Dataset) -> None:
     validate_static(training, take_trial(training, batch), ())
 
 
-def find_difference(sides: ComparedRuns, validate: Callable[[], None]) -> str | None:
+def find_difference(sides: ComparedTrainings, validate: Callable[[], None]) -> str | None:
     """Describe the first difference that rounding does not explain, if any. ``validate`` runs once PyTorch has.
 
     Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `CapturedTensorsLeaked`.
@@ -392,7 +392,7 @@ class CapturedTensorsLeaked(Exception):
     """Something outside of the model, such as a cache, holds tensors of the capture, so that PyTorch cannot run."""
 
 
-def _record(sides: ComparedRuns, frozen: Collection[str]) -> Reference:
+def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
     """PyTorch's own training. Raises `PyTorchFails` where it fails, or warns of a target of another shape.
 
     A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.

@@ -34,7 +34,7 @@ from solvent.ml.capture.validate.comparison import (
     STEPS_AT_THE_TOP,
     CapturedTensorsLeaked,
     Compared,
-    ComparedRuns,
+    ComparedTrainings,
     DifferentTraining,
     Observe,
     PyTorchFails,
@@ -198,7 +198,7 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
         for step in range(bounds[number], bounds[number + 1])
     ]
     with_constant_rng = replace(captured, train=with_constant_draws(captured.train))
-    sides = ComparedRuns(
+    sides = ComparedTrainings(
         training,
         captured,
         updates,

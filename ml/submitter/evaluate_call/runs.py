@@ -178,10 +178,10 @@ def _quote_rest(run: Run) -> int:
 def _show_price(runs: Sequence[Run], maximum: int, excess: str) -> None:
     offers = [run.quote.prices[0].offer for run in runs]
     rows = sum(offer.spec.data.sample_count for offer in offers)
-    parts = f" in {len(runs):,} tasks" if len(runs) > 1 else ""
+    in_tasks = f" in {len(runs):,} tasks" if len(runs) > 1 else ""
     print_line(
-        f"Evaluating {rows:,} rows{parts} costs at most {show_amount(maximum, 'up')} with transaction fees; the unused "
-        "part is refunded."
+        f"Evaluating {rows:,} rows{in_tasks} costs at most {show_amount(maximum, 'up')} with transaction fees; the "
+        "unused part is refunded."
     )
     allowlist = resolve_allowlist(runs[0].client, runs[0].request.readers, runs[0].journal.account)
     notes = (

@@ -124,7 +124,7 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
 
 def keeps_samples_local(bundle: Bundle) -> bool:
     """Return whether the raw samples stay local, so that the network sees only preprocessed data."""
-    return bool(training.bundle.describe_local_part(bundle.record.fields))
+    return bool(training.bundle.describe_local_layers(bundle.record.fields))
 
 
 def describe_readers(allowlist: Allowlist | None, features: bool = False) -> str:

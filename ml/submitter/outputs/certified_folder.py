@@ -82,15 +82,15 @@ class CertifiedFolder:
 
         :param own_tasks: the tasks that an earlier call of this training submitted.
         :param start: where the model's weights come from.
-        :param advances: whether the call is a round of a loop, which replaces the model of the round before. After a
-            restart, the loop's first round finds the model of a later one.
+        :param advances: whether the call is one of a loop, which replaces the model of the call before. After a
+            restart, the loop's first call finds the model of a later one.
         """
         earlier = EarlierResult.read(self.path) if self.path else None
         if earlier is None or earlier.task_id in own_tasks:
             return
-        if advances and earlier.task_id in start.tasks:  # the model of the round before
+        if advances and earlier.task_id in start.tasks:  # the model of the call before
             return
-        if advances and not _list_lineage(earlier).isdisjoint(own_tasks):  # the model of a later round
+        if advances and not _list_lineage(earlier).isdisjoint(own_tasks):  # the model of a later call
             return
         raise InvalidRequest(
             f"`certify`: {self.path} holds {earlier.describe()}, which is not this training. Nothing was paid; choose "
@@ -167,8 +167,8 @@ class CertifiedFolder:
         if trained is None or trained.name != task_id:  # an earlier part was the best
             trained = patiently(client, partial(fetch_trained, client, task_id, kept_bundle(task_id)))
         earlier = EarlierResult.read(path)
-        is_previous_round = earlier is not None and earlier.task_id in start.tasks
-        write_model_folder(client, task_id, trained.state, trained.bundle, path, is_previous_round, print_line)
+        is_from_previous_call = earlier is not None and earlier.task_id in start.tasks
+        write_model_folder(client, task_id, trained.state, trained.bundle, path, is_from_previous_call, print_line)
 
     def _report_uncertifiable(self, client: Client) -> None:
         advice = ""

@@ -206,7 +206,7 @@ def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None, have: T
     if bundle is not None:
         return Trained(task_id, state, bundle)
     spec = take_snapshot(client, task_id).task.spec
-    training.bundle.require_no_local_part(spec.data.fields)
+    training.bundle.require_no_local_layers(spec.data.fields)
     return Trained(task_id, state, None, fetch_format(client, task_id, state))
 
 

@@ -33,7 +33,7 @@ from solvent.ml.submitter.outputs.results import Trained, load_weights
 from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
+from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
@@ -73,7 +73,7 @@ class TrainingCall:
     model: nn.Module
     folder: Path
     advances: bool
-    """Whether the call is a round of a loop: the optimizer state goes in and comes back, and a model that was trained
+    """Whether the call is one of a loop: the optimizer state goes in and comes back, and a model that was trained
     before trains further."""
     own_seed: int | None = None
     """The seed of the batches, if the user's objects have one."""
@@ -87,10 +87,10 @@ class TrainingCall:
     """The weights that the model had when the call began, and the tasks that produced them."""
     seed: RecordingSeed = field(init=False)
     """The seed under which the batches are recorded."""
-    is_later_round: bool = field(init=False)
+    trains_further: bool = field(init=False)
     """Whether the call advances a model that was trained before."""
     own_name: str | None = field(init=False)
-    """The user's name for this very training; None without one, or if the round before had it too."""
+    """The user's name for this very training; None without one, or if the call before had it too."""
 
     def __post_init__(self) -> None:
         request = self.payer.request
@@ -101,15 +101,15 @@ class TrainingCall:
             )
         with stage("identifying the weights"):
             self.origin = Origin.of(self.payer.client, self.model)
-        self.is_later_round = self.advances and (self.origin.is_trained or self.has_checkpoint)
-        self.own_name = None if self._shares_name_with_previous_round() else self.payer.name
-        start_weights = self.start_digest if self.is_later_round else FIRST_ROUND
+        self.trains_further = self.advances and (self.origin.is_trained or self.has_checkpoint)
+        self.own_name = None if self._shares_name_with_previous_call() else self.payer.name
+        start_weights = self.start_digest if self.trains_further else FIRST_CALL
         user_seed = self.own_seed if request.seed is None else request.seed
         self.seed = RecordingSeed.choose(self.model, start_weights, self.own_name, user_seed)
 
-    def _shares_name_with_previous_round(self) -> bool:
+    def _shares_name_with_previous_call(self) -> bool:
         """Return whether the weights come from a task called as this call, such as ``mnist``, or ``mnist-2.1``."""
-        if not self.is_later_round or not self.origin.task or not self.payer.name:
+        if not self.trains_further or not self.origin.task or not self.payer.name:
             return False
         note = read_note(self.origin.task)
         pattern = rf"{re.escape(self.payer.name)}(-\d+)?(\.\d+)?"
@@ -117,13 +117,13 @@ class TrainingCall:
 
     @cached_property
     def start_digest(self) -> str:
-        """The `digest_weights` that tells the rounds of a loop apart. Read it before any result is loaded."""
+        """The `digest_weights` that tells the calls of a loop apart. Read it before any result is loaded."""
         return digest_weights(self.model)
 
     @property
     def continues_training(self) -> bool:
-        """Whether the start weights and optimizer state are part of the training's identity, as in a later round."""
-        return self.is_later_round or bool(self.carried)
+        """Whether the start weights and optimizer state are part of the training's identity."""
+        return self.trains_further or bool(self.carried)
 
     def describe(self, arguments: Sequence[Any], settings: Mapping[str, Any]) -> UserObjects:
         """Return the training of (model, loss, optimizer, data). Raises as `UserObjects.of`."""
@@ -169,7 +169,7 @@ class TrainingCall:
             advance_scheduler(scheduler, config.steps, config.interval)
 
     def finish(self) -> None:
-        """Record that the training has ended, so that the next call is another round."""
+        """Record that the training has ended, so that the next call trains further."""
         if self.advances:
             remember_advanced(self.model)
 

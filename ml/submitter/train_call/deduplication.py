@@ -47,7 +47,7 @@ def identify_training(
 
     initial = objects.config.initial
     fingerprint = take_fingerprint(objects, account, payer.request, compiled.bundle, initial, call.origin.weights)
-    if call.continues_training:  # only the state that they start from tells the rounds of a loop apart
+    if call.continues_training:  # only the state that they start from tells the calls of a loop apart
         fingerprint = replace(fingerprint, origin=f"{call.start_digest} {compiled.optimizer_digest}")
     plan: Single | Stops = Single()
     if len(end_steps) > 1:

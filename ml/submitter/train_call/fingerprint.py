@@ -46,7 +46,7 @@ TRACER = (
 )
 """The sources that decide what `digest_operations` sees of the user's code."""
 
-FIRST_ROUND = ""
+FIRST_CALL = ""
 """The `Fingerprint.origin` of a training that continues no other."""
 SINGLE_TASK = ""
 """The `Fingerprint.stops` of a training whose weights are read only at its end."""
@@ -73,8 +73,8 @@ class Fingerprint:
     """The compiler's sources and PyTorch's version."""
     compiled: str
     """`digest_compiled` of what that compiler made of the call."""
-    origin: str = FIRST_ROUND
-    """The weights and the optimizer state that a later round of a loop starts from."""
+    origin: str = FIRST_CALL
+    """The weights and the optimizer state that a later call of a loop starts from."""
     stops: str = SINGLE_TASK
     """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
@@ -200,8 +200,8 @@ def digest_compiled(account: bytes, request: Request, bundle: Bundle) -> str:
     record = bundle.padded.with_halves({}).record
     terms = str((record.batch_size, record.steps, describe_terms(request))).encode()
     digest = hashlib.blake2b(account, digest_size=32)
-    for part in (record.train, record.data_root, terms, bundle.scalars):
-        digest.update(hashlib.blake2b(part).digest())
+    for content in (record.train, record.data_root, terms, bundle.scalars):
+        digest.update(hashlib.blake2b(content).digest())
     return digest.hexdigest()
 
 

@@ -15,7 +15,7 @@ from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
 from solvent.ml.submitter.train_call.fingerprint import (
-    FIRST_ROUND,
+    FIRST_CALL,
     SINGLE_TASK,
     Fingerprint,
     digest_compiled,
@@ -71,8 +71,8 @@ class TrainingIdentity:
         return Verdict.UNKNOWN
 
     def _compare_without_fingerprint(self, note: Note) -> Verdict:
-        """Compare with a task of 0.2.0, which had neither rounds nor parts."""
-        if self.fingerprint.origin != FIRST_ROUND or self.fingerprint.stops != SINGLE_TASK:
+        """Compare with a task of 0.2.0, which had neither ``advance`` nor parts."""
+        if self.fingerprint.origin != FIRST_CALL or self.fingerprint.stops != SINGLE_TASK:
             return Verdict.DIFFERENT
         return Verdict.SAME if self.fingerprint.compiled == note.training else Verdict.UNKNOWN
 

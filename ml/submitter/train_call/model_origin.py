@@ -1,7 +1,7 @@
 """Where a call of `solvent.train` starts: the earlier task whose result its objects hold, and its recording's seed.
 
-The rounds of a loop have the same code, data and settings. Only the weights and the optimizer state that they start
-from tell them apart. After a restart each round loads the same result again, so the next one is recognised too.
+The calls of a loop have the same code, data and settings. Only the weights and the optimizer state that they start
+from tell them apart. After a restart each call loads the same result again, so the next one is recognised too.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.journal import Journal, list_runs
 from solvent.ml.submitter.engine.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.inputs.task_files import tasks_folder
-from solvent.ml.submitter.train_call.fingerprint import FIRST_ROUND
+from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks
@@ -134,7 +134,7 @@ def _checkpoint_file(task_id: bytes, step: int) -> Path:
 
 
 def remember_advanced(model: nn.Module) -> None:
-    """Make the next call with this model another round."""
+    """Make the next call with this model train further."""
     _ADVANCED.add(model)
 
 
@@ -149,17 +149,17 @@ class RecordingSeed:
     value: int
     is_named: bool
     offset: int = 0
-    """What a later round adds to the first round's seed."""
+    """What a loop's later call adds to its first call's seed."""
 
     @classmethod
     def choose(cls, model: nn.Module, start_weights: str, name: str | None, user_seed: int | None) -> RecordingSeed:
         """Return the user's seed, else that of an earlier call, else PyTorch's.
 
-        :param start_weights: the digest of the weights that a later round starts from, or `FIRST_ROUND`.
+        :param start_weights: the digest of the weights that a loop's later call starts from, or `FIRST_CALL`.
         """
         shapes = [(tensor_name, tuple(tensor.shape)) for tensor_name, tensor in model.named_parameters()]
         key = hashlib.blake2b(repr((shapes, start_weights)).encode(), digest_size=16).hexdigest()
-        offset = 0 if start_weights == FIRST_ROUND else int(key, 16)
+        offset = 0 if start_weights == FIRST_CALL else int(key, 16)
         earlier_seed = _find_earlier_seed(key, name)
         if user_seed is not None:
             value = (user_seed + offset) % SEED_MODULUS
@@ -171,7 +171,7 @@ class RecordingSeed:
 
     @property
     def first(self) -> int:
-        """The seed of the first round."""
+        """The seed of a loop's first call."""
         return (self.value - self.offset) % SEED_MODULUS
 
     @property

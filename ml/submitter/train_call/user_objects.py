@@ -208,7 +208,7 @@ def warn_of_difference(message: str) -> None:
 def digest_weights(model: nn.Module) -> str:
     """Return a digest of the bytes of a model's weights and buffers. It is stored, so it must never change.
 
-    It identifies the start of a later round. Releases up to 0.4.0 stored it for all other weights too.
+    It identifies the start of a loop's later call. Releases up to 0.4.0 stored it for all other weights too.
     """
     return _digest_tensors(model, bytes_of)
 

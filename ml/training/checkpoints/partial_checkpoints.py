@@ -97,10 +97,10 @@ def cut_tensor(content: bytes | bytearray | mmap.mmap, entry: Elsewhere, is_chec
     Its root is checked unless ``is_checked``. Raises `ArtifactError`.
     """
     size = tensor_bytes(entry.dtype, entry.shape)
-    part = memoryview(content)[entry.offset : entry.offset + size]
-    if len(part) != size or not (is_checked or _hash_in_pieces(part) == entry.root):
+    stored = memoryview(content)[entry.offset : entry.offset + size]
+    if len(stored) != size or not (is_checked or _hash_in_pieces(stored) == entry.root):
         raise ArtifactError(f"blob {entry.blob.hex()} does not hold tensor {entry.name!r} with root {entry.root.hex()}")
-    flat = np.frombuffer(part, DTYPES[entry.dtype], element_count(entry.shape))
+    flat = np.frombuffer(stored, DTYPES[entry.dtype], element_count(entry.shape))
     return note_root(np.require(flat, requirements="A").reshape(entry.shape), entry.root)
 
 

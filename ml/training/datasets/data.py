@@ -35,7 +35,7 @@ DIGITS = Path(__file__).parents[1] / "digits"
 """5,000 digits of MNIST; the NOTICE there has their source and licence."""
 SHUFFLE_SEED = 20_240_229
 """Fixed: a sorted file becomes the same shuffled data set everywhere."""
-PART = re.compile("^(train|test)_|_(train|test)$")
+SPLIT_MARK = re.compile("^(train|test)_|_(train|test)$")
 """The parts of an array's name that mark its split."""
 REPORTED_SAMPLES = 256
 """Samples that are hashed between two reports of progress."""
@@ -127,9 +127,9 @@ def _pick(array: Array, indices: Array | slice) -> Array:
     picked = allocate_array((len(indices), *array.shape[1:]), array.dtype)
     rows = max(1, LARGE // max(1, array[:1].nbytes))
     for first in range(0, len(indices), rows):
-        part = indices[first : first + rows]
-        order = np.argsort(part)  # a file is read from its beginning to its end
-        picked[first + order] = array[part[order]]
+        chosen = indices[first : first + rows]
+        order = np.argsort(chosen)  # a file is read from its beginning to its end
+        picked[first + order] = array[chosen[order]]
     return picked
 
 
@@ -232,7 +232,7 @@ def load_arrays(path: Path, holds_out: bool = True) -> tuple[Dataset, Dataset]:
     except (OSError, ValueError, EOFError, BadZipFile) as error:
         raise DataMalformed(f"{path} is not an .npz file of arrays: {error}") from None
     held_out = {name for name in stored if name.startswith("test_") or name.endswith("_test")}
-    fields = {name: PART.sub("", name) if held_out else name for name in stored}
+    fields = {name: SPLIT_MARK.sub("", name) if held_out else name for name in stored}
     types = {fields[name]: kind for name, array in stored.items() if (kind := type_in_torch(array.dtype))}
     arrays = {name: narrow(name, array) for name, array in stored.items()}
     train = Dataset({fields[name]: array for name, array in arrays.items() if name not in held_out}, types)
@@ -262,8 +262,8 @@ def _load_idx_folder(folder: Path) -> tuple[Dataset, Dataset]:
     return (train, test) if test is not None else split(shuffled(train), len(train) // TEST_FRACTION)
 
 
-def _read_idx_pair(folder: Path, part: str) -> Dataset | None:
-    images, labels = _find(folder, f"{part}-images", 3), _find(folder, f"{part}-labels", 1)
+def _read_idx_pair(folder: Path, split: str) -> Dataset | None:
+    images, labels = _find(folder, f"{split}-images", 3), _find(folder, f"{split}-labels", 1)
     if images is None or labels is None:
         return None
     pixels = read_idx(images)

@@ -16,7 +16,7 @@ from solvent.ml.exact import kernel_build, kernels, selftest
 from solvent.ml.exact.backend import FpuModeError, Instruction, KernelMismatch
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS, KERNELS
-from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend, KernelsStale, Plan, Pool
+from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend, KernelsStale, PlacedInstructions, Pool
 from solvent.ml.exact.selftest import ELEMENTS, ordinary_floats, wild_floats, words
 from tests.ml.exact.kernel_cases import BACKENDS, execute, interpret, one_operator
 
@@ -168,7 +168,7 @@ def test_matmul_matches_the_definition_at_awkward_sizes(size: tuple[int, int, in
         left, right = np.ascontiguousarray(a.T if ta else a), np.ascontiguousarray(b.T if tb else b)
         operands = [left, right, np.zeros(rows * columns, np.float32)]
         instruction = Instruction("matmul", (rows, columns, inner), (0, 1), (2,), (ta, tb), work=10**9)
-        plan = Plan([instruction], [operand.ctypes.data for operand in operands])
+        plan = PlacedInstructions([instruction], [operand.ctypes.data for operand in operands])
         for name in INSTRUCTION_SETS:
             for threads in (1, 2, 3):
                 operands[2].fill(-1)
@@ -226,7 +226,7 @@ def test_a_fingerprint_changes_with_every_file_and_option(tmp_path: Path, monkey
 
 def test_a_thread_that_flushes_subnormals_is_refused() -> None:
     x = np.ones(ELEMENTS, np.float32)
-    plan = Plan([Instruction("exp", (ELEMENTS,), (0,), (0,))], [x.ctypes.data])
+    plan = PlacedInstructions([Instruction("exp", (ELEMENTS,), (0,), (0,))], [x.ctypes.data])
     assert torch.set_flush_denormal(True)
     try:
         with pytest.raises(FpuModeError, match="flushes subnormal"):

@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.exact import kernels
 from solvent.ml.exact.backend import Instruction
-from solvent.ml.exact.kernels import INSTRUCTION_SETS, Plan, Pool
+from solvent.ml.exact.kernels import INSTRUCTION_SETS, PlacedInstructions, Pool
 from solvent.ml.exact.selftest import ordinary_floats, wild_floats
 from solvent.runtime.vm.elementary import exponential, logarithm
 from solvent.runtime.vm.softfloat import F32
@@ -58,7 +58,7 @@ def test_elementary_functions_agree_with_softfloat(op: str) -> None:
 
 def apply(op: str, x: np.ndarray) -> np.ndarray:
     out = np.zeros_like(x)
-    plan = Plan([Instruction(op, (len(x),), (0,), (1,))], [x.ctypes.data, out.ctypes.data])
+    plan = PlacedInstructions([Instruction(op, (len(x),), (0,), (1,))], [x.ctypes.data, out.ctypes.data])
     plan.run(Pool(1), INSTRUCTION_SETS[0], 0, 1, 0)
     return out
 

@@ -17,7 +17,7 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.samples import arrow_tables, text_tables
 from solvent.ml.samples.sources import load_data
 from solvent.ml.samples.table_cells import read_number
-from solvent.ml.samples.tables import build_dataset, build_parts, find_layout, read_table
+from solvent.ml.samples.tables import build_dataset, build_splits, find_layout, read_table
 from solvent.ml.samples.text_tables import read_text
 from solvent.ml.training import large_arrays
 from solvent.ml.training.datasets import data as data_module
@@ -396,6 +396,6 @@ def test_a_header_can_be_read_as_release_0_5_did(text: str, rows: int, target: s
 def test_the_note_says_when_the_first_row_counts_as_a_sample(tmp_path: Path, header: str, samples: int) -> None:
     path = tmp_path / "table.csv"
     path.write_text(f"{header}\n4,2,0\n5,8,1\n")
-    data, _ = build_parts(read_text(path), None, None)
+    data, _ = build_splits(read_text(path), None, None)
     assert len(data) == samples
     assert ("first row of numbers counts as a sample" in data.note) == (samples == 3)

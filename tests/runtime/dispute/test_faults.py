@@ -37,7 +37,7 @@ def test_the_toys_shortcut_gives_the_same_runs_as_a_full_faulty_replay(fault: Fa
     toy = mlp()
     short, full = toy.tracer(fault), ReferenceTracer(toy.checked, toy.job, toy.inputs, fault)
     assert short.state_roots() == full.state_roots() != toy.tracer().state_roots()
-    assert short._runs == full._runs
+    assert short._element_traces == full._element_traces
 
 
 @pytest.mark.parametrize("value", range(MENAGERIE_VALUES))

@@ -9,7 +9,7 @@ from struct import pack, unpack
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.reference import Fault, Inputs, ReferenceTracer, WrongPack
-from solvent.ml.dispute.tracer import ElementRun
+from solvent.ml.dispute.tracer import ElementTrace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, data_tree, state_tree, tensor_root
 from solvent.runtime.dispute.game import apply_move, open_game, turn
 from solvent.runtime.dispute.moves import Move, Party
@@ -63,7 +63,7 @@ class _FaultyTracer(ReferenceTracer):
         self._faulty = None if isinstance(fault, WrongPack) else (fault.step, honest.checked.producer(fault.value)[0])
         super().__init__(honest.checked, honest.job, honest.inputs, fault)
 
-    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+    def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         node, _ = self.checked.producer(value)
         if node >= 0 and (step, node) != self._faulty:
             ours, honest = self._values.get(step, self._current), self._honest.step_values(step)

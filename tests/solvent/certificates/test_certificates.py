@@ -209,7 +209,7 @@ def test_a_folder_with_a_readme_of_its_own_is_not_overwritten(dev: Settled, tmp_
 
 
 def test_only_local_preprocessing_allows_uncertified_tensors() -> None:
-    assert {weights.MAPPED_FIELD, weights.FEATURES_FIELD} == bundle.LOCAL_PARTS.keys()
+    assert {weights.MAPPED_FIELD, weights.FEATURES_FIELD} == bundle.LOCAL_LAYERS.keys()
     old, new = (weights.Leaf("f32", (1,), bytes([root]) * 32) for root in (0, 1))
     state = {"model.a": old, "model.b": old, "mean.a": old}
     added = weights._match_tensors({"a": old, "b": old, "c": new}, state, {weights.FEATURES_FIELD})

@@ -637,15 +637,15 @@ class LibraryLoop(ABC):
 
 def _has_users_code(model: nn.Module) -> bool:
     """Return whether a step runs a layer or a hook of the user's."""
-    parts: list[Any] = []
+    functions: list[Any] = []
     for table in HOOK_TABLES:
-        parts += getattr(nn.modules.module, f"_global{table}").values()
+        functions += getattr(nn.modules.module, f"_global{table}").values()
     read_tables = attrgetter(*HOOK_TABLES)
     for layer in model.modules():
-        parts += [type(layer), layer.forward]
+        functions += [type(layer), layer.forward]
         for hooks in filter(None, read_tables(layer)):
-            parts += hooks.values()
-    modules = {getattr(part, "__module__", None) or "builtins" for part in parts}
+            functions += hooks.values()
+    modules = {getattr(function, "__module__", None) or "builtins" for function in functions}
     return any(map(is_users, modules))
 
 

@@ -22,23 +22,23 @@ def nest(fields: Mapping[str, Any], like: Any) -> Any:
     return _map_fields(like, lambda name, _: fields[name])
 
 
-def _map_fields(part: Any, function: Callable[[str, Any], Any], path: str = "") -> Any:
-    if not _is_nested(part):
-        return function(path or "batch", part)
-    if isinstance(part, Mapping):
+def _map_fields(nested: Any, function: Callable[[str, Any], Any], path: str = "") -> Any:
+    if not _is_nested(nested):
+        return function(path or "batch", nested)
+    if isinstance(nested, Mapping):
         prefix = f"{path}_" if path else ""
-        entries = {key: _map_fields(value, function, f"{prefix}{key}") for key, value in part.items()}
-        return _mapping_like(part, entries)
-    items = [_map_fields(item, function, f"{path or 'batch'}_{index}") for index, item in enumerate(part)]
-    is_named_tuple = hasattr(part, "_fields")
-    return type(part)(*items) if is_named_tuple else type(part)(items)
+        entries = {key: _map_fields(value, function, f"{prefix}{key}") for key, value in nested.items()}
+        return _mapping_like(nested, entries)
+    items = [_map_fields(item, function, f"{path or 'batch'}_{index}") for index, item in enumerate(nested)]
+    is_named_tuple = hasattr(nested, "_fields")
+    return type(nested)(*items) if is_named_tuple else type(nested)(items)
 
 
-def _is_nested(part: Any) -> bool:
+def _is_nested(nested: Any) -> bool:
     """Return whether a part of a batch holds fields. A list without tensors, such as of file names, is one value."""
-    if isinstance(part, Mapping):
+    if isinstance(nested, Mapping):
         return True
-    return isinstance(part, tuple | list) and any(isinstance(item, Tensor) or _is_nested(item) for item in part)
+    return isinstance(nested, tuple | list) and any(isinstance(item, Tensor) or _is_nested(item) for item in nested)
 
 
 def _mapping_like(like: Any, entries: dict[Any, Any]) -> Any:

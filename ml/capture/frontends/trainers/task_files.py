@@ -43,9 +43,9 @@ def find_built_loop(built: Any, data: Any, steps: int | None, epochs: int | None
 
     ``steps`` and ``epochs`` count only for a module without a trainer. Raises `UnsupportedTrainer`.
     """
-    parts = built if isinstance(built, tuple | list) else [built]
+    built_objects = built if isinstance(built, tuple | list) else [built]
     loaders = data if isinstance(data, tuple) else [data]
-    objects = [*parts, *loaders]
+    objects = [*built_objects, *loaders]
     if not is_bare_module(objects):
         return find_loop(*objects)
     if epochs:

@@ -9,7 +9,7 @@ from torch.nn.utils import clip_grad_norm_
 from solvent.ml.capture.batches.split_step import split_step
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.user_step.eager_step import Loop
-from solvent.ml.capture.user_step.step_arguments import find_parts
+from solvent.ml.capture.user_step.step_arguments import find_built_objects
 from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.batches.recorded import given, train_in_solvent
 
@@ -65,6 +65,6 @@ def test_a_split_step_trains_like_one_that_is_traced_whole(tmp_path, monkeypatch
 )
 def test_a_step_that_does_more_is_not_split(step):
     data = Dataset({"x": X.numpy(), "y": DATA["y"].int().numpy()})
-    loop = Loop(find_parts(build(), step, ["x", "y"]), step).follow(data.take(slice(8)).fields, 2)
+    loop = Loop(find_built_objects(build(), step, ["x", "y"]), step).follow(data.take(slice(8)).fields, 2)
     assert loop.backward_passes == 4
     assert split_step(loop, data, 8) is None

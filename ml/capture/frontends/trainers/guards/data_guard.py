@@ -79,18 +79,18 @@ def list_data_roots(loaders: Sequence[Any]) -> list[Any]:
     roots: list[Any] = []
     waiting = list(loaders)
     while waiting:
-        part = waiting.pop()
-        if part is not None and not any(part is root for root in roots):
-            attributes = getattr(part, "__dict__", {})
-            roots += [part, attributes]
+        component = waiting.pop()
+        if component is not None and not any(component is root for root in roots):
+            attributes = getattr(component, "__dict__", {})
+            roots += [component, attributes]
             waiting += [attributes.get(name) for name in ("dataset", "collate_fn", "data_collator", "sampler")]
     return roots
 
 
 def has_users_data(loaders: Sequence[Any]) -> bool:
     """Return whether a dataset, collator or sampler of some loaders is code of the user's."""
-    parts = (part for part in list_data_roots(loaders) if type(part) is not dict)
-    return any(is_users(getattr(part, "__module__", None) or "builtins") for part in parts)
+    components = (component for component in list_data_roots(loaders) if type(component) is not dict)
+    return any(is_users(getattr(component, "__module__", None) or "builtins") for component in components)
 
 
 class DataGuard:
@@ -109,8 +109,8 @@ class DataGuard:
     def watching(self, hook: str) -> Iterator[None]:
         """Watch a callback's ``hook``, which runs in this block."""
         loaders = [loader for loader in self._list_loaders() if _has_rows(loader)]
-        parts = [part for loader in loaders for part in (loader.dataset, loader.collate_fn)]
-        roots = list_data_roots(parts)
+        components = [component for loader in loaders for component in (loader.dataset, loader.collate_fn)]
+        roots = list_data_roots(components)
         before = Snapshot(roots)
         large_data = LargeData([*roots, *before.list_values()], before.list_covered())
         yield

@@ -49,7 +49,7 @@ class LargeData:
             elif _is_table(value) and (size := np.sum(value.memory_usage())) <= bytes_left:
                 bytes_left -= size
                 self._tables.append((value, _copy(value)))
-            waiting += _list_parts(value)
+            waiting += _list_members(value)
 
     def find_changes(self) -> Changes:
         """Compare all contents with the record."""
@@ -88,7 +88,7 @@ class Changes:
             yield
 
 
-def _list_parts(value: Any) -> Iterable[Any]:
+def _list_members(value: Any) -> Iterable[Any]:
     if isinstance(value, dict):
         return dict.values(value)
     if isinstance(value, list | tuple):

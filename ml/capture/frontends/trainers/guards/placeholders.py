@@ -93,7 +93,7 @@ class Placeholders:
         if isinstance(result, _Argument):
             return (*args, *kwargs.values())[result.position]
         if isinstance(result, tuple | list):
-            return type(result)(self._fill(part, args, kwargs) for part in result)
+            return type(result)(self._fill(item, args, kwargs) for item in result)
         return result
 
 
@@ -122,8 +122,8 @@ def _infer_results(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> An
 
     def describe(result: Any) -> Any:
         if isinstance(result, tuple | list):
-            parts = [describe(part) for part in result]
-            return parts if isinstance(result, list) else tuple(parts)
+            items = [describe(item) for item in result]
+            return items if isinstance(result, list) else tuple(items)
         if not isinstance(result, Tensor):
             return result
         if id(result) in positions:
@@ -326,7 +326,7 @@ def _without_tensors(value: Any, collect: Callable[[Tensor], None]) -> Any:
         collect(value)
         return ...
     if isinstance(value, tuple | list):
-        return [_without_tensors(part, collect) for part in value]
+        return [_without_tensors(item, collect) for item in value]
     return type(value) if isinstance(value, torch.Generator | torch.device) else value
 
 

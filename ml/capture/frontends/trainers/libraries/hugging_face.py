@@ -427,14 +427,20 @@ class TransformersLoop(LibraryLoop):
         return Length(limits, read_sizes(self._list_loaders()))
 
     def _list_stepping_methods(self) -> Iterator[Method]:
-        for part in (self.trainer.optimizer, self.optimizer, self.trainer.lr_scheduler):
-            if part is not None:
-                yield part, "step"
+        for component in (self.trainer.optimizer, self.optimizer, self.trainer.lr_scheduler):
+            if component is not None:
+                yield component, "step"
 
     def _list_roots(self) -> list[Any]:
         trainer = self.trainer
-        parts = (trainer, trainer.model, trainer.args, getattr(trainer.model, "config", None), trainer.label_smoother)
-        return [trainer, *(getattr(part, "__dict__", None) for part in parts)]
+        components = (
+            trainer,
+            trainer.model,
+            trainer.args,
+            getattr(trainer.model, "config", None),
+            trainer.label_smoother,
+        )
+        return [trainer, *(getattr(component, "__dict__", None) for component in components)]
 
     def _list_loaders(self) -> Sequence[Any]:
         loader = self.trainer.callback_handler.train_dataloader

@@ -163,7 +163,7 @@ class LightningLoop(LibraryLoop):
         module = self.module
         trainer = self.trainer
         shared = (module, *module.parameters(), *self.data, *trainer.callbacks, *trainer.loggers, trainer.profiler)
-        return copy.deepcopy(value, {id(part): part for part in (*shared, *kept)})
+        return copy.deepcopy(value, {id(component): component for component in (*shared, *kept)})
 
     def _fit(self, step: Step, is_quiet: bool) -> Any:
         module = self.module
@@ -379,11 +379,11 @@ class LightningLoop(LibraryLoop):
                 with refusing_new_parameter_hooks(self.module, "configure_optimizers"):
                     self._configured = users_configure()
                 self._configuration = _describe_configuration(self._configured)
-            parts = tree_leaves(self._configured)
-            optimizers = {part for part in parts if isinstance(part, torch.optim.Optimizer)}
+            components = tree_leaves(self._configured)
+            optimizers = {component for component in components if isinstance(component, torch.optim.Optimizer)}
             if len(optimizers) != 1:
                 raise UnsupportedTrainer(f"configure_optimizers must return one optimizer, got {len(optimizers)}")
-            if any(isinstance(part, torch.optim.lr_scheduler.ReduceLROnPlateau) for part in parts):
+            if any(isinstance(component, torch.optim.lr_scheduler.ReduceLROnPlateau) for component in components):
                 raise UnsupportedTrainer(
                     "ReduceLROnPlateau follows a metric, but learning rates must be known in advance; use a schedule "
                     "such as CosineAnnealingLR"
@@ -536,9 +536,9 @@ class LightningLoop(LibraryLoop):
 
     def _list_stepping_methods(self) -> Iterator[Method]:
         yield self.module, "lr_scheduler_step"
-        for part in (*tree_leaves(self._configured), *self._running.strategy._lightning_optimizers):
-            if hasattr(part, "step"):
-                yield part, "step"
+        for component in (*tree_leaves(self._configured), *self._running.strategy._lightning_optimizers):
+            if hasattr(component, "step"):
+                yield component, "step"
 
     def _list_roots(self) -> list[Any]:
         return [self.module]
@@ -621,12 +621,12 @@ def _leave_uncomputed(metric: Any) -> Any:
 def _describe_configuration(configured: Any) -> list[Any]:
     """Describe what ``configure_optimizers`` has just returned."""
     description: list[Any] = []
-    for part in tree_leaves(configured):
-        if isinstance(part, torch.optim.Optimizer):
-            parameters = [list(map(id, group["params"])) for group in part.param_groups]
-            description.append((type(part), parameters, read_options(part)))
+    for component in tree_leaves(configured):
+        if isinstance(component, torch.optim.Optimizer):
+            parameters = [list(map(id, group["params"])) for group in component.param_groups]
+            description.append((type(component), parameters, read_options(component)))
         else:
-            description.append(read_schedules([part]) if hasattr(part, "state_dict") else part)
+            description.append(read_schedules([component]) if hasattr(component, "state_dict") else component)
     return description
 
 

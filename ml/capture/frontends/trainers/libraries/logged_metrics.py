@@ -111,9 +111,9 @@ class LoggedMetrics:
 
     def note_update(self, metric: Any) -> None:
         """Note that the step updates a metric of torchmetrics, or a collection of them."""
-        for part in metric.modules():
-            if hasattr(type(part), "update_called"):
-                self._updated_metrics[id(part)] = part
+        for submodule in metric.modules():
+            if hasattr(type(submodule), "update_called"):
+                self._updated_metrics[id(submodule)] = submodule
 
     @contextmanager
     def hiding_updated_metrics(self) -> Iterator[None]:
