@@ -59,7 +59,7 @@ ACTIVITIES = {
     "solvent.ml.submitter.train_call.user_objects:_digest_tensors": LOADING,
     # Solvent's bookkeeping within the functions above.
     "solvent.ml.exact.executor:Executor.__init__": REST,
-    "solvent.ml.submitter.train_call.trainer_adapter:_PartTrainer.train_until": REST,
+    "solvent.ml.submitter.train_call.trainers.trainer_adapter:_PartTrainer.train_until": REST,
 }
 """Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
 

@@ -153,7 +153,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.train_call.call import Payer, TrainingCall
     from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
     from solvent.ml.submitter.train_call.stages import run_stages
-    from solvent.ml.submitter.train_call.trainer_adapter import TrainerAdapter
+    from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 
     cap = Cap.parse(budget, limit)
     if steps is not None and epochs is not None:

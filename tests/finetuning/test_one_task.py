@@ -26,7 +26,8 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.outputs.results import kept_folder
-from solvent.ml.submitter.train_call import call, division, open_run, user_objects
+from solvent.ml.submitter.train_call import call, open_run, user_objects
+from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.training import transfers
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.proof import fetch_manifest

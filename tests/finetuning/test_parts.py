@@ -29,7 +29,7 @@ from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import find_task
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.train_call import trainer_adapter
+from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook

@@ -27,7 +27,7 @@ from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import fetch_trained
 from solvent.ml.submitter.pricing import market
 from solvent.ml.submitter.train_call.model_origin import Origin
-from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts
+from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, proofs, tasks, workers

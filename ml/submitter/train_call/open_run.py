@@ -40,7 +40,6 @@ from solvent.ml.submitter.train_call.deduplication import (
     is_first_part,
     read_live_task,
 )
-from solvent.ml.submitter.train_call.division import divide_loop, has_same_stops
 from solvent.ml.submitter.train_call.fingerprint import (
     SINGLE_TASK,
     UNKNOWN_WEIGHTS,
@@ -48,6 +47,7 @@ from solvent.ml.submitter.train_call.fingerprint import (
     write_fingerprint,
 )
 from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_same_stops
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line

@@ -24,7 +24,8 @@ import solvent
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
-from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages, trainer_adapter
+from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages
+from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace

@@ -29,10 +29,10 @@ from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining
-from solvent.ml.submitter.train_call.rollback import resetting_optimizer_on_error, resetting_weights_on_error
-from solvent.ml.submitter.train_call.trainer_checkpoints import InterruptedRuns, Position
+from solvent.ml.submitter.train_call.trainers.rollback import resetting_optimizer_on_error, resetting_weights_on_error
+from solvent.ml.submitter.train_call.trainers.trainer_checkpoints import InterruptedRuns, Position
+from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.runtime.pallets import system, tasks
 from solvent.terminal import print_line
