@@ -16,7 +16,7 @@ from solvent.certificates.evidence import quote, show_hash
 from solvent.certificates.findings import Findings
 from solvent.certificates.pools import render_drawn
 from solvent.certificates.report import format_claims, format_list, format_summary
-from solvent.certificates.scores import render_score
+from solvent.certificates.scores import count_texts, render_score
 from solvent.certificates.standings import has_training, is_fine_tuned
 from solvent.cli.commands import Command
 from solvent.cli.output import BlockHashType, print_json, say
@@ -259,6 +259,7 @@ def build_document(verified: Verified) -> dict[str, Any]:
         "harmless": verified.harmless,
         "missing": verified.missing,
         "scores": [render_score(score) for score in verified.scores],
+        "certifiedTexts": count_texts(verified.scores),
         "claims": [render_claim(claim) for claim in verified.claims],
         "established": verified.findings.established,
         "assumed": verified.findings.assumed,

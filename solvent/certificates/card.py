@@ -13,10 +13,11 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from solvent.certificates.claims import Claim
-from solvent.certificates.evidence import show_hash
+from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.records import Certified
 from solvent.certificates.report import name_subject, rests_on_workers
+from solvent.certificates.scores import Score, count_texts
 from solvent.certificates.standings import RETRIES, has_training
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 
@@ -39,6 +40,14 @@ The certificate does not cover the model's safety, or the origin and licence of 
 publisher's word until you recompute it. With the task file and the data, `solvent verify --task FILE` does that and
 compares the training, and `--replay all` repeats the training.
 """
+TEXTS = """
+## Generated texts
+
+`evaluations/` has {texts}: the publisher's program found each token to be the model's best.
+To check that program, the prompts and the stops, and to get the benchmark's score, run lm-eval with
+`solvent.ml.harness.SolventLM.from_folder(FOLDER, GENESIS_HASH)`.
+"""
+TEXTS_SECTION = re.compile(r"[\w, ]+".join(map(re.escape, TEXTS.split("{texts}"))))
 REPOSITORY = re.compile(r"(?:\w[\w.-]{0,95}/)?\w[\w.-]{0,95}", re.ASCII)
 HUB_HOST = "huggingface.co"
 HUB_FILE = re.compile(r"/(.+?)/resolve/.+")
@@ -101,6 +110,13 @@ def render_card(
         NOT_CHECKED,
     ]
     return "\n".join(filter(None, parts)).encode()
+
+
+def with_text_count(card: str, scores: Sequence[Score]) -> str:
+    """Return a card that ends with the number of texts that these scores certify, if there are any."""
+    texts = count_texts(scores)
+    section = TEXTS.format(texts=count(texts, "certified text")) if texts else ""
+    return TEXTS_SECTION.sub("", card) + section
 
 
 def describe_missing(paths: Iterable[str]) -> str:

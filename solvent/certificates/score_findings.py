@@ -8,7 +8,7 @@ from solvent.certificates.claims import Check, Standing
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings, warn_of_pools
 from solvent.certificates.metrics import show_metrics
-from solvent.certificates.scores import UNNAMED, Score
+from solvent.certificates.scores import TEXTS_DATASET, UNNAMED, Score, name_texts
 from solvent.certificates.standings import explain_unvouched, list_vouched
 from solvent.runtime.crypto import to_ss58
 
@@ -32,6 +32,16 @@ def describe_score(score: Score, publisher: bytes | None = None) -> Findings:
         f"{show_metrics(score.shown_metrics)}, for program {show_hash(spec.program)}, these weights (root "
         f"{show_hash(score.weights_root)}) and {count(score.rows, 'row')} with the root {show_hash(spec.data.root)}."
     )
+    if score.drafts:
+        findings.assumed.append(
+            f"The texts of {name_score(score)} answer the benchmark's prompts, and end at its stops. "
+            "SolventLM.from_folder checks that, and the program."
+        )
+    elif score.is_of_harness and score.dataset == TEXTS_DATASET:
+        findings.doubt(
+            score.path,
+            f"The texts of {name_score(score)}, {quote(name_texts(score.path))}, are missing. Download that file too.",
+        )
     if task.checkpoints is None:
         findings.doubt(
             score.path,
@@ -55,7 +65,10 @@ def describe_score(score: Score, publisher: bytes | None = None) -> Findings:
 
 def _check_statement(score: Score, publisher: bytes | None) -> Check:
     """However it was audited, a score starts as its submitter's word: that account wrote the program."""
-    if score.is_of_harness:
+    if score.drafts:
+        statement = f"its program certified {len(score.certified_texts):,} of {count(score.rows, 'generated text')}"
+        how = "SolventLM.from_folder checks program, prompts and stops, and gives their score"
+    elif score.is_of_harness:
         statement = f"the answers to {count(score.rows, 'request')} of lm-eval"
         how = "SolventLM.from_folder gives their score"
     else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import re
 import struct
 import sys
@@ -33,6 +34,7 @@ from solvent.certificates.statement import (
     split_statement,
     validate_claims,
 )
+from solvent.certificates.texts import Text, prove_texts
 from solvent.certificates.weights import Leaf
 from solvent.formats.evaluation_format import (
     COLUMNS,
@@ -53,6 +55,7 @@ from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.spec import segment_count
 from solvent.runtime.trees import root_of_joined
+from solvent.runtime.vm.shuffle import sample_index
 
 FOLDER = "evaluations"
 STATEMENT_PATH = re.compile(rf"{FOLDER}/[0-9a-f]{{16}}\.json")
@@ -65,6 +68,7 @@ MAX_RESULTS_BYTES = 3 * CELL_BYTES * MAX_CELLS
 DATASET_NAME = re.compile(r"\w[\w ./-]{0,95}", re.ASCII)
 UNNAMED = "unnamed"
 HARNESS_DATASET = "lm-eval requests"
+TEXTS_DATASET = "lm-eval generated texts"
 
 
 @dataclass(frozen=True)
@@ -77,6 +81,7 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of its statement, which fixes the formulas of its metrics.
+    :ivar drafts: Its rows, if they are generated texts and the folder has them. Refuted ones are among them.
     """
 
     certified: Certified
@@ -85,6 +90,7 @@ class Score:
     weights_root: bytes
     dataset: str
     version: int = 2
+    drafts: tuple[Text, ...] = ()
 
     @property
     def task(self) -> SettledTask:
@@ -117,14 +123,27 @@ class Score:
                 column.byteswap()
         return compute_metrics(self.scorer, columns, self.rows, self.version)
 
+    @cached_property
+    def certified_texts(self) -> frozenset[Text]:
+        """The drafts in whose answer the task's program found every token to be the model's best."""
+        if not self.drafts:
+            return frozenset()
+        tables = self.tables
+        correct = struct.unpack(f"<{self.rows}f", tables["correct"])
+        scored = struct.unpack(f"<{self.rows}f", tables["tokens"])
+        as_read = (self.drafts[sample_index(self.task.spec.data, row)] for row in range(self.rows))
+        return frozenset(text for row, text in enumerate(as_read) if correct[row] == scored[row] == len(text.answer))
+
     @property
     def is_of_harness(self) -> bool:
         """Whether its publisher says that its rows are the requests of lm-evaluation-harness."""
-        return self.scorer == TOKENS and self.dataset == HARNESS_DATASET
+        return self.scorer == TOKENS and self.dataset in (HARNESS_DATASET, TEXTS_DATASET)
 
     @property
     def shown_metrics(self) -> dict[str, float]:
         """The metrics for people, without any that they would take for a benchmark's own."""
+        if self.drafts:
+            return {"certified_texts": float(len(self.certified_texts))}
         if self.is_of_harness:  # its perplexity and accuracy are over the tokens of right and wrong choices alike
             return {"log_likelihood": self.metrics["log_likelihood"]}
         if self.scorer == TOKENS:
@@ -148,6 +167,11 @@ class ScoreStatement(NamedTuple):
     evidence: Evidence
 
 
+def count_texts(scores: Iterable[Score]) -> int:
+    """Return how many different texts these scores certify."""
+    return len({text for score in scores for text in score.certified_texts})
+
+
 def name_statement(task_id: bytes) -> str:
     """Return the path of an evaluation's statement. Hex digits are no name that a loader searches for."""
     return f"{FOLDER}/{task_id[:8].hex()}.json"
@@ -156,6 +180,11 @@ def name_statement(task_id: bytes) -> str:
 def name_results(statement_path: str) -> str:
     """Return the path of the results that belong to a statement."""
     return statement_path.removesuffix(".json") + ".bin"
+
+
+def name_texts(statement_path: str) -> str:
+    """Return the path of the generated texts that belong to a statement."""
+    return statement_path.removesuffix(".json") + ".jsonl"
 
 
 def list_statements(paths: Iterable[str]) -> list[str]:
@@ -232,7 +261,16 @@ def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Le
     if document["predicateType"] == PREDICATE_TYPE:
         score = replace(score, version=1)
     validate_claims(document, _build_document(score), "statement")
-    return score
+    return with_texts(folder, score)
+
+
+def with_texts(folder: Path, score: Score) -> Score:
+    """Add a folder's texts to their score, if it has any. Raises `InvalidCertificate` unless they are its rows."""
+    path = name_texts(score.path)
+    if not os.path.lexists(folder / path):
+        return score
+    require(score.scorer == TOKENS, f"its task scored no tokens, so {path} is not certified")
+    return replace(score, drafts=prove_texts(read_file(folder, path), score.task.spec.data, path))
 
 
 def prove_score(certified: Certified, scorer: str, results: bytes, model: Mapping[str, Leaf], dataset: str) -> Score:

@@ -39,7 +39,7 @@ from solvent.certificates.redirects import (
     is_configuration,
     read_base_name,
 )
-from solvent.certificates.scores import Score, list_statements, name_results
+from solvent.certificates.scores import Score, list_statements, name_results, name_texts
 from solvent.certificates.stamps import find_malformed_stamps
 from solvent.certificates.statement import (
     CARD_FILE,
@@ -236,7 +236,9 @@ def _verify_files(
     if not is_small:
         _validate_digest(folder, path.name, subjects)
     evaluations = list_statements(entries)
-    others = list_others(entries, {*covered, *evaluations, *map(name_results, evaluations)})
+    others = list_others(
+        entries, {*covered, *evaluations, *map(name_results, evaluations), *map(name_texts, evaluations)}
+    )
 
     findings = describe_training(certified, weights)
     if missing:

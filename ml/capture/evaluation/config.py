@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from torch import nn
 
+from solvent.certificates.texts import Text
 from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Shape
@@ -89,6 +90,8 @@ class EvaluationConfig:
     """Whether it scores another field than the user's ``target``, as release 0.5.0 could."""
     field_names: Mapping[str, str] = field(default_factory=dict)
     """What each field of the user's data is called in the ``rows``; empty if they do not have it."""
+    drafts: tuple[Text, ...] = ()
+    """The ``rows`` as generated texts, if they are such. The score's folder keeps them."""
 
     @property
     def target(self) -> str:

@@ -10,7 +10,8 @@ from shlex import quote
 
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.findings import show_some
-from solvent.certificates.scores import MAX_EVALUATIONS
+from solvent.certificates.scores import MAX_EVALUATIONS, TEXTS_DATASET
+from solvent.certificates.texts import Text
 from solvent.certificates.weights import Leaf
 from solvent.client import Client
 from solvent.formats.half_precision import find_halves
@@ -70,9 +71,18 @@ class ScoreFolder:
                 f"{self.path}, or choose another folder"
             )
 
-    def add(self, client: Client, evaluated: Trained, training: bytes, scorer: str, results: bytes) -> None:
+    def add(
+        self,
+        client: Client,
+        evaluated: Trained,
+        training: bytes,
+        scorer: str,
+        results: bytes,
+        drafts: Sequence[Text] = (),
+    ) -> None:
         """Write a score, and first the model if the folder is new: with the certificate of its ``training``, if any.
 
+        :param drafts: the evaluated rows, if they are generated texts.
         :raises NoResult: if the folder cannot be written.
         """
         try:
@@ -81,7 +91,8 @@ class ScoreFolder:
                 if training:
                     model = patiently(client, partial(fetch_trained, client, training, kept_bundle(training)))
                 write_model_folder(client, model.name, model.state, model.bundle, self.path, warn=print_line)
-            add_evaluation(client, evaluated.name, scorer, results, self.dataset, self.path, print_line)
+            dataset = TEXTS_DATASET if drafts else self.dataset
+            add_evaluation(client, evaluated.name, scorer, results, dataset, self.path, print_line, drafts)
         except SolventError as error:
             raise NoResult(
                 f"the evaluation has settled, but {self.path} was not written: {error}. Repeating it pays nothing"

@@ -14,6 +14,7 @@ from typing import Any
 
 from torch import nn
 
+from solvent.certificates.evidence import count
 from solvent.certificates.metrics import show_metrics
 from solvent.certificates.scores import DATASET_NAME, UNNAMED, name_statement
 from solvent.client import Client
@@ -167,7 +168,7 @@ def run_evaluations(
     for run in runs:
         if not run.journal.rounds:
             run.submit_round()
-    evaluations = [_finish(run, config.scorer, folder) for run, config in zip(runs, configs, strict=True)]
+    evaluations = [_finish(run, config, folder) for run, config in zip(runs, configs, strict=True)]
     if folder is not None:
         folder.report(client)
     return evaluations
@@ -209,13 +210,19 @@ def follow_evaluation(run: Run) -> Trained:
     return run.result()
 
 
-def _finish(run: Run, scorer: str, folder: ScoreFolder | None) -> Evaluation:
+def _finish(run: Run, config: EvaluationConfig, folder: ScoreFolder | None) -> Evaluation:
     """Follow a run until it has settled, and certify its score. That costs nothing, so it can be repeated."""
+    scorer = config.scorer
     evaluated = follow_evaluation(run)
     spec = patiently(run.client, partial(take_snapshot, run.client, evaluated.name)).task.spec
     tables = {name: evaluated.state[TABLE_PREFIX + name].astype("<f4").tobytes() for name in COLUMNS[scorer]}
     evaluation = read_evaluation(evaluated.name, scorer, tables, spec.data, count_spent(run))
-    print_line(f"On {spec.data.sample_count:,} rows: {show_metrics(evaluation.metrics)}. {describe_cost(run)}.")
+    if config.drafts:  # the accuracy of their tokens would be taken for the benchmark's
+        confirmed = int((evaluation.rows["correct"] == evaluation.rows["tokens"]).sum())
+        outcome = f"The network confirmed {confirmed:,} of {count(len(config.drafts), 'text')}"
+    else:
+        outcome = f"On {spec.data.sample_count:,} rows: {show_metrics(evaluation.metrics)}"
+    print_line(f"{outcome}. {describe_cost(run)}.")
     if folder is not None:
-        folder.add(run.client, evaluated, spec.base, scorer, b"".join(tables.values()))
+        folder.add(run.client, evaluated, spec.base, scorer, b"".join(tables.values()), config.drafts)
     return evaluation

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from solvent.certificates.card import with_text_count
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.folder import read_file
 from solvent.certificates.model_index import KEY, has_other_index, with_index
@@ -16,11 +17,14 @@ from solvent.certificates.scores import (
     list_statements,
     name_results,
     name_statement,
+    name_texts,
     prove_score,
     read_statement,
     verify_score,
+    with_texts,
 )
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MAX_BYTES, encode_statement, parse_statement
+from solvent.certificates.texts import Text, encode_texts
 from solvent.certificates.verifying import find_weights_file
 from solvent.certificates.weights import Leaf, read_model_leaves
 from solvent.client import Client
@@ -40,10 +44,20 @@ def read_leaves(folder: Path) -> dict[str, Leaf]:
     return read_model_leaves(find_weights_file(folder), verify_evidence(statement.evidence))
 
 
-def add_evaluation(
-    client: Client, task_id: bytes, scorer: str, results: bytes, dataset: str, folder: Path, warn: Callable[[str], None]
+def add_evaluation(  # noqa: PLR0913 - an evaluation, and where it goes
+    client: Client,
+    task_id: bytes,
+    scorer: str,
+    results: bytes,
+    dataset: str,
+    folder: Path,
+    warn: Callable[[str], None],
+    drafts: Sequence[Text] = (),
 ) -> None:
-    """Write an evaluation's results and statement, and enter its score in the card. Raises `SolventError`."""
+    """Write an evaluation's results and statement, and enter its score in the card. Raises `SolventError`.
+
+    :param drafts: its rows, if they are generated texts.
+    """
     model = read_leaves(folder)
     earlier = _read_scores(folder, model)
     path = name_statement(task_id)
@@ -56,6 +70,9 @@ def add_evaluation(
         (folder / FOLDER).mkdir(exist_ok=True)
         if (folder / FOLDER).is_symlink():
             raise ArtifactError(f"{folder / FOLDER} is a link, not a folder; remove it")
+        if drafts:
+            write_atomically(folder / name_texts(path), encode_texts(drafts))
+        score = with_texts(folder, score)
         write_atomically(folder / name_results(path), results)
         write_atomically(folder / path, encode_score(score, evidence))
         by_path = {other.path: other for other in (*earlier, score)}
@@ -86,7 +103,7 @@ def _write_index(folder: Path, scores: Sequence[Score], earlier: Sequence[Score]
     if is_edited and has_other_index(card, earlier) and has_other_index(card, scores):
         warn(f"{folder / CARD_FILE} has a {KEY} of its own, so it lacks the score. Remove that, and repeat this.")
         return
-    updated = with_index(card, scores).encode(errors="surrogateescape")
+    updated = with_text_count(with_index(card, scores), scores).encode(errors="surrogateescape")
     write_atomically(folder / CARD_FILE, updated)
     if not is_edited:
         digests = statement.digests | {CARD_FILE: sha256_of(updated)}

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.certificates.evidence import Evidence
-from solvent.certificates.scores import STATEMENT_PATH, name_results
+from solvent.certificates.scores import STATEMENT_PATH, name_results, name_texts
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MAX_BYTES, SCALARS_FILE, parse_statement
 from solvent.certificates.verifying import hash_file
 from solvent.formats.model_format import ADAPTER_FILE, MODEL_FILE, PLAIN, read_format
@@ -143,7 +143,7 @@ def _list_earlier_files(folder: Path, earlier: EarlierResult, is_same_task: bool
         return earlier.digests.keys() - {CARD_FILE}
     paths = [path.relative_to(folder).as_posix() for pattern in ("*", "*/*") for path in folder.glob(pattern)]
     evaluations = set(filter(STATEMENT_PATH.fullmatch, paths))
-    evaluations |= set(map(name_results, evaluations))
+    evaluations |= {*map(name_results, evaluations), *map(name_texts, evaluations)}
     loaded = filter(LOADED_FILE.fullmatch, paths)
     return {*earlier.digests, *WEIGHTS_FILES, CARD_FILE, SCALARS_FILE, *loaded, *evaluations}
 
