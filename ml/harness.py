@@ -1,4 +1,4 @@
-"""`SolventLM`: a model class for EleutherAI's lm-evaluation-harness, whose log-likelihoods the network computes.
+"""`SolventLM`: a model class for EleutherAI's lm-evaluation-harness, whose answers the network certifies.
 
 It needs the ``lm-eval`` extra. The harness builds the prompts, tokenizes them and computes its metrics as usual.
 """
@@ -8,13 +8,15 @@ from __future__ import annotations
 import copy
 import os
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
+import torch
+from lm_eval.api.model import CacheHook
 from lm_eval.models.huggingface import HFLM
 from peft import PeftModel
 
@@ -25,6 +27,7 @@ from solvent.certificates.findings import warn_of_pools
 from solvent.certificates.score_findings import is_vouched, name_score
 from solvent.certificates.scores import HARNESS_DATASET, Score
 from solvent.certificates.standings import explain_unvouched
+from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
 from solvent.formats.evaluation_format import TOKENS
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
@@ -33,6 +36,8 @@ from solvent.ml.capture.evaluation.rows import TOKEN_IDS
 from solvent.ml.certificates import spot_checks
 from solvent.ml.certificates.loading import load_with_library
 from solvent.ml.certificates.score_programs import has_data, require_program
+from solvent.ml.generation.confirming import Texts, generate_texts
+from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.evaluate_call.results import order_rows
@@ -48,7 +53,7 @@ ALL_AT_ONCE = 2**62
 MIN_BUCKET_ROWS = 32
 """Fewer rows join the next longer ones: their padding costs less than a task of their own."""
 DATASET = HARNESS_DATASET
-NO_GENERATION = "Solvent proves log-likelihoods, not generated text: run tasks such as GSM8K with another model class"
+DRAFT_BATCH_SIZE = 8
 Columns = Mapping[str, np.ndarray]
 
 
@@ -64,12 +69,16 @@ class SolventLM(HFLM):  # type: ignore[misc]
 
     Requests of similar lengths form one task. All tasks of a request type are priced before the first is paid.
 
+    Texts are drafted on this machine, and the network confirms that each token is the argmax of the exact float32
+    logits. Of equal logits, the lowest token id wins. Refuted drafts are corrected, and then priced and checked again.
+
     :param pretrained: a model's name or folder, or the loaded model, as for the harness's ``HFLM``.
     :param budget: the most that all evaluations through this object may take from the account, in SOLV.
     :param certify: the folder that gets the scores, as in `solvent.evaluate`.
     :param account: as in `solvent.train`.
     :param request: the terms of each task, as in `solvent.evaluate`.
-    :param options: those of ``HFLM``, such as ``tokenizer``, ``peft`` and ``max_length``.
+    :param options: those of ``HFLM``, such as ``tokenizer``, ``peft`` and ``max_length``. ``batch_size`` is that
+        of the drafts, 8 by default and for ``auto``; it changes no result.
     """
 
     def __init__(
@@ -89,6 +98,8 @@ class SolventLM(HFLM):  # type: ignore[misc]
         self._costs: dict[bytes, int] = {}
         self._reserved: dict[bytes, int] = {}
         self._answer: Callable[[Sequence[EvaluationConfig]], list[Columns]] = self._evaluate
+        self._answer_prompts: Callable[[Collection[Prompt]], Texts] = self._generate
+        self._draft_batch_size = options.get("batch_size")
         if request.start != FRESH or request.mode != DEFAULT_REQUEST.mode:
             raise InvalidRequest("SolventLM evaluates the model as it is, in exact mode: leave out `start` and `mode`")
         super().__init__(pretrained, **{"device": "cpu", **options, "batch_size": ALL_AT_ONCE})
@@ -105,6 +116,8 @@ class SolventLM(HFLM):  # type: ignore[misc]
         program. Otherwise running a task raises `InvalidCertificate`. The results then rest on the workers. If they are
         only the publisher's word, as with a private evaluation, running a task warns.
 
+        Nothing is generated: each prompt needs a certified text that reaches the request's stop.
+
         :param genesis: the network's genesis hash, from a trusted source.
         :param spot_check: instead of compiling, run so many random rows of each evaluation in PyTorch. That also works
             with other versions of the libraries.
@@ -117,6 +130,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         options = {"tokenizer": str(verified.folder.absolute()), **options}
         model = cls(load_with_library(verified), budget=0, **options)
         model._answer = partial(_read_certified, verified, spot_check)
+        model._answer_prompts = partial(_read_texts, verified, spot_check, model._describe_texts)
         return model
 
     def _create_model(self, *arguments: Any, peft: str | None = None, **options: Any) -> None:
@@ -148,17 +162,64 @@ class SolventLM(HFLM):  # type: ignore[misc]
                 "the folder. HFLM drops them, so its log-likelihoods are higher."
             )
 
-    def generate_until(self, *_: Any, **__: Any) -> list[str]:
-        """Raise `CannotEvaluate`: generation is not proven."""
-        raise CannotEvaluate(NO_GENERATION)
+    def generate_until(self, requests: Sequence[Any], disable_tqdm: bool = False) -> list[str]:
+        """Return each request's greedy text. Raises `CannotEvaluate` before paying if one asks for anything else."""
+        if not requests:
+            return []
+        prompts: set[Prompt] = set()
+
+        def collect(prompt: Prompt) -> Tokens:
+            prompts.add(prompt)
+            return ()
+
+        try:
+            self._run_hflm(requests, collect, CacheHook(None))  # lm-eval must not cache these empty answers
+            validate_positions(self.model, max(prompt.max_positions for prompt in prompts))
+        except (CannotEvaluate, AssertionError) as error:  # HFLM asserts that max_gen_toks leaves room for a prompt
+            kept = " Log-likelihoods and texts that were paid before are kept, and cost nothing again."
+            raise CannotEvaluate(
+                f"{str(error).rstrip('.')}. Nothing was paid for these texts.{kept if self._costs else ''}"
+            ) from error
+        texts = self._answer_prompts(prompts)
+        return self._run_hflm(requests, lambda prompt: texts[prompt].answer, self.cache_hook)
+
+    def _run_hflm(self, requests: Sequence[Any], answer: Callable[[Prompt], Tokens], cache: CacheHook) -> list[str]:
+        """Let ``HFLM`` encode, truncate and decode each request, with ``answer`` in place of the model."""
+
+        def generate(context: torch.Tensor, stop: list[str], **settings: Any) -> torch.Tensor:
+            del settings["attention_mask"]
+            prompt = build_prompt(self.model, self.tokenizer, tuple(context[0].tolist()), stop, settings)
+            return torch.tensor([prompt.tokens + answer(prompt)])
+
+        stand_in = copy.copy(self)
+        # In a larger batch, a request's special tokens and its stop can depend on the other requests.
+        vars(stand_in).update(batch_size_per_gpu=1, cache_hook=cache, _model_generate=generate)
+        return list(HFLM.generate_until(stand_in, requests, disable_tqdm=True))
+
+    def _generate(self, prompts: Collection[Prompt]) -> Texts:
+        return generate_texts(self.model, prompts, _parse_batch_size(self._draft_batch_size), self._find_refuted)
+
+    def _find_refuted(self, texts: Collection[Text]) -> set[Text]:
+        configs = [self._describe_texts(group) for group in _divide_texts(texts)]
+        refuted = set()
+        for config, columns in zip(configs, self._evaluate(configs), strict=True):
+            for text, correct, scored in zip(config.drafts, columns["correct"], columns["tokens"], strict=True):
+                if not correct == scored == len(text.answer):
+                    refuted.add(text)
+        return refuted
+
+    def _describe_texts(self, texts: Sequence[Text]) -> EvaluationConfig:
+        validate_positions(self.model, max(len(text.inputs) for text in texts))  # a folder may have longer ones
+        config = self._describe([_Row(text.inputs, text.answer) for text in texts])
+        return replace(config, drafts=tuple(texts))
+
+    def _describe(self, rows: Sequence[_Row]) -> EvaluationConfig:
+        return describe_evaluation(self.model, _build_fields(rows), scorer=TOKENS, processor=self.tokenizer)
 
     def _loglikelihood_tokens(self, requests: Sequence[Any], **_: Any) -> list[tuple[float, bool]]:
         rows = [self._build_row(context, continuation) for _, context, continuation in requests]
         buckets = _divide_by_length(rows)
-        configs = [
-            describe_evaluation(self.model, _build_fields(bucket), scorer=TOKENS, processor=self.tokenizer)
-            for bucket in buckets
-        ]
+        configs = [self._describe(bucket) for bucket in buckets]
         answers = {}
         for bucket, columns in zip(buckets, self._answer(configs) if configs else [], strict=True):
             for place, row in enumerate(bucket):
@@ -187,6 +248,23 @@ class SolventLM(HFLM):  # type: ignore[misc]
         self._reserved.pop(requests, None)
         self._costs |= {evaluation.task: evaluation.cost for evaluation in evaluations}
         return [evaluation.rows for evaluation in evaluations]
+
+
+def _parse_batch_size(size: int | str | None) -> int:
+    if size is None or str(size).startswith("auto"):
+        return DRAFT_BATCH_SIZE
+    if not str(size).isdecimal() or int(size) < 1:
+        raise InvalidRequest(f"`batch_size` is {size!r}; it must be a positive integer, or 'auto'")
+    return int(size)
+
+
+def _divide_texts(texts: Collection[Text]) -> Iterator[list[Text]]:
+    """Group texts as `_divide_by_length` does, but within the size that a folder's reader accepts."""
+    by_row = {_Row(text.inputs, text.answer): text for text in texts}
+    for bucket in _divide_by_length(list(by_row)):
+        max_rows = MAX_POSITIONS // len(bucket[-1].tokens)
+        for first in range(0, len(bucket), max_rows):
+            yield [by_row[row] for row in bucket[first : first + max_rows]]
 
 
 def _divide_by_length(rows: Sequence[_Row]) -> list[list[_Row]]:
@@ -232,20 +310,69 @@ def _find_confirmed(verified: Verified, spot_check: int | None, config: Evaluati
     )
     candidates = [score for score in verified.scores if score.scorer == TOKENS and has_data(score, config)]
     for score in sorted(candidates, key=is_vouched, reverse=True):
-        checked = replace(verified, findings=copy.deepcopy(verified.findings))
         try:
-            if spot_check is None:
-                require_program(checked, score, config)
-            else:
-                spot_checks.spot_check(checked, score, config, spot_check, spot_checks.OF_LIBRARY)
+            _confirm(verified, spot_check, score, config)
         except InvalidCertificate as error:
             refusal = error
-            continue
-        if checked.ok:
-            _warn_of_standing(checked.findings.get_claim(score.path).standing, score)
+        else:
             return score
-        refusal = Unconfirmed(checked)
     raise refusal
+
+
+def _read_texts(
+    verified: Verified,
+    spot_check: int | None,
+    describe: Callable[[Sequence[Text]], EvaluationConfig],
+    prompts: Collection[Prompt],
+) -> Texts:
+    """Return each prompt's text from a score that the check confirms. Raises `InvalidCertificate` if one has none."""
+    texts: Texts = {}
+    refusal = None
+    for score in sorted(verified.scores, key=is_vouched, reverse=True):
+        offered = _match_texts(score, set(prompts) - texts.keys())
+        if not offered:
+            continue
+        try:
+            _confirm(verified, spot_check, score, describe(score.drafts))
+        except InvalidCertificate as error:
+            refusal = error
+        else:
+            texts |= offered
+    if unanswered := set(prompts) - texts.keys():
+        raise refusal or InvalidCertificate(
+            f"the folder has no certified text for {len(unanswered):,} of {count(len(prompts), 'prompt')}. "
+            f"{_explain_unanswered(verified.scores, min(unanswered))}"
+        )
+    return texts
+
+
+def _match_texts(score: Score, prompts: Collection[Prompt]) -> Texts:
+    """Return the certified texts that have these prompts and reach their stops. Any tokens after a stop are dropped."""
+    shortest_first = sorted(score.certified_texts, key=lambda text: len(text.answer))
+    longest_answers = {text.prompt: text.answer for text in shortest_first}
+    answers = {prompt: prompt.cut_at_stop(longest_answers.get(prompt.tokens, ())) for prompt in prompts}
+    return {prompt: Text(prompt.tokens, answer) for prompt, answer in answers.items() if answer}
+
+
+def _explain_unanswered(scores: Sequence[Score], prompt: Prompt) -> str:
+    name = f"the prompt that ends in {prompt.tokenizer.decode(list(prompt.tokens[-16:]))!r}"
+    if any(text.prompt == prompt.tokens for score in scores for text in score.certified_texts):
+        return f"The answer to {name} is cut before its stop: compare `until` and `max_gen_toks` with the first run's"
+    if any(text.prompt == prompt.tokens for score in scores for text in score.drafts):
+        return f"The network refuted the answer to {name}"
+    return f"No text has {name}: use the tasks, few-shot examples, chat template and lengths of the first run"
+
+
+def _confirm(verified: Verified, spot_check: int | None, score: Score, config: EvaluationConfig) -> None:
+    """Confirm a score of these rows by its program or by a spot check. Raises `InvalidCertificate`."""
+    checked = replace(verified, findings=copy.deepcopy(verified.findings))
+    if spot_check is None:
+        require_program(checked, score, config)
+    else:
+        spot_checks.spot_check(checked, score, config, spot_check, spot_checks.OF_LIBRARY)
+    if not checked.ok:
+        raise Unconfirmed(checked)
+    _warn_of_standing(checked.findings.get_claim(score.path).standing, score)
 
 
 def _warn_of_standing(standing: Standing, score: Score) -> None:

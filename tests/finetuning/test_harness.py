@@ -25,7 +25,6 @@ from solvent.bench.market.harness.accounts import account
 from solvent.certificates import InvalidCertificate
 from solvent.cli.verify import command as verify
 from solvent.ml import harness
-from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.harness import SolventLM
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.evaluate_call import runs, stages
@@ -91,8 +90,6 @@ def test_the_harness_gets_its_own_scores_from_the_network_and_from_the_folder(no
     assert "accuracy" not in shown + Path("model", "README.md").read_text()
     with pytest.raises(InvalidCertificate, match="has no evaluation of these"):
         run_tasks(reader, "choice", count=11)
-    with pytest.raises(CannotEvaluate, match="not generated text"):
-        reader.generate_until([])
     assert notebook.tasks.keys() == before
 
 

@@ -102,7 +102,7 @@ def _compare_numbers(claimed: Results, outputs: Tensor, target: Array, spread: A
     return _compare(claimed, "target", target) or _compare(claimed, "predicted", predicted, allowance)
 
 
-def _find_best(logits: Tensor) -> Tensor:
+def find_best(logits: Tensor) -> Tensor:
     """Return which classes may have the best logit, up to rounding."""
     top = logits.amax(-1, keepdim=True)
     return logits >= top - TOLERANCE * (1 + top.abs() / 10)
@@ -112,7 +112,7 @@ def _compare_class(claimed: Results, logits: Tensor, label: int) -> tuple[str, b
     loss = -float(logits.log_softmax(0)[label])
     predicted = int(logits.argmax())
     stated = float(claimed["predicted"].item())
-    is_tie = stated != predicted and stated in _find_best(logits).nonzero().flatten().tolist()
+    is_tie = stated != predicted and stated in find_best(logits).nonzero().flatten().tolist()
     differences = (
         _compare(claimed, "label", label),
         "" if is_tie else _compare(claimed, "predicted", predicted),
@@ -128,7 +128,7 @@ def _compare_tokens(claimed: Results, outputs: Tensor, targets: Tensor) -> tuple
     log_likelihood = float(logits.log_softmax(-1).gather(1, tokens).sum())
     correct = int((logits.argmax(-1) == tokens[:, 0]).sum())
 
-    best = _find_best(logits)
+    best = find_best(logits)
     may_be_correct = best.gather(1, tokens)[:, 0]
     must_be_correct = may_be_correct & (best.sum(-1) == 1)
     stated = float(claimed["correct"].item())
