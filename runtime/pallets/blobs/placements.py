@@ -134,15 +134,15 @@ def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, .
     _await_draw(ctx, name, placement, ctx.number)
 
 
-def open_state(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
+def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
     """Place a demanded state, for the pot that ``payer`` holds already, if any. It goes ``to_holders`` first, and to
     the validators if those have no room or do not sign."""
-    placement = _open(ctx, placement_id, payer, items)
+    placement = _open(ctx, name, payer, items)
     if to_holders:
-        FALLBACKS.put(ctx.state, placement_id, Fallback(validators=(), reporters=()))
-        _await_draw(ctx, placement_id, placement, ctx.number)
+        FALLBACKS.put(ctx.state, name, Fallback(validators=(), reporters=()))
+        _await_draw(ctx, name, placement, ctx.number)
     else:
-        _ask_validators(ctx, placement_id, placement)
+        _ask_validators(ctx, name, placement)
 
 
 def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
@@ -169,7 +169,7 @@ def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ..
     )
 
 
-def charge_defaulter(ctx: Context, lost: bytes, placement_id: bytes) -> bytes | None:
+def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
     """Pay for a new placement out of the slash that made an earlier one ``lost``.
 
     Return the slashed holder, which becomes the new placement's payer, or None if there is none.
@@ -177,7 +177,7 @@ def charge_defaulter(ctx: Context, lost: bytes, placement_id: bytes) -> bytes | 
     defaulter = DEFAULTERS.get(ctx.state, lost)
     if defaulter is not None:
         kept = balances.held(ctx.state, defaulter, default_reason(lost))
-        balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(placement_id), kept)
+        balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(name), kept)
         DEFAULTERS.delete(ctx.state, lost)
     return defaulter
 

@@ -57,9 +57,9 @@ def weigh_validators(state: State) -> int:
     return CALLS["blobs.holder"] * len(list_validators(state))
 
 
-def asked_validators(state: State, placement_id: bytes) -> tuple[Member, ...]:
+def asked_validators(state: State, name: bytes) -> tuple[Member, ...]:
     """Return the validators that hold a placement; none while holders do."""
-    fallback = FALLBACKS.get(state, placement_id)
+    fallback = FALLBACKS.get(state, name)
     return fallback.validators if fallback else ()
 
 
@@ -72,28 +72,28 @@ def list_validator_seats(state: State, signers: Collection[bytes]) -> list[bytes
     ]
 
 
-def seat_owner(state: State, placement_id: bytes, signer: bytes) -> bytes:
+def seat_owner(state: State, name: bytes, signer: bytes) -> bytes:
     """Return the account that a signer acts for in a placement: the validator with that session key, or itself."""
-    return next((member.account for member in asked_validators(state, placement_id) if member.key == signer), signer)
+    return next((member.account for member in asked_validators(state, name) if member.key == signer), signer)
 
 
-def is_session_key(state: State, placement_id: bytes, signer: bytes) -> bool:
+def is_session_key(state: State, name: bytes, signer: bytes) -> bool:
     """Return whether the signer is the session key of a validator that holds the placement."""
-    return any(member.key == signer for member in asked_validators(state, placement_id))
+    return any(member.key == signer for member in asked_validators(state, name))
 
 
-def has_quorum(state: State, placement_id: bytes, placement: Placement) -> bool:
+def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
     """Return whether enough seats have signed for the blobs to be available."""
     signed = {seat.holder for seat in placement.seats if seat.signed}
-    validators = asked_validators(state, placement_id)
+    validators = asked_validators(state, name)
     if not validators:
         return len(signed) >= parameters(state).receipts
     return _exceed(validators, signed, thirds=1)
 
 
-def is_inconclusive(state: State, placement_id: bytes, placement: Placement) -> bool:
+def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
     """Return whether validators were asked, and at most two thirds of their stake signed or reported."""
-    fallback = FALLBACKS.get(state, placement_id)
+    fallback = FALLBACKS.get(state, name)
     if fallback is None or not fallback.validators:
         return False
     signers = (seat.holder for seat in placement.seats if seat.signed)
@@ -106,9 +106,9 @@ def _exceed(validators: tuple[Member, ...], accounts: set[bytes], thirds: int) -
     return 3 * stake > thirds * sum(member.weight for member in validators)
 
 
-def receipts_needed(state: State, placement_id: bytes) -> int:
+def receipts_needed(state: State, name: bytes) -> int:
     """Return how many receipts make a placement available; for validators, assuming equal stakes."""
-    validators = asked_validators(state, placement_id)
+    validators = asked_validators(state, name)
     return len(validators) // 3 + 1 if validators else parameters(state).receipts
 
 

@@ -112,9 +112,9 @@ def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
     return others
 
 
-def is_private(state: State, task_id: bytes) -> bool:
+def is_private(state: State, task: bytes) -> bool:
     """Return whether a task is private."""
-    return READERS.contains(state, task_id)
+    return READERS.contains(state, task)
 
 
 def _find(ctx: Context, task_id: bytes) -> Readers | None:
@@ -125,9 +125,9 @@ def _find(ctx: Context, task_id: bytes) -> Readers | None:
     return readers
 
 
-def allowlist(ctx: Context, task_id: bytes) -> list[bytes] | None:
+def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
     """Return the accounts that may be drawn for a private task, its submitter included; None for any other task."""
-    readers = _find(ctx, task_id)
+    readers = _find(ctx, task)
     if readers is None:
         return None
     accounts = list(dict.fromkeys(sealed.account for sealed in readers.keys))

@@ -250,9 +250,9 @@ def _draw_solver(ctx: Context, task_id: bytes, task: Task, randomness: bytes) ->
 DRAWS[POOLED] = _draw_solver
 
 
-def weigh_draw_check(state: State, task_id: bytes) -> int:
-    """Return the weight of `is_being_drawn` for the task with the id ``task_id``, in nanoseconds."""
-    task = TASKS.get(state, task_id)
+def weigh_draw_check(state: State, name: bytes) -> int:
+    """Return the weight of `is_being_drawn` for the task with the id ``name``, in nanoseconds."""
+    task = TASKS.get(state, name)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
     return 2 * workers.draw_weight(state, workers.SOLVER)

@@ -74,9 +74,9 @@ def _add_reference(state: State, program: bytes) -> None:
     USES.put(state, program, (USES.get(state, program) or 0) + 1)
 
 
-def release_programs(state: State, task_id: bytes, spec: TaskSpec) -> None:
+def release_programs(state: State, name: bytes, spec: TaskSpec) -> None:
     """Lower the reference count of a task's programs, and delete those that no other task uses."""
-    for root in programs_of(state, task_id, spec):
+    for root in programs_of(state, name, spec):
         uses = (USES.get(state, root) or 1) - 1
         if uses:
             USES.put(state, root, uses)

@@ -257,9 +257,9 @@ SWEPT = 16
 """How many entries from runtime version 1 a sweep migrates in one block."""
 
 
-def options_of(state: State, task_id: bytes) -> Options:
+def options_of(state: State, task: bytes) -> Options:
     """Return a task's options."""
-    return OPTIONS.get(state, task_id) or NO_OPTIONS
+    return OPTIONS.get(state, task) or NO_OPTIONS
 
 
 def requirements_of(state: State, task_id: bytes) -> Requirements:
