@@ -22,7 +22,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.window import wait_pay
+from solvent.runtime.pallets.tasks.window import compute_window_pay
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
 
 if TYPE_CHECKING:
@@ -172,8 +172,8 @@ def _find_initial_weights(offer: Offer) -> Weights | None:
 def _compute_wait_fee(offer: Offer) -> int:
     """Return what the workers are paid for a longer challenge window."""
     estimate = offer.estimate
-    solver_pay = wait_pay(offer.options, estimate.solver_lock, estimate.listing_fee)
-    verifier_pay = wait_pay(offer.options, estimate.verifier_lock, estimate.listing_fee)
+    solver_pay = compute_window_pay(offer.options, estimate.solver_lock, estimate.listing_fee)
+    verifier_pay = compute_window_pay(offer.options, estimate.verifier_lock, estimate.listing_fee)
     return solver_pay + offer.spec.verifiers * verifier_pay
 
 

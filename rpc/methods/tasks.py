@@ -37,7 +37,7 @@ from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.groups.storage import MAXIMUM_MEMBERS
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_paying
+from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_demands_covered
 from solvent.runtime.releases.quotes import pool_as_of, price_as_of
 
 TABLE = MethodTable()
@@ -78,7 +78,7 @@ def estimate(
         checked = check_bytes(program)
         tasks.require_storable(result, checked, network.blobs)
         if rules > system.FIRST_RULES:
-            require_paying(price, compute_reserves(result, price, checked, network, asked))
+            require_demands_covered(price, compute_reserves(result, price, checked, network, asked))
         if result.base:
             tasks.require_base(state, result)
     except DispatchError as error:

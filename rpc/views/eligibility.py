@@ -95,7 +95,7 @@ class Eligibility:
         """Return what currently excludes this worker from a task's draws."""
         worker = self.worker
         limit = task.spec.price_limit
-        needed = tasks.needed_rules(state, task_id)
+        needed = tasks.required_version_of(state, task_id)
         readers = groups.READERS.get(state, task_id)
         if worker.role == workers.SOLVER and needs_slashable_solver(state, task_id):
             needed = max(needed, CONSENT_SINCE)
@@ -159,13 +159,13 @@ class Eligibility:
         """Return how many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
         limit = task.spec.price_limit
-        rules = tasks.needed_rules(state, task_id)
+        rules = tasks.required_version_of(state, task_id)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
         stake = task.estimate.verifier_lock
         is_private = groups.is_private(state, task_id)
         asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
-        return len(tasks.with_room(state, task_id, workers.VERIFIER, asks))
+        return len(tasks.filter_by_footprint(state, task_id, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:
         if board is not None and board.audits and board.attempt == task.attempt:

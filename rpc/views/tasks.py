@@ -104,7 +104,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
         "payments": [render_record(payment) for payment in payments],
         "slashes": [render_record(slash) for slash in slashes],
         "deadline": str(task.deadline),
-        "rules": tasks.needed_rules(state, task_id),
+        "rules": tasks.required_version_of(state, task_id),
         "program": _program_figures(state, task.spec.program),
         "profile": profile_of(state, task_id, task),
         "proof": proof_of(node, state, task_id, task),

@@ -67,7 +67,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
             f"segment {args.segment} is out of range: the proof has {len(proof.magnitudes)} magnitudes"
         )
     training = tasks.checked_program(ctx, task.spec.program)
-    program = tasks.keep_program(ctx, magnitude_program(training.state))
+    program = tasks.store_derived_program(ctx, magnitude_program(training.state))
     claim = build_claim(training, program, proof, args)
     tasks.use_derived(ctx.state, commitment.task, program)
     proofs.on_dispute_opened(ctx, commitment.task, args.segment, origin, committed=True, is_magnitude=True)

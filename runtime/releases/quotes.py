@@ -10,7 +10,7 @@ from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
 from solvent.runtime.pallets.tasks.pool import estimate_pool
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.required_version import compute_rules, list_programs
+from solvent.runtime.pallets.tasks.required_version import compute_required_version, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters
@@ -68,7 +68,7 @@ def pool_as_of(
     program = check_bytes(program_bytes)
     init = check_bytes(init_bytes) if spec.init_program else None
     derived = derive_programs(spec, program, network.market.noise_replays)
-    needed = compute_rules(spec, program, init, derived, options)
+    needed = compute_required_version(spec, program, init, derived, options)
     start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
     reserves = as_of(rules, compute_reserves)(spec, price, program, network, options)
     job = Job(

@@ -165,7 +165,7 @@ def _find_version_and_footprint(
     programs = list_programs(train, init, derived)
     # The footprint depends only on the sizes of the start tensors, so their roots are left blank.
     start_tensors = [Item(bytes(32), tensor_type.bytes) for _, _, tensor_type in (init or train).start_state]
-    version = tasks.newest_part(spec, train, init, derived, options).since
+    version = tasks.newest_feature(spec, train, init, derived, options).since
     return version, tasks.compute_footprint(spec, programs, start_tensors, options.recompute)
 
 

@@ -84,7 +84,7 @@ def draw_weight(holder: Holder) -> int:
     return 0 if holder.leaving else holder.bond
 
 
-def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
+def can_take_seat(state: State, account: bytes, lock: int, before: int) -> bool:
     """Return whether an account can ``lock`` a seat now, and has not added to its bond after block ``before``."""
     holder = HOLDERS.get(state, account)
     if holder is None or holder.leaving or holder.since > before:
@@ -102,11 +102,11 @@ balances.AT_WORK.append(_count_locked)
 
 
 def list_candidates(state: State, lock: int, before: int, excluded: frozenset[bytes]) -> list[tuple[bytes, int]]:
-    """List (account, bond) of all holders that `can_sit`. It scans every holder, so it is for clients only."""
+    """List (account, bond) of all holders that `can_take_seat`. It scans every holder, so it is for clients only."""
     return [
         (account, require_holder(state, account).bond)
         for account in ROSTER.get(state)
-        if account not in excluded and can_sit(state, account, lock, before)
+        if account not in excluded and can_take_seat(state, account, lock, before)
     ]
 
 

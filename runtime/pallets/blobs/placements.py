@@ -11,7 +11,7 @@ from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system, treasury
-from solvent.runtime.pallets.blobs.holders import can_sit, leave_seat, take_seat
+from solvent.runtime.pallets.blobs.holders import can_take_seat, leave_seat, take_seat
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGED,
     COMMITTEES,
@@ -334,7 +334,7 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
     barred = {placement.payer, *(seat.holder for seat in placement.seats)}
 
     def qualifies(account: bytes) -> bool:
-        return account not in barred and can_sit(ctx.state, account, placement.lock, placement.since)
+        return account not in barred and can_take_seat(ctx.state, account, placement.lock, placement.since)
 
     drawn = POOL.committed(ctx.state, placement.since).draw(ctx, randomness, config.committee, qualifies)
     if len(drawn) + count_receipts(placement) >= config.receipts:

@@ -70,7 +70,7 @@ from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.proofs.demands import compute_queue_wait
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.pallets.tasks import Task, TaskSpec
-from solvent.runtime.pallets.tasks.accounting import hold_from_bond, is_short
+from solvent.runtime.pallets.tasks.accounting import hold_from_bond, lacks_free_balance
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.tasks.reserves import reserves_of
@@ -377,7 +377,7 @@ def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand
     placed = len(PLACED_STATES.get(ctx.state, key.task) or ())
     if not blobs.is_on(ctx.state) or (placed + 1) * pay > reserves_of(ctx.state, task).demands:
         return None
-    if is_short(ctx.state, task.solver, pay):
+    if lacks_free_balance(ctx.state, task.solver, pay):
         hold_from_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pay)
     else:
         balances.hold(ctx, task.solver, blobs.pot_reason(demand.placement), pay)

@@ -43,7 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
 )
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.storage import FAILED
-from solvent.runtime.pallets.tasks.accounting import hold_from_bond, is_short
+from solvent.runtime.pallets.tasks.accounting import hold_from_bond, lacks_free_balance
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Claim
@@ -238,7 +238,7 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
     game = open_game(claim)
     number = NEXT.get(ctx.state)
     bond = compute_bond(ctx.state, task.price * due_gas(ctx, game))
-    if is_duty and is_short(ctx.state, challenger, bond):
+    if is_duty and lacks_free_balance(ctx.state, challenger, bond):
         hold_from_bond(ctx, task, challenger, bond_reason(number), bond)
         FROM_RESERVE.put(ctx.state, number, True)
     else:

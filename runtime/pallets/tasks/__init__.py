@@ -64,7 +64,7 @@ Other modules
 # Every import is a re-export. Do not sort them: hooks run in the order in which their modules are imported.
 # mypy: implicit-reexport
 # fmt: off
-from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, Footprint, compute_footprint, with_room
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, Footprint, compute_footprint, filter_by_footprint
 from solvent.runtime.pallets.tasks.assignment import (
     DRAWS, LATER_STAGES, next_draw, process_looks, process_turns, retry_after,
 )
@@ -84,16 +84,16 @@ from solvent.runtime.pallets.tasks.pruning import PRUNERS, forget_tasks, use_der
 from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.locations import Locate
 from solvent.runtime.pallets.tasks.accounting import (
-    SlashSplit, compute_winner_share, escrow_reason, fine_worker, list_open, note_payment, note_slash, pay,
+    SlashSplit, compute_winner_share, escrow_reason, fine_worker, list_open, record_payment, record_slash, pay,
     slash_worker,
 )
 from solvent.runtime.pallets.tasks.names import NAMES, NAMES_SINCE, BadName, Name, Named
-from solvent.runtime.pallets.tasks.required_version import needed_rules, newest_part, require_rules
+from solvent.runtime.pallets.tasks.required_version import required_version_of, newest_feature, require_feature
 from solvent.runtime.pallets.tasks.pricing import (
     Estimate, carried_bytes, estimate, minimum_training_blocks, replayed_gas, segment_gas,
 )
 from solvent.runtime.pallets.tasks.programs import (
-    check_weight, checked_program, keep_program, state_root_of, weigh_program,
+    check_weight, checked_program, store_derived_program, state_root_of, weigh_program,
 )
 from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (

@@ -8,7 +8,7 @@ Only two things take stake, and both are the worker's own:
 - Its own claim was refuted, or it did not defend that claim (`slash_worker`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
-No duty needs a free balance: a worker that `is_short` pays from the job's reserve, and its fees go on the job's tab.
+No duty needs a free balance. A worker without one pays from the job's reserve, and its fees go on the job's tab.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def list_open(state: State) -> Iterator[bytes]:
             yield reason.removeprefix(prefix)
 
 
-def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
+def record_payment(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
     """Record a payment that the caller has made, and emit `Paid`. An amount of 0 is not recorded."""
     if amount == 0:
         return task
@@ -81,7 +81,7 @@ def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: in
     return paid
 
 
-def note_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
+def record_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
     """Record a slash that was made; the workers pallet has emitted its event."""
     if amount == 0:
         return task
@@ -99,7 +99,7 @@ def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Tas
         balances.move_held(ctx, task.submitter, reason, account, amount)
     if role == PaymentRole.TREASURY:
         staking.reserve_reward(ctx, amount)
-    return note_payment(ctx, replace(task, escrow=task.escrow - amount), account, role, amount)
+    return record_payment(ctx, replace(task, escrow=task.escrow - amount), account, role, amount)
 
 
 def fee_of(task: Task, who: bytes) -> int:
@@ -109,7 +109,7 @@ def fee_of(task: Task, who: bytes) -> int:
     return task.estimate.profile_fee if task.status == PROFILING else task.estimate.verifier_fee
 
 
-def is_short(state: State, who: bytes, amount: int) -> bool:
+def lacks_free_balance(state: State, who: bytes, amount: int) -> bool:
     """Return whether a worker's free balance is below twice ``amount``: once to pay it, and once for later fees."""
     return spendable_at_work(state, who) < 2 * amount
 
@@ -281,7 +281,7 @@ def _take(
     all_payouts = [*payouts, (task.submitter, PaymentRole.REFUND, refund)]
     taken = workers.slash(ctx, who, task_id, amount, [(account, units) for account, _, units in all_payouts])
     workers.unlock(ctx, who, task_id)
-    task = note_slash(ctx, task, who, role, taken)
+    task = record_slash(ctx, task, who, role, taken)
     for account, purpose, units in all_payouts:
-        task = note_payment(ctx, task, account, purpose, units)
+        task = record_payment(ctx, task, account, purpose, units)
     return task, taken, remaining - refund

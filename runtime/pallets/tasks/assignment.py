@@ -53,7 +53,7 @@ Draw = Callable[[Context, bytes, Task, bytes], bool]
 DRAWS: dict[str, Draw] = {}
 """Waiting status -> ``draw(ctx, task_id, task, randomness)``, which returns whether it found a worker. The profiles
 pallet registers its own draw here."""
-LOOKED_AT = 256
+LOOKS_PER_BLOCK = 256
 """The most items of `LOOKS` that one block handles."""
 LATER_STAGES: list[DeadlineQueue[Any]] = []
 """The deadline queues of profiles and proofs. Those pallets register them here."""
@@ -61,7 +61,7 @@ MAXIMUM_LAG = 32
 """Blocks by which a queue may be behind. Beyond that the market is full, and admits no more work into it."""
 
 
-def require_room(ctx: Context) -> None:
+def require_market_capacity(ctx: Context) -> None:
     """Raise `MarketFull` if a deadline queue is more than `MAXIMUM_LAG` blocks behind."""
     queues: list[DeadlineQueue[Any]] = [TURNS, blobs.storage.DUES, *LATER_STAGES]
     lag = max(queue.lag(ctx.state, ctx.clock) for queue in queues)
@@ -76,7 +76,7 @@ def require_room(ctx: Context) -> None:
 def process_looks(ctx: Context) -> None:
     """Queue waiting tasks for a draw. Those whose price limit is below every ask are only postponed, which is cheap."""
     market = workers.parameters(ctx.state)
-    for item in LOOKS.drain(ctx, LOOKED_AT, market.deadline_weight):
+    for item in LOOKS.drain(ctx, LOOKS_PER_BLOCK, market.deadline_weight):
         ctx.consume(CALLS["tasks.look"])
         if ctx.clock < item.deadline and item.limit < workers.lowest_ask(ctx, item.role):
             retry_at = ctx.clock + retry_after(market, ctx.clock - item.pooled)

@@ -11,7 +11,7 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, blobs, groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import escrow_reason, fee_of, pay
-from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_room, weigh_draw_check
+from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_market_capacity, weigh_draw_check
 from solvent.runtime.pallets.tasks.duties import TRAIN
 from solvent.runtime.pallets.tasks.lifecycle import (
     enter_pool,
@@ -25,8 +25,8 @@ from solvent.runtime.pallets.tasks.lifecycle import (
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
 from solvent.runtime.pallets.tasks.pruning import use_programs
-from solvent.runtime.pallets.tasks.required_version import newest_part, note_needs, require_rules
-from solvent.runtime.pallets.tasks.reserves import note_reserves
+from solvent.runtime.pallets.tasks.required_version import newest_feature, require_feature, store_version_and_footprint
+from solvent.runtime.pallets.tasks.reserves import store_reserves
 from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.spec import (
     NO_OPTIONS,
@@ -71,7 +71,7 @@ from solvent.runtime.pallets.tasks.storage import (
     Task,
     WrongStatus,
 )
-from solvent.runtime.pallets.tasks.terms import keep_terms
+from solvent.runtime.pallets.tasks.terms import store_terms
 from solvent.runtime.pallets.tasks.tolerance import (
     DERIVED_BYTES,
     DERIVED_NODES,
@@ -208,7 +208,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     task_id = compute_task_id(spec)
     if TASKS.contains(ctx.state, task_id):
         raise DuplicateTask(f"task {task_id.hex()} exists already: change its salt")
-    require_room(ctx)
+    require_market_capacity(ctx)
     if spec.base:
         groups.require_reader(ctx, spec.base, origin)
     program = check_bytes(args.program)
@@ -217,7 +217,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
 
     if options != NO_OPTIONS:
         OPTIONS.put(ctx.state, task_id, options)
-    note_reserves(ctx.state, spec, priced, program)
+    store_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
     balances.hold(ctx, origin, escrow_reason(task_id), priced.escrow)
 
@@ -232,8 +232,8 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         for data in derived:
             put_program(ctx.state, data)
     use_programs(ctx.state, task_id, spec)
-    keep_terms(ctx.state, task_id)
-    note_needs(ctx.state, spec, program, init, derived)
+    store_terms(ctx.state, task_id)
+    store_version_and_footprint(ctx.state, spec, program, init, derived)
 
     ctx.deposit(
         Submitted(
@@ -419,7 +419,7 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
         if derived is not None:
             for data in derived:
                 distinct -= check_bytes(data, distinct).distinct_nodes
-        require_rules(newest_part(spec, program, init, derived, options), rules)
+        require_feature(newest_feature(spec, program, init, derived, options), rules)
         return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried, options)
     except ProgramError as error:
         raise InvalidSpec(str(error)) from None

@@ -11,7 +11,7 @@ from solvent.runtime.pallets.tasks.accounting import predates_upgrade
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, sample_stakes
-from solvent.runtime.pallets.tasks.required_version import needed_rules, needs_slashable_solver
+from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver, required_version_of
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import Task, options_of
@@ -118,7 +118,7 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
     """Collect what a task requires of a worker in ``role``."""
     state = ctx.state
     task_id = compute_task_id(task.spec)
-    version = needed_rules(state, task_id)
+    version = required_version_of(state, task_id)
     if role == workers.SOLVER and needs_slashable_solver(state, task_id):
         version = max(version, consent.CONSENT_SINCE)
     allowlist = groups.allowlist(ctx, task_id)

@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from solvent.runtime.pallets import groups, system, workers
-from solvent.runtime.pallets.tasks.footprints import Footprint, has_room
+from solvent.runtime.pallets.tasks.footprints import Footprint, fits_limits
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.storage import GAS
@@ -127,7 +127,7 @@ class Eligibility:
             (Reason.PRICE, worker.price > job.price_limit),
             (Reason.PAUSED, worker.capacity == 0),
             (Reason.VERSION, version < job.rules),
-            (Reason.FOOTPRINT, not has_room(self.state, job.footprint, account, job.role)),
+            (Reason.FOOTPRINT, not fits_limits(self.state, job.footprint, account, job.role)),
             (Reason.WINDOW, job.options.challenge_blocks > (terms.longest_window if terms else 0)),
             (Reason.SPEED, job.options.minimum_speed > (terms.speed if terms else 0)),
             (Reason.PRIVATE, is_private and not consent.takes_private(terms, version)),

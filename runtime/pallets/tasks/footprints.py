@@ -101,13 +101,13 @@ def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     return memory + largest_value // TREE_SHARE
 
 
-def with_room(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:
+def filter_by_footprint(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:
     """Return the asks of the workers whose limits fit the task, or who have stated none."""
     footprint = FOOTPRINTS.get(state, task)
-    return [ask for ask in asks if has_room(state, footprint, ask.account, role)]
+    return [ask for ask in asks if fits_limits(state, footprint, ask.account, role)]
 
 
-def has_room(state: State, footprint: Footprint | None, account: bytes, role: str) -> bool:
+def fits_limits(state: State, footprint: Footprint | None, account: bytes, role: str) -> bool:
     """Return whether a task fits into a worker's limits, or either is unknown."""
     limits = workers.LIMITS.get(state, (account, role))
     return footprint is None or limits is None or limits.covers(footprint.of(role))

@@ -56,7 +56,7 @@ from solvent.runtime.pallets.tasks.storage import (
     options_of,
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
-from solvent.runtime.pallets.tasks.window import wait_pay
+from solvent.runtime.pallets.tasks.window import compute_window_pay
 from solvent.runtime.state import State
 
 MOST_DECLINED = 64
@@ -113,7 +113,7 @@ def put_task(
 
 def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
     """Let a tolerant task wait for a verifier that measures its noise, before any solver may be drawn."""
-    waiting = _wait_in_line(ctx, replace(task, status=PROFILING, price=task.spec.price_limit))
+    waiting = _queue_for_draw(ctx, replace(task, status=PROFILING, price=task.spec.price_limit))
     ctx.deposit(ProfileSought(task=compute_task_id(task.spec), reason=reason, deadline=waiting.deadline))
     return waiting
 
@@ -123,7 +123,7 @@ def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
     task_id = compute_task_id(task.spec)
     PROGRESS.delete(ctx.state, task_id)
     CURVES.delete(ctx.state, task_id)
-    waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
+    waiting = _queue_for_draw(ctx, replace(task, status=POOLED, solver=b"", price=0))
     ctx.deposit(Pooled(task=task_id, attempt=task.attempt, reason=reason, deadline=waiting.deadline))
     return waiting
 
@@ -142,7 +142,7 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
     return expired
 
 
-def _wait_in_line(ctx: Context, task: Task) -> Task:
+def _queue_for_draw(ctx: Context, task: Task) -> Task:
     """Queue a task for a draw, and start the time after which it expires."""
     if system.has_one_author(ctx.state):
         # A single author chooses every beacon anyway, so the beacon of this block will do.
@@ -229,10 +229,10 @@ def settle(
     jackpot_budget = pot_budget(task)  # derived from the escrow, so it must precede the payments
 
     solver_paid = estimate.gas * task.price
-    solver_window_pay = wait_pay(options, estimate.solver_lock, estimate.listing_fee)
+    solver_window_pay = compute_window_pay(options, estimate.solver_lock, estimate.listing_fee)
     task = pay(ctx, task, task.solver, workers.SOLVER, solver_paid + solver_window_pay)
 
-    verifier_window_pay = wait_pay(options, estimate.verifier_lock, estimate.listing_fee)
+    verifier_window_pay = compute_window_pay(options, estimate.verifier_lock, estimate.listing_fee)
     verifiers_paid = 0
     for verifier, gas in audits:
         audit_fee = gas * task.spec.price_limit

@@ -61,7 +61,7 @@ class AuditWork(NamedTuple):
     """What deadlines count for ``distance``."""
 
 
-EXACTLY = AuditWork()
+NO_EXTRA_WORK = AuditWork()
 """An audit of an exact task only replays."""
 
 
@@ -125,7 +125,7 @@ class Times(NamedTuple):
 
 
 def segment_gas(
-    spec: TaskSpec, program_operations: int, init_operations: int, segment: int, work: AuditWork = EXACTLY
+    spec: TaskSpec, program_operations: int, init_operations: int, segment: int, work: AuditWork = NO_EXTRA_WORK
 ) -> int:
     """Return the gas of auditing one segment; the operations are those of one step of each program."""
     if segment == 0:
@@ -263,7 +263,7 @@ def estimate(
     program: CheckedProgram,
     init: CheckedProgram | None,
     parameters: MarketParameters,
-    work: AuditWork = EXACTLY,
+    work: AuditWork = NO_EXTRA_WORK,
     carried: int = FETCHED_BYTES,
     options: Options = NO_OPTIONS,
 ) -> Estimate:

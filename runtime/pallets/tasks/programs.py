@@ -112,7 +112,7 @@ def drop_program(state: State, root: bytes) -> None:
     RECOMPUTATION.delete(state, root)
 
 
-def keep_program(ctx: Context, program: Program) -> bytes:
+def store_derived_program(ctx: Context, program: Program) -> bytes:
     """Store a program that is derived from a task's, and return its root. The running call pays for the check."""
     return put_program(ctx.state, encode(program)).root
 

@@ -42,7 +42,7 @@ SPEED = Feature(since=4, name="a minimum speed")
 REFERENCE = Feature(since=4, name="a base model by reference")
 
 
-def newest_part(
+def newest_feature(
     spec: TaskSpec,
     program: CheckedProgram,
     init: CheckedProgram | None,
@@ -73,7 +73,7 @@ def list_programs(
     return programs
 
 
-def require_rules(part: Feature, version: int) -> None:
+def require_feature(part: Feature, version: int) -> None:
     """Raise `SpecError` if a chain with this runtime version lacks a feature."""
     if part.since > version:
         raise SpecError(
@@ -82,21 +82,21 @@ def require_rules(part: Feature, version: int) -> None:
         )
 
 
-def compute_rules(
+def compute_required_version(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None, options: Options
 ) -> int:
     """Return the runtime version that a new task requires of its workers."""
-    version = newest_part(spec, program, init, derived, options).since
+    version = newest_feature(spec, program, init, derived, options).since
     return max(version, OPTIONS_SINCE) if options.full_audit else version
 
 
-def note_needs(
+def store_version_and_footprint(
     state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
     """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
     task_id = compute_task_id(spec)
     options = options_of(state, task_id)
-    version = compute_rules(spec, program, init, derived, options)
+    version = compute_required_version(spec, program, init, derived, options)
     if version > system.FIRST_RULES:
         NEEDS.put(state, task_id, version)
     programs = list_programs(program, init, derived)
@@ -108,7 +108,7 @@ def note_needs(
             RECOMPUTATION.put(state, checked.root, min(recomputation_time(checked), MAXIMUM_AMOUNT))
 
 
-def needed_rules(state: State, task: bytes) -> int:
+def required_version_of(state: State, task: bytes) -> int:
     """Return the runtime version that a worker must know to be drawn for a task."""
     return NEEDS.get(state, task) or system.FIRST_RULES
 

@@ -91,7 +91,7 @@ def compute_reserves(
     )
 
 
-def require_paying(estimate: Estimate, reserves: Reserves) -> None:
+def require_demands_covered(estimate: Estimate, reserves: Reserves) -> None:
     """Raise `InvalidSpec` if verifiers' demands could cost an honest solver more than its fee plus a listing fee.
 
     Otherwise a submitter's own verifiers and holders could profit from the solver.
@@ -104,12 +104,12 @@ def require_paying(estimate: Estimate, reserves: Reserves) -> None:
         )
 
 
-def note_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: CheckedProgram) -> None:
-    """Store the reserves of a new task. Raises `InvalidSpec` as `require_paying` does."""
+def store_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: CheckedProgram) -> None:
+    """Store the reserves of a new task. Raises `InvalidSpec` as `require_demands_covered` does."""
     reserves = compute_reserves(
         spec, estimate, program, system.parameters(state), options_of(state, compute_task_id(spec))
     )
-    require_paying(estimate, reserves)
+    require_demands_covered(estimate, reserves)
     RESERVES.put(state, compute_task_id(spec), reserves)
 
 

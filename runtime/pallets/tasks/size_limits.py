@@ -20,8 +20,8 @@ def require_storable(spec: TaskSpec, program: CheckedProgram, figures: BlobParam
     """Raise `InvalidSpec` if holders could not store a task's samples or one of its states, encrypted or not."""
     if not figures.receipts:
         return
-    _require_room("a state of the training, optimizer included, takes", sealed_sizes(program), figures)
-    _require_room("the samples take", field_bytes(spec), figures)
+    _require_within_limits("a state of the training, optimizer included, takes", sealed_sizes(program), figures)
+    _require_within_limits("the samples take", field_bytes(spec), figures)
 
 
 def sealed_sizes(program: CheckedProgram) -> list[int]:
@@ -29,7 +29,7 @@ def sealed_sizes(program: CheckedProgram) -> list[int]:
     return [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
 
 
-def _require_room(what: str, sizes: Sequence[int], limits: BlobParameters) -> None:
+def _require_within_limits(what: str, sizes: Sequence[int], limits: BlobParameters) -> None:
     if len(sizes) > limits.maximum_items or sum(sizes) > limits.maximum_bytes:
         raise InvalidSpec(
             f"{what} {sum(sizes):,} bytes in {len(sizes):,} tensors; holders on this network keep at most "

@@ -16,7 +16,7 @@ TERMS: Map[bytes, int] = PALLET.map("terms", Hash, U32)
 """Task -> the edition that it was submitted under, where that is not the first one."""
 
 
-def keep_terms(state: State, task: bytes) -> None:
+def store_terms(state: State, task: bytes) -> None:
     """Pin a new task to the current market parameters."""
     edition = EDITION.get(state)
     if edition:

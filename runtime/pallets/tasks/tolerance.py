@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import ProgramError
-from solvent.runtime.pallets.tasks.pricing import EXACTLY, AuditWork
+from solvent.runtime.pallets.tasks.pricing import NO_EXTRA_WORK, AuditWork
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec
 from solvent.runtime.pallets.tasks.storage import AuditPrograms
@@ -72,7 +72,7 @@ def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> De
 def audit_work(derived: Derived | None, replays: int) -> AuditWork:
     """Return the work of the perturbed replays and of the comparison; nothing in exact mode."""
     if derived is None:
-        return EXACTLY
+        return NO_EXTRA_WORK
     perturbed, distance = derived.checked
     return AuditWork(
         noise=replays * perturbed.gas,

@@ -19,7 +19,7 @@ LEAST_STAKE = 16
 then costs as much as locking the minimum bond."""
 
 
-def wait_pay(options: Options, stake: int, listing_fee: int) -> int:
+def compute_window_pay(options: Options, stake: int, listing_fee: int) -> int:
     """Return what a worker with this stake is paid for the challenge window that a task asks for."""
     return parts_of(max(stake, LEAST_STAKE * listing_fee), WAIT_RATE * options.challenge_blocks)
 
@@ -31,4 +31,4 @@ def price_window(options: Options, market: MarketParameters, solver_stake: int, 
             f"a challenge window of {options.challenge_blocks:,} blocks is too long; "
             f"ask for at most {market.maximum_training_blocks:,}"
         )
-    return sum(wait_pay(options, stake, market.listing_fee) for stake in (solver_stake, *verifier_stakes))
+    return sum(compute_window_pay(options, stake, market.listing_fee) for stake in (solver_stake, *verifier_stakes))

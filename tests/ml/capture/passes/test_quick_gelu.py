@@ -11,7 +11,7 @@ from solvent.ml.capture.file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs
-from solvent.runtime.pallets.tasks import require_rules
+from solvent.runtime.pallets.tasks import require_feature
 from solvent.runtime.pallets.tasks.spec import SpecError
 from solvent.runtime.vm.check import check_program, decode_program
 from tests.cli.task.test_local import SOURCE
@@ -35,7 +35,7 @@ def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> 
     assert before.gas - after.gas == 2 * 12 * 10 * 4  # GELU and its slope, of 10 samples of 4 numbers
     assert quick.compared_steps == usual.compared_steps > 0
     with pytest.raises(SpecError, match=r"quick_gelu.* needs runtime version 2, and this network runs version 1"):
-        require_rules(after.newest, 1)
+        require_feature(after.newest, 1)
 
 
 @pytest.mark.extended

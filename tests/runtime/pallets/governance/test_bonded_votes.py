@@ -151,7 +151,7 @@ def test_a_bond_that_votes_backs_no_job() -> None:
 def test_a_slashed_seat_takes_no_token_that_votes() -> None:
     chain, seat = BondedVoterChain("holder"), 1_000 * TOKEN
     chain.submit(VOTER, democracy.Vote(0, True, 1, AMOUNT - seat))
-    assert [holders.can_sit(chain.state, WHO, lock, chain.number) for lock in (seat, seat + 1)] == [True, False]
+    assert [holders.can_take_seat(chain.state, WHO, lock, chain.number) for lock in (seat, seat + 1)] == [True, False]
 
     def lose_seat(ctx: Context) -> None:
         holders.take_seat(ctx, WHO, seat)

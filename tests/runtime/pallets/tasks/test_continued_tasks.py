@@ -144,7 +144,7 @@ def test_uploaded_tensors_must_be_those_that_the_spec_names() -> None:
 
 def test_uploaded_tensors_need_workers_and_a_runtime_that_support_them() -> None:
     market = UploadedStartMarket().to_pooled()
-    assert tasks.needed_rules(market.state, market.task) == 2
+    assert tasks.required_version_of(market.state, market.task) == 2
     given = market.submission()
     figures = (given.spec, given.program, given.init_program, workers.parameters(market.state))
     with pytest.raises(tasks.InvalidSpec, match=r"uploaded weights needs runtime version 2, .* runs version 1"):

@@ -95,7 +95,7 @@ def test_a_newer_task_is_drawn_only_among_workers_that_support_it() -> None:
     market, able = NewOperatorMarket(), ["//Solver3", "//Verifier1", "//Verifier4"]
     market.author(*declarations(*able))
     market.to_settled()
-    assert tasks.needed_rules(market.state, market.task) == NOW
+    assert tasks.required_version_of(market.state, market.task) == NOW
     assert [market.solver, *sorted(market.auditors())] == able
     for who in {*SOLVERS[:5], *VERIFIERS} - {*able}:
         worker = market.worker(who)
@@ -168,13 +168,13 @@ def test_a_task_that_needs_a_newer_runtime_is_refused_with_an_explanation() -> N
 
 def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch: pytest.MonkeyPatch) -> None:
     train, init = check_program(training_program()), check_program(init_program())
-    assert required_version.newest_part(SPEC, train, init).since == 1
+    assert required_version.newest_feature(SPEC, train, init).since == 1
     form = required_version.Form(
         Feature(3, "a checkpoint every 300 steps"), lambda spec: spec.checkpoint_interval == 300
     )
     monkeypatch.setattr(required_version, "FORMS", (form,))
-    assert required_version.newest_part(SPEC, train, init) == form.part
-    assert required_version.newest_part(replace(SPEC, checkpoint_interval=100), train, init).since == 1
+    assert required_version.newest_feature(SPEC, train, init) == form.part
+    assert required_version.newest_feature(replace(SPEC, checkpoint_interval=100), train, init).since == 1
 
 
 def test_no_requirement_is_stored_for_tasks_that_every_worker_supports() -> None:

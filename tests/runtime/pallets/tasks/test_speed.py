@@ -74,7 +74,7 @@ def test_only_workers_that_promise_the_speed_are_drawn() -> None:
         promise(market, who, FAST.minimum_speed - 1)
     submit(market, FAST)
     market.skip(6)
-    assert (market.record.status, tasks.needed_rules(market.state, market.task)) == ("pooled", 4)
+    assert (market.record.status, tasks.required_version_of(market.state, market.task)) == ("pooled", 4)
     for who in (SOLVERS[2], *VERIFIERS[2:4]):
         promise(market, who, FAST.minimum_speed)
     market.to_auditing()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
-from solvent.runtime.pallets.tasks.window import wait_pay
+from solvent.runtime.pallets.tasks.window import compute_window_pay
 from solvent.runtime.pallets.workers.consent import ANY_STAKE
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
@@ -81,4 +81,4 @@ def test_a_window_beyond_the_longest_training_is_refused_and_a_cancelled_task_pa
 
 def test_tiny_tasks_that_fill_a_worker_for_a_day_pay_as_for_a_whole_bond() -> None:
     day = tasks.Options(challenge_blocks=43_200)
-    assert wait_pay(day, 1_000 * TOKEN, TOKEN) == 21_600_000_000 <= 64 * wait_pay(day, 1, TOKEN)
+    assert compute_window_pay(day, 1_000 * TOKEN, TOKEN) == 21_600_000_000 <= 64 * compute_window_pay(day, 1, TOKEN)

@@ -79,7 +79,7 @@ def test_nobody_gets_into_a_draw_by_raising_its_limits_after_it_began() -> None:
 
     def count(before: int) -> int:
         asks = workers.standing_asks(market.state, "solver", 10**9, 0, before, ())
-        return len(tasks.with_room(market.state, market.task, "solver", asks))
+        return len(tasks.filter_by_footprint(market.state, market.task, "solver", asks))
 
     assert (count(began), count(market.number)) == (0, 1)
 
