@@ -4,7 +4,8 @@ A *challenger* posts a *bond* and disputes a claim. The claim's author, a solver
 move in turn, until the chain can compute who is wrong. Each has a *clock*: a budget of blocks for all its moves, which
 is paused until it has had time for its replays. A party whose clock runs out loses, *by silence*.
 
-This pallet also handles *demands*, which make a solver publish a state that it withholds, or go unpaid.
+This pallet also handles *demands*, which make a solver publish a state that it withholds, or go unpaid. In a
+private task, only its readers can challenge or demand.
 
 **Start with** `opening`, then `calls` and `outcome`: they start, play and end a dispute. `storage` has the records. A
 parameter ``name`` is a task's id.
@@ -43,14 +44,14 @@ call                           sender                    purpose
 
 States of a dispute (`DisputeStatus`)
 -------------------------------------
-====  ==============  ============================================================================
-from  to              when
-====  ==============  ============================================================================
+=====  ==============  ============================================================================
+from   to              when
+=====  ==============  ============================================================================
 (new)  open            `open`, `reveal`, or a call of another pallet (`opening.start`)
-open  open            `play`, if the game goes on
-open  challenger_won  a move refutes the claim, or the defender's clock runs out
-open  defender_won    a move ends the game without refuting it, or the challenger's clock runs out
-====  ==============  ============================================================================
+open   open            `play`, if the game goes on
+open   challenger_won  a move refutes the claim, or the defender's clock runs out
+open   defender_won    a move ends the game without refuting it, or the challenger's clock runs out
+=====  ==============  ============================================================================
 
 The challenger pays the fees of both sides' moves, normally from its bond. If it wins, it gets the rest back. If it
 loses, the rest goes to the defender and the treasury, and others can still dispute the claim. A verifier that loses
@@ -78,8 +79,9 @@ from       to         when
 open       answered   `place_state` or `place_sealed`
 answered   delivered  a committee has signed for the state
 delivered  open       `demand_state` again: to appeal to the validators, or if the placement was lost
-open       failed     the solver misses its deadline; the proof is doomed
-answered   failed     the placement fails, which dooms the proof; or it is late, and the proof is doomed
+open       failed     the solver misses its deadline, which dooms the proof
+answered   failed     the placement fails, which dooms the proof
+answered   failed     the placement is overdue, and the proof is already doomed
 =========  =========  ==================================================================================
 
 The other modules

@@ -84,7 +84,7 @@ from solvent.runtime.weights import CALLS
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
-"""The parts per billion of its bond that a demander pays for an unaudited state.
+"""The parts per billion of its bond that a demander pays when the state is delivered.
 
 The solver gets its costs, up to half, and the treasury the rest. So its accomplices pay too, and it gains nothing by
 making others demand.
@@ -193,8 +193,9 @@ def slow_placements(state: State) -> None:
 def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     """Demand a state of its solver.
 
-    Unless an audit needs that state, a bond and the holders' pay are held. A verifier that drew a state which somebody
-    else has demanded only gets the time to wait for it.
+    The demander pays the answer's fee. A bond and the holders' pay are held too, unless its own audit needs the state,
+    or the state is free in the challenge window (`list_audited_states`). For the final state, the submitter pays a
+    price instead of that bond. If somebody else's demand is open, a verifier only gets the time to wait for it.
     """
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(task=args.task, segment=args.segment)

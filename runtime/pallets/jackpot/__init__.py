@@ -4,7 +4,7 @@ A verifier backs its pass with a *witness*, and is sometimes forced to show a fa
 *whistleblower* that replays the segments and gets another witness *bets* on its own. The verifier must then *expose*
 its secret, which shows whether the error was forced, and so which witness it *claims* to be true. A forced error pays
 its finders a jackpot, and a false claim costs the verifier its stake. Without a bet, the verifier need not answer.
-``docs/design/incentives.md`` has the analysis.
+A private task has no jackpots. ``docs/design/incentives.md`` has the analysis.
 
 **Start with** `proofs.witness`, then `calls` and `outcome`. `storage` has the records, and `passes` the disputes about
 a verifier's pass. A parameter ``name`` is a task's id, and ``place`` is an index into `Board.audits`.

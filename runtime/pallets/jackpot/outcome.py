@@ -64,7 +64,7 @@ def _is_decided(ctx: Context, task_id: bytes, board: Board) -> bool:
 def _conclude(ctx: Context, task_id: bytes, board: Board) -> None:
     """Slash and replace verifiers that withheld or were refuted, and pay for the witnesses that stood.
 
-    Then open another window after a forced error, or draw replacements for missing verifiers, or settle.
+    If no verifier was replaced, open another window after a forced error, or else settle.
     """
     task = tasks.require_task(ctx.state, task_id)
     attempt = board.attempt

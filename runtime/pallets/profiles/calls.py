@@ -195,7 +195,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
-    """Return whether a commitment may use a block's reserved share: the window is open, and the sender has a bond."""
+    """Return whether a commitment may use a block's reserved share: in the window, if its sender can afford a bond."""
     profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=LATEST.get(state, args.task) or b""))
     if profile is None or profile.status != REPORTED or profile.heard:
         return False

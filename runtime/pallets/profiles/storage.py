@@ -244,7 +244,7 @@ class ProfilerReplaced(Record):
 
 @PALLET.error
 class NotTheProfiler(DispatchError):
-    """The account was not drawn to profile this task."""
+    """The account was not drawn to profile this task, or nobody was, or it challenges its own profile."""
 
 
 @PALLET.error

@@ -72,9 +72,9 @@ searching              auditing   all verifiers are drawn, the search gives up, 
 any but void and done  searching  a verifier is replaced, unless the solver has lost
 auditing               searching  a verifier of a full audit passes while a share is open
 auditing               window     every audit is decided (`board.advance`)
-window                 hearing    the window ends with open commitments or disputes, or the solver loses
+window                 hearing    it ends with open commitments, disputes or demands, or the solver loses
 window, hearing        done       it ends with nothing refuted, and no bet on a witness; the task settles
-window, hearing        revealing  it ends with nothing refuted, but a bet on a witness (jackpot pallet)
+window, hearing        revealing  it ends with nothing refuted, but a witness has bets (jackpot pallet)
 revealing              window     a witness was a forced error, so the true one gets a window
 revealing              done       all witnesses stood; the task settles
 auditing, hearing      void       the solver has lost, and all disputes and replays have ended
@@ -117,12 +117,13 @@ When a solver loses a dispute
 2. Open disputes, commitments and demands run to their end. Verifiers that are replaying may still fail a segment and
    dispute it. So more challengers can win.
 3. `verdicts.conclude` slashes the solver's whole stake S for this task, and the solver is not paid. Each of k winners
-   gets S / 2^k. The rest pays, in order: the verifiers that gave a verdict and were not replaced, the jackpot pool, the
-   submitter's profile and stated value, and the treasury (`tasks.slash_worker`).
+   gets S / 2^k, and only the first eight count. The rest pays, in order: the verifiers that gave a verdict or an
+   accusation and were not replaced, the jackpot pool, the submitter's profile and stated value, and the treasury. The
+   submitter's part never touches the last tenth of S (`tasks.slash_worker`).
 4. The board becomes void. A verifier that passed the false segment keeps its stake, unless it has lost a dispute of its
    own (`jackpot.contest_pass`).
-5. The task keeps its escrow and waits for another solver. After ``maximum_attempts`` solvers, it fails and the escrow
-   is refunded (`tasks.drop_solver`).
+5. The task keeps its escrow and waits for another solver. After ``maximum_attempts`` attempts, it fails and the rest of
+   the escrow is refunded (`tasks.drop_solver`).
 
 The other modules
 -----------------

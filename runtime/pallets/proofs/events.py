@@ -226,7 +226,7 @@ class DisputeClosed(Record):
 
 @PALLET.event
 class ProofVoided(Record):
-    """A proof was voided. What the fields below leave of the slash went to the jackpot pool and the submitter."""
+    """A proof was voided. Any part of the slash that is not listed here went to the jackpot pool or submitter."""
 
     task: Hash
     """The task's id."""

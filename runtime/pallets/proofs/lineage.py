@@ -6,7 +6,7 @@ some or all of them are in the final states of other tasks, its *bases*.
 A base needs only a registered proof, or each round of a training would wait for a challenge window. A task is *proven*
 once all its bases have settled in the states that it took, and refuted (*fallen*) as soon as one does not
 (`find_footing`). It inherits the footing of its bases and of the task that it continues. Its workers are paid in any
-case. If a base's solver is slashed, it pays the submitter the base's stated value (`tasks.value`).
+case. If a base's solver is slashed, it pays the submitter the base's stated value (`Options.value`).
 """
 
 from __future__ import annotations

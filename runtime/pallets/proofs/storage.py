@@ -291,12 +291,12 @@ class WrongMagnitudes(DispatchError):
 
 @PALLET.error
 class NoProof(DispatchError):
-    """The task has no registered proof, or it was voided."""
+    """The task has no registered proof, or that was voided, or the task has settled."""
 
 
 @PALLET.error
 class NotTheVerifier(DispatchError):
-    """The account was not drawn to audit this proof, or was replaced."""
+    """The account was not drawn to audit this proof."""
 
 
 @PALLET.error
@@ -311,7 +311,7 @@ class WrongSecret(DispatchError):
 
 @PALLET.error
 class BadVerdict(DispatchError):
-    """The failed segments are not among those drawn, or not in ascending order."""
+    """The failed segments are not among those drawn, or not ascending; or a tolerant verdict lacks reports."""
 
 
 @PALLET.error

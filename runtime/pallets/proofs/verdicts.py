@@ -62,7 +62,7 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
     """Take the next step for a board without open disputes: the first of these that applies.
 
     1. If a verifier has lost, slash and replace it, and schedule this function again.
-    2. If nobody has lost in a hearing, end the challenge window.
+    2. If the solver has not lost in a hearing, settle the task, or first have its bets decided (`end_window`).
     3. If the solver has lost, and no verifier may still object, void the proof.
     """
     if not is_live(board) or not is_quiet(board) or board.phase == REVEALING:

@@ -78,8 +78,7 @@ def is_forced(secret: bytes, beacon: bytes, rarity: int) -> bool:
 def inner_claim(
     spec: TaskSpec, checkpoints: Sequence[bytes], segments: Sequence[int], leaf: int, root: bytes
 ) -> tuple[int, Claim]:
-    """Return the segment of a witness's ``leaf``, and the claim that the state at its step is
-    ``root``."""
+    """Return the segment of a witness's ``leaf``, and the claim that the state at its step is ``root``."""
     segment, step = witnessed_steps(spec, segments)[leaf]
     job = replace(claim_of(spec, checkpoints, segment).job, steps=step)
     return segment, Claim(job=job, end=root)
