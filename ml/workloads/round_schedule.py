@@ -32,7 +32,7 @@ from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimized, read_by_merge
 from solvent.ml.workloads.storage import InMemoryStartBundle, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.pallets.proofs.lineage import MOST_ORIGINS
+from solvent.runtime.pallets.proofs.lineage import MAXIMUM_ORIGINS
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
 from solvent.runtime.vm.program import Program
@@ -280,8 +280,8 @@ def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -
     rounds = rounds or min(ROUNDS[merging], max(1, steps // MIN_ROUND_STEPS))
     if merging == MEAN:
         return Scheme(shards, rounds)
-    if 2 * shards > MOST_ORIGINS:
-        raise InvalidRequest(f"merging with momentum supports at most {MOST_ORIGINS // 2} shards, not {shards}")
+    if 2 * shards > MAXIMUM_ORIGINS:
+        raise InvalidRequest(f"merging with momentum supports at most {MAXIMUM_ORIGINS // 2} shards, not {shards}")
     return Scheme(shards, rounds, max(1, round(ALONE * steps)), _momentum(shards))
 
 
@@ -292,7 +292,7 @@ def suited_merging(whole: Bundle, shards: int) -> Merging:
     merge_inputs = read_by_merge(
         layout, Mix(shards, before=shards, momentum=_momentum(shards), frozen=find_frozen(whole))
     )
-    merge_fits = 2 * shards <= MOST_ORIGINS and len(merge_inputs) <= MAX_INPUTS
+    merge_fits = 2 * shards <= MAXIMUM_ORIGINS and len(merge_inputs) <= MAX_INPUTS
     is_adaptive = any(name.startswith(SCALING) for name in layout)
     epochs = record.steps * record.batch_size * shards / record.samples
     return MOMENTUM if merge_fits and is_adaptive and epochs <= FEW_PASSES else MEAN

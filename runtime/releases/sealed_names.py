@@ -23,6 +23,7 @@ SEALED_NAMES: dict[int, dict[str, str]] = {
         "pallets.democracy.hooks": "pallets.democracy.flow",
         "pallets.democracy.pruning": "pallets.democracy.forgetting",
         "pallets.democracy.referenda": "pallets.democracy.running",
+        "pallets.disputes.demands:DELIVERY_CHARGE": "pallets.disputes.demands:TROUBLE",
         "pallets.disputes.encrypted_states": "pallets.disputes.sealed",
         "pallets.disputes.open_disputes": "pallets.disputes.lines",
         "pallets.disputes.pruning": "pallets.disputes.forgetting",

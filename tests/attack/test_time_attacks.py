@@ -12,7 +12,7 @@ from solvent.runtime.dispute.moves import Phase
 from solvent.runtime.market_parameters import DEV_MARKET, LIVE_MARKET
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.blobs import COMMITTEES
-from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS, LOOK_BLOCKS
+from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS, POLL_BLOCKS
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_BLOCKS
 from solvent.runtime.parameters import DEV
 from solvent.runtime.vm.check import CheckedProgram, check_program
@@ -58,7 +58,7 @@ def test_a_solver_that_withholds_a_large_state_as_long_as_it_may_leaves_challeng
     estimate = tasks.validate_submission(spec, encode(program), encode(init), LIVE_MARKET)[1]
     figures = LIVE_AVAILABILITY
     committee = figures.placement_blocks + BEACON_BLOCKS + GIBIBYTE // figures.bytes_per_block
-    withheld = figures.answer_blocks + COMMITTEES * committee + LOOK_BLOCKS
+    withheld = figures.answer_blocks + COMMITTEES * committee + POLL_BLOCKS
     assert withheld > LIVE_MARKET.challenge_blocks
     assert estimate.challenge_blocks > withheld + 600
 

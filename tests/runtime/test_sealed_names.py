@@ -43,7 +43,7 @@ FIRST_VERSIONS = {
     "pallets.blobs:ReportMissing": 4,
     "pallets.council": 2,
     "pallets.democracy": 2,
-    "pallets.disputes.demands:TROUBLE": 2,
+    "pallets.disputes.demands:DELIVERY_CHARGE": 2,
     "pallets.governance": 2,
     "pallets.nonces": 2,
     "pallets.tasks.spec:Options": 4,

@@ -234,7 +234,9 @@ class Judge:
             self._demanders[event.task, event.segment] = self._name(event.demander)
         elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version == 2:
             bond = self.rules.system.parameters(self.market.state).disputes.bond
-            self._demand_fees[WHISTLEBLOWER] += parts_of(bond, self.rules.module("pallets.disputes.demands").TROUBLE)
+            self._demand_fees[WHISTLEBLOWER] += parts_of(
+                bond, self.rules.module("pallets.disputes.demands").DELIVERY_CHARGE
+            )
 
     def _note_forcing(self, event: Any) -> None:
         state = self.market.state

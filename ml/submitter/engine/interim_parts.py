@@ -22,7 +22,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.proofs.lineage import ITEM_LETTERS
+from solvent.runtime.pallets.proofs.lineage import ITEM_CHARACTERS
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
 from solvent.runtime.pallets.utility import GROWTH, MAXIMUM_CALLS
 from solvent.runtime.weights import CALLS, PER_ITEM, compute_extrinsic_weight
@@ -148,7 +148,7 @@ def _measure_lineage(calls: Sequence[proofs.TraceStart]) -> list[tuple[int, int]
 def _weigh_trace(call: proofs.TraceStart) -> int:
     weight = CALLS["proofs.trace_start"]
     for tensor in call.tensors:
-        items = len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_LETTERS
+        items = len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_CHARACTERS
         weight += CALLS["proofs.trace_start.tensor"] + PER_ITEM * items
     return weight
 

@@ -11,8 +11,8 @@ to the validators.
 
 A solver pays the holders once for each state that a verifier drew. A third party gets the states of passed audits for
 free: validators hold them unpaid, and it earns no reward if the demand fails. For any other state it pays the holders
-itself, and a part of a dispute's bond (`TROUBLE`) on delivery. So nobody can make a solver pay beyond what its price
-covers, or profit from free demands. Every demander pays the transaction fee of the answer in advance (`fees`).
+itself, and a part of a dispute's bond (`DELIVERY_CHARGE`) on delivery. So nobody can make a solver pay beyond what its
+price covers, or profit from free demands. Every demander pays the transaction fee of the answer in advance (`fees`).
 
 **No model, no pay.** The final state can be demanded too. Its submitter posts no dispute bond for that, so that a small
 task is protected as well. It pays the holders and `compute_delivery_price`, and earns nothing if the demand fails. Once
@@ -83,19 +83,19 @@ from solvent.runtime.weights import CALLS
 
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
-TROUBLE = 50_000_000
+DELIVERY_CHARGE = 50_000_000
 """The parts per billion of its bond that a demander pays when the state is delivered.
 
 The solver gets its costs, up to half, and the treasury the rest. So its accomplices pay too, and it gains nothing by
 making others demand.
 """
-DEMANDING_RULES = 4
+DEMANDS_VERSION = 4
 """The runtime version from which states can be demanded on networks without holders."""
 DEMANDS_CREDIT = PARTS // 2
 """The part of a verifier's credit that its demands may use. The rest is kept for its verdict and its defence."""
 SECRET_BYTES = 32
 """A demand with a longer secret is padded, and is an ordinary call."""
-LOOK_BLOCKS = 4
+POLL_BLOCKS = 4
 """The blocks between two checks of a placement that is under way."""
 
 
@@ -151,7 +151,7 @@ def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> b
 
 
 def _is_old_duty(receipts: int, task: Task, segment: int) -> bool:
-    """Return whether a state could be demanded before `DEMANDING_RULES`, so that every release knows that duty."""
+    """Return whether a state could be demanded before `DEMANDS_VERSION`, so that every release knows that duty."""
     return receipts > 0 and (task.spec.mode == tasks.TOLERANT or not _is_final_state(task, segment))
 
 
@@ -167,20 +167,20 @@ def _is_for_model(task: Task, segment: int, demander: bytes) -> bool:
 def compute_delivery_price(network: Parameters, task: Task, pot: int) -> int:
     """Return what a submitter pays for a final state that is placed on its demand, besides the holders' ``pot``.
 
-    That is `TROUBLE` of a dispute bond, or of a smaller task's fee, and at least a listing fee, for the delay. Two
-    seats' pay come on top, since half of the price must cover the solver's costs.
+    That is `DELIVERY_CHARGE` of a dispute bond, or of a smaller task's fee, and at least a listing fee, for the delay.
+    Two seats' pay come on top, since half of the price must cover the solver's costs.
     """
-    delay = parts_of(min(network.disputes.bond, task.estimate.solver_fee), TROUBLE)
+    delay = parts_of(min(network.disputes.bond, task.estimate.solver_fee), DELIVERY_CHARGE)
     return max(delay, network.market.listing_fee) + 2 * pot // (blobs.COMMITTEES * network.blobs.committee)
 
 
-@PALLET.on_upgrade(DEMANDING_RULES)
+@PALLET.on_upgrade(DEMANDS_VERSION)
 def allow_demands(state: State) -> None:
     """Allow demands for every task that enters the pool from the next block on."""
     DEMANDS_SINCE.put(state, system.NUMBER.get(state) + 1)
 
 
-@PALLET.on_upgrade(DEMANDING_RULES)
+@PALLET.on_upgrade(DEMANDS_VERSION)
 def slow_placements(state: State) -> None:
     """Let placements assume no more bandwidth than all other deadlines do, unless the network has chosen its own."""
     network = system.PARAMETERS.get(state)
@@ -290,7 +290,7 @@ def _hold_costs(ctx: Context, task: Task, segment: int, demander: bytes, placeme
 
 def _committee_blocks(state: State, items: Sequence[blobs.Item]) -> int:
     """Return the blocks from an answer to the end of its demand, if no round is repeated or delayed."""
-    return blobs.COMMITTEES * (blobs.compute_time(state, items) + BEACON_BLOCKS) + LOOK_BLOCKS
+    return blobs.COMMITTEES * (blobs.compute_time(state, items) + BEACON_BLOCKS) + POLL_BLOCKS
 
 
 def _can_appeal(state: State, demand: Demand) -> bool:
@@ -361,7 +361,7 @@ def answer(
     blobs.open_state(ctx, demand.placement, payer or origin, items, to_holders)
     proofs.note_placed_state(ctx, key.task, demand.placement)
     DEMANDS.put(ctx.state, key, replace(demand, answered=True))
-    DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, DemandDue(key=key, placement=demand.placement))
+    DEMAND_DUES.schedule(ctx.state, ctx.clock + POLL_BLOCKS, DemandDue(key=key, placement=demand.placement))
 
 
 def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand, pay: int) -> bytes | None:
@@ -438,7 +438,7 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
     items = blobs.ITEMS.get(ctx.state, demand.placement) or ()
     fetching = blobs.compute_time(ctx.state, items) if _is_final_state(task, key.segment) else 0
     # What a submitter has put up for its model is a price, not a bond, so all of it is taken.
-    charge_parts = PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE
+    charge_parts = PARTS if _is_for_model(task, key.segment, demand.demander) else DELIVERY_CHARGE
     _close_demand(ctx, key, demand, charge_parts, fetching)
     proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
     proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
@@ -460,7 +460,7 @@ def _await_placement(ctx: Context, due: DemandDue, demand: Demand) -> None:
             return
         DEMANDS.put(ctx.state, due.key, replace(demand, deadline=ctx.clock))
         proofs.prolong_wait(ctx, due.key.task, ctx.clock + committee_blocks)
-    DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
+    DEMAND_DUES.schedule(ctx.state, ctx.clock + POLL_BLOCKS, due)
 
 
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
@@ -479,7 +479,7 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     # Only a verifier, or a demander that risked a bond, is rewarded. So nobody profits from free demands.
     has_bond = _is_bonded(state, demand) and not _is_for_model(task, key.segment, demand.demander)
     is_rewarded = is_fault and (demand.by_verifier or has_bond)
-    _close_demand(ctx, key, demand, trouble=0)
+    _close_demand(ctx, key, demand, charge_parts=0)
     ctx.deposit(StateWithheld(task=key.task, segment=key.segment, solver=task.solver, demander=demand.demander))
     if is_rewarded:
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
@@ -493,8 +493,8 @@ def _upload_cost(state: State, demand: Demand) -> int:
     return placement.pay if placement else 0
 
 
-def _close_demand(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
-    """Close a demand, and take ``trouble`` parts per billion of its bond.
+def _close_demand(ctx: Context, key: DemandKey, demand: Demand, charge_parts: int, fetching: int = 0) -> None:
+    """Close a demand, and take ``charge_parts`` parts per billion of its bond.
 
     The rest is refunded, and so is the holders' pay if there was no answer. ``fetching`` is for `proofs.end_delivery`.
     """
@@ -504,7 +504,7 @@ def _close_demand(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fe
     demander = demand.demander
     reason = demand_reason(demand.placement)
     bond = balances.held(ctx.state, demander, reason)
-    taken = parts_of(bond, trouble)
+    taken = parts_of(bond, charge_parts)
     repaid = min(taken // 2, _upload_cost(ctx.state, demand)) if taken else 0
     balances.move_held(ctx, demander, reason, tasks.require_task(ctx.state, key.task).solver, repaid)
     balances.move_held(ctx, demander, reason, treasury.ACCOUNT, taken - repaid)

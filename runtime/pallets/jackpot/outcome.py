@@ -121,18 +121,18 @@ def _refute(
     challengers = tuple(bet.account for bet in betting.sealed) if loss is None else loss.winners
     for bet in betting.sealed:
         balances.release(ctx, bet.account, bond_reason(key), bet.bond)
-    task, board, spoils = slash_verifier(ctx, task, board, key.place, challengers)
+    task, board, split = slash_verifier(ctx, task, board, key.place, challengers)
     if loss is not None:
-        LOSSES.put(ctx.state, loss_key, replace(loss, share=spoils.share))
+        LOSSES.put(ctx.state, loss_key, replace(loss, share=split.share))
     ROUNDS.delete(ctx.state, key)
     ctx.deposit(
         WitnessRefuted(
             task=key.task,
             verifier=audit.verifier,
             reason=reason,
-            slashed=spoils.taken,
+            slashed=split.taken,
             challengers=challengers,
-            share=spoils.share,
+            share=split.share,
         )
     )
     return replace_verifier(ctx, key.task, task, board, key.place, parts=0, reason=reason)

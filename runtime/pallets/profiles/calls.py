@@ -108,11 +108,11 @@ def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> 
 def _owes(status: str) -> Callable[[State, bytes, Any], bool]:
     """Return a predicate: whether the sender's profile has this ``status``, so its call may use the reserved share."""
 
-    def is_asked(state: State, origin: bytes, args: Any) -> bool:
+    def is_owed(state: State, origin: bytes, args: Any) -> bool:
         profile = PROFILES.get(state, ProfileKey(task=args.task, verifier=origin))
         return profile is not None and profile.status == status
 
-    return is_asked
+    return is_owed
 
 
 @PALLET.call(weight=CALLS["profiles.accept"], operational=_owes(DRAWN))

@@ -230,11 +230,11 @@ def _loss_key(key: ProfileKey) -> LossKey:
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
     """Slash a verifier's whole stake, pay up to half to those who refuted it, and let the task wait for another one."""
-    task, spoils = tasks.slash_worker(ctx, task, key.verifier, loss.winners)
-    LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=spoils.share))
+    task, split = tasks.slash_worker(ctx, task, key.verifier, loss.winners)
+    LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=split.share))
     ctx.deposit(
         ProfileRefuted(
-            task=key.task, verifier=key.verifier, winners=loss.winners, share=spoils.share, slashed=spoils.taken
+            task=key.task, verifier=key.verifier, winners=loss.winners, share=split.share, slashed=split.taken
         )
     )
     _end_job(ctx, key, profile, REFUTED)

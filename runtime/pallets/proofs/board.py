@@ -109,14 +109,14 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
     Such a call may use a block's reserved share, so that filling blocks cannot make a verifier miss its deadline.
     """
 
-    def is_asked(state: State, origin: bytes, args: Any) -> bool:
+    def is_owed(state: State, origin: bytes, args: Any) -> bool:
         board = AUDITS.get(state, args.task)
         if board is None:
             return False
         index = find_audit(board, origin)
         return index is not None and is_live(board) and board.audits[index].status == status
 
-    return is_asked
+    return is_owed
 
 
 def weigh_share(state: State, name: bytes) -> int:

@@ -26,7 +26,7 @@ from solvent.runtime.pallets.proofs.board import (
     with_audit,
 )
 from solvent.runtime.pallets.proofs.events import ClaimDisputed, ClaimRefuted, DisputeClosed
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey, record_loss
+from solvent.runtime.pallets.proofs.lost_disputes import EMPTY_LOSS, LOSSES, LossKey, record_loss
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
@@ -199,7 +199,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     """
     key = LossKey(task=name, attempt=board.attempt, loser=task.solver)
     if is_spared:
-        LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
+        LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or EMPTY_LOSS)
     else:
         record_loss(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
     index = find_audit(board, challenger)

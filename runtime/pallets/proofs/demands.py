@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.board import (
 from solvent.runtime.pallets.proofs.challenges import on_state_withheld
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment
 from solvent.runtime.pallets.proofs.events import ClaimDisputed
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, NOTHING, LossKey
+from solvent.runtime.pallets.proofs.lost_disputes import EMPTY_LOSS, LOSSES, LossKey
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
@@ -249,9 +249,9 @@ def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, i
     """
     task = tasks.require_task(ctx.state, name)
     key = LossKey(task=name, attempt=task.attempt, loser=task.solver)
-    before = LOSSES.get(ctx.state, key) or NOTHING
+    before = LOSSES.get(ctx.state, key) or EMPTY_LOSS
     on_state_withheld(ctx, name, segment, demander)
-    after = LOSSES.get(ctx.state, key) or NOTHING
+    after = LOSSES.get(ctx.state, key) or EMPTY_LOSS
     # That has recorded a winner and a conceded segment. Take back the winner, or both: an empty loss voids the proof
     # and slashes nobody.
     LOSSES.put(ctx.state, key, replace(after, winners=before.winners) if is_fault else before)

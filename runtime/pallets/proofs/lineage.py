@@ -34,9 +34,9 @@ from solvent.runtime.state import Map, State
 from solvent.runtime.trees import verify_path
 from solvent.runtime.weights import CALLS, PER_ITEM
 
-MOST_ORIGINS = 64
+MAXIMUM_ORIGINS = 64
 """The most bases of one task."""
-ITEM_LETTERS = 8
+ITEM_CHARACTERS = 8
 """Characters of a tensor's name that take as long to hash and quote as a short item takes to decode."""
 
 
@@ -60,7 +60,7 @@ ORIGINS: Map[bytes, tuple[Origin, ...]] = PALLET.map("origins", Hash, tuple[Orig
 Footing = Literal["proven", "open", "fallen"]
 """The status of a task's ancestry: all bases have settled in the states that were taken (``proven``), some have yet to
 (``open``), or one never will (``fallen``)."""
-WORST_LAST: tuple[Footing, ...] = ("proven", "open", "fallen")
+FOOTING_ORDER: tuple[Footing, ...] = ("proven", "open", "fallen")
 FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 """Settled task -> whether it is proven, if that was final when it settled. `find_footing` looks no further back."""
 
@@ -121,7 +121,9 @@ class TraceStart(Record):
 
 
 def _weigh(args: TraceStart) -> int:
-    items = sum(len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_LETTERS for tensor in args.tensors)
+    items = sum(
+        len(tensor.shape) + (len(tensor.name) + len(tensor.dtype)) // ITEM_CHARACTERS for tensor in args.tensors
+    )
     return CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(args.tensors) + PER_ITEM * items
 
 
@@ -136,10 +138,10 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
     groups.require_reader(ctx, args.base, origin)
     known = ORIGINS.get(ctx.state, args.task) or ()
     end = find_end(ctx.state, args.base)
-    if len(known) == MOST_ORIGINS or not args.tensors or len(args.prefix) > MAXIMUM_NAME:
+    if len(known) == MAXIMUM_ORIGINS or not args.tensors or len(args.prefix) > MAXIMUM_NAME:
         raise WrongOrigin(
             f"{len(args.tensors)} tensors of base {len(known) + 1}, after a prefix of {len(args.prefix)} characters: "
-            f"at least 1, of at most {MOST_ORIGINS} bases, and at most {MAXIMUM_NAME}"
+            f"at least 1, of at most {MAXIMUM_ORIGINS} bases, and at most {MAXIMUM_NAME}"
         )
     last = known[-1].last if known else -1
     for tensor in args.tensors:
@@ -194,7 +196,7 @@ def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
             if base not in judged:
                 judged[base] = _judge_base(state, base_id, end)
             footing, is_final = judged[base]
-            footings[task_id] = max(footings[task_id], footing, key=WORST_LAST.index)
+            footings[task_id] = max(footings[task_id], footing, key=FOOTING_ORDER.index)
             if not is_final:
                 children.setdefault(base_id, []).append(task_id)
                 waiting.append(base_id)
@@ -203,7 +205,7 @@ def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
     while waiting:
         task_id = waiting.pop()
         for child in children.get(task_id, ()):
-            if WORST_LAST.index(footings[task_id]) > WORST_LAST.index(footings[child]):
+            if FOOTING_ORDER.index(footings[task_id]) > FOOTING_ORDER.index(footings[child]):
                 footings[child] = footings[task_id]
                 waiting.append(child)
     return footings

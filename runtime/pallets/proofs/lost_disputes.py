@@ -39,7 +39,7 @@ class Loss(Record):
     """The units paid to each winner; 0 until the loser is slashed."""
 
 
-NOTHING = Loss(winners=(), refuted=(), conceded=(), share=0)
+EMPTY_LOSS = Loss(winners=(), refuted=(), conceded=(), share=0)
 """An empty loss. Stored for a solver, it voids the proof without a slash."""
 
 LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
@@ -51,7 +51,7 @@ def record_loss(state: State, key: LossKey, winner: bytes, segment: int | None, 
 
     ``segment`` is None for a magnitude. It counts as conceded if it was lost ``by_silence``, and otherwise as refuted.
     """
-    loss = LOSSES.get(state, key) or NOTHING
+    loss = LOSSES.get(state, key) or EMPTY_LOSS
     if winner not in loss.winners and len(loss.winners) < MAXIMUM_WINNERS:
         loss = replace(loss, winners=(*loss.winners, winner))
     if segment is not None and by_silence and segment not in loss.conceded:

@@ -90,11 +90,11 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, index))
     winners = tuple(dict.fromkeys((*loss.winners, *bettors)))
     loss = replace(loss, winners=winners[:MAXIMUM_WINNERS])
-    task, board, spoils = slash_verifier(ctx, task, board, index, loss.winners)
-    LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
+    task, board, split = slash_verifier(ctx, task, board, index, loss.winners)
+    LOSSES.put(ctx.state, key, replace(loss, share=split.share))
     ctx.deposit(
         VerifierRefuted(
-            task=key.task, verifier=key.loser, challengers=loss.winners, share=spoils.share, slashed=spoils.taken
+            task=key.task, verifier=key.loser, challengers=loss.winners, share=split.share, slashed=split.taken
         )
     )
     _, proof, _ = require_board(ctx.state, key.task)
@@ -112,11 +112,11 @@ def slash_verifier(
     """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
     audit = board.audits[place]
     due = pot_due(ctx.state, task, (audit,))
-    task, spoils = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due)
-    left_after_winners = spoils.taken - spoils.share * len(winners)
+    task, split = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due)
+    left_after_winners = split.taken - split.share * len(winners)
     if 0 < due <= left_after_winners:
         board = with_audit(board, place, replace(audit, jackpot=0))
-    return task, board, spoils
+    return task, board, split
 
 
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
@@ -125,21 +125,21 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
     if loss.winners or loss.conceded:
         with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
         audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
-        task, spoils = tasks.slash_worker(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
-        LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
+        task, split = tasks.slash_worker(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
+        LOSSES.put(ctx.state, key, replace(loss, share=split.share))
     else:
         # Without a slash, the escrow pays the pot.
         task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due_to_pot)
-        spoils = SlashSplit(taken=0, share=0, repaid=0, to_treasury=0)
+        split = SlashSplit(taken=0, share=0, repaid=0, to_treasury=0)
     ctx.deposit(
         ProofVoided(
             task=key.task,
             solver=key.loser,
             challengers=loss.winners,
-            share=spoils.share,
-            slashed=spoils.taken,
-            audits_repaid=spoils.repaid,
-            to_treasury=spoils.to_treasury,
+            share=split.share,
+            slashed=split.taken,
+            audits_repaid=split.repaid,
+            to_treasury=split.to_treasury,
         )
     )
     lost_segments = (*loss.refuted, *loss.conceded)

@@ -104,11 +104,11 @@ def weigh_audit(state: State, name: bytes) -> int:
     return sum(tasks.weigh_program(state, root) for root in (task.spec.program, programs.perturbed, programs.distance))
 
 
-def _weigh_named(state: State, args: Submit | Contest) -> int:
+def _weigh_programs(state: State, args: Submit | Contest) -> int:
     return weigh_audit(state, args.task)
 
 
-@PALLET.call(weight=_submission_weight, operational=owes(OPENED), load=_weigh_named)
+@PALLET.call(weight=_submission_weight, operational=owes(OPENED), load=_weigh_programs)
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
     """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the disputable claims."""
     task, proof, audit = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
@@ -196,7 +196,7 @@ def may_contest(state: State, origin: bytes, args: Contest) -> bool:
     return report is not None and not report.passed
 
 
-@PALLET.call(weight=CALLS["reports.contest"], operational=may_contest, load=_weigh_named)
+@PALLET.call(weight=CALLS["reports.contest"], operational=may_contest, load=_weigh_programs)
 def contest(ctx: Context, origin: AccountId, args: Contest) -> None:
     """Dispute a claim of a report that accuses the caller, who must be the task's solver."""
     live = _require_report(ctx.state, args.task, args.verifier, args.segment)

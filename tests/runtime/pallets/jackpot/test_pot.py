@@ -65,7 +65,9 @@ def void_without_a_slash(market: UnforcedPassMarket) -> None:
     """As when a demanded state does not arrive, and nobody can be blamed."""
     market.open_witnesses()
     state, attempt = market.state, market.board.attempt
-    proofs.LOSSES.put(state, proofs.LossKey(market.task, attempt, market.record.solver), proofs.lost_disputes.NOTHING)
+    proofs.LOSSES.put(
+        state, proofs.LossKey(market.task, attempt, market.record.solver), proofs.lost_disputes.EMPTY_LOSS
+    )
     proofs.APPOINTMENTS.schedule(state, market.number, proofs.Appointment(market.task, attempt, 0, "quiet"))
     market._commit(state.changes())
     market.until("pooled")
