@@ -112,8 +112,8 @@ def count_demands_to_check(task: Task) -> int:
 
 def _prune(state: State, task_id: bytes, task: Task) -> None:
     """Delete a task's entries in all pallets. A settled task keeps a shortened record."""
-    for forget in reversed(PRUNERS):
-        forget(state, task_id, task)
+    for prune in reversed(PRUNERS):
+        prune(state, task_id, task)
     release_programs(state, task_id, task.spec)
     for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
         per_task.delete(state, task_id)

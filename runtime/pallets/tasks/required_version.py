@@ -50,15 +50,15 @@ def newest_feature(
     options: Options = NO_OPTIONS,
 ) -> Feature:
     """Return the task's feature that requires the latest runtime version."""
-    parts: list[Feature] = [checked.newest for checked in list_programs(program, init, derived)]
+    features: list[Feature] = [checked.newest for checked in list_programs(program, init, derived)]
     if options.recompute:
-        parts.append(RECOMPUTE)
+        features.append(RECOMPUTE)
     if options.minimum_speed:
-        parts.append(SPEED)
+        features.append(SPEED)
     if options.base_url:
-        parts.append(REFERENCE)
-    parts += [form.part for form in FORMS if form.is_used(spec)]
-    return max(parts)
+        features.append(REFERENCE)
+    features += [form.part for form in FORMS if form.is_used(spec)]
+    return max(features)
 
 
 def list_programs(

@@ -290,9 +290,8 @@ def _compare_layouts(what: str, written: list[tuple[str, TensorType]], read: lis
     """Raise `SpecError` unless the state that a program leaves has the tensors that training reads."""
     written_set = frozenset(written)
     read_set = frozenset(read)
-    differing = [entry for entry in written if entry not in read_set] + [
-        entry for entry in read if entry not in written_set
-    ]
+    differing = [entry for entry in written if entry not in read_set]
+    differing += [entry for entry in read if entry not in written_set]
     if differing:
         name, tensor = differing[0]
         raise SpecError(f"{what} another state than the training program reads: see {name!r}, {tensor}")
