@@ -120,9 +120,11 @@ class MarketParameters(Record):
     maximum_attempts: U32
     """A task fails once this many of its solvers were dropped (`tasks.drop_solver`)."""
     deadlines_per_block: U32
-    """The most items that one deadline queue handles in a block. The rest follow in later blocks."""
+    """The most items that one deadline queue handles in a block. The rest follow in later blocks. The queue of
+    waiting tasks has its own limit (`tasks.assignment.LOOKS_PER_BLOCK`)."""
     deadline_weight: U63
-    """The nanoseconds of a block that one deadline queue may take. The item that exceeds them is still handled."""
+    """The nanoseconds of a block that one deadline queue may take. The item that exceeds them is still handled. Queues
+    whose draws count verifiers get more (`tasks.pool.draw_budget`)."""
 
 
 DEV_MARKET = MarketParameters(

@@ -975,7 +975,7 @@ export interface PassedBy { reason: string; tasks: number }
 /** A payment from the treasury. */
 export interface Pay { to: string; amount: string; parts: Array<Part>; purpose: string }
 
-/** One sum that a task moved: who received it (or lost it, in the list of slashes), in which role. */
+/** One payment, fine or slash of a task. */
 export interface Payment { account: string; role: string; amount: string }
 
 /** A peer and the chain status that it last reported. */

@@ -170,7 +170,7 @@ def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ..
 
 
 def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
-    """Pay for a new placement out of the slash that made an earlier one ``lost``.
+    """Pay for placement ``name`` out of the slash by which the placement with the id ``lost`` was lost.
 
     Return the slashed holder, which becomes the new placement's payer, or None if there is none.
     """

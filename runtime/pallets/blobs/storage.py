@@ -255,7 +255,7 @@ class Placed(Record):
 
 @PALLET.event
 class PlacementFailed(Record):
-    """The placement failed: too few holders signed in two committees."""
+    """The placement failed: too few holders signed in two committees, or validators found a state withheld."""
 
     placement: Hash
     """The placement's id."""

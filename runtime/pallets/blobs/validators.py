@@ -11,6 +11,8 @@ too few reports is *inconclusive*, and the validators are asked again, as often 
 
 A validator's node has only its session key, whose account owns nothing. That key may sign for the validator's seat, and
 pays no fee for it. These seats lock no bond.
+
+A parameter ``name`` is a placement's id.
 """
 
 from __future__ import annotations

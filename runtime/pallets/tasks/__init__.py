@@ -3,7 +3,7 @@
 A *submitter* pays for a task, a *solver* trains it, and *verifiers* audit the solver's proof. This pallet prices the
 task, draws its solver and makes its payments. The proofs pallet decides whether the proof stands.
 
-**Start with** `storage.Task`, then `lifecycle`, which has the transitions below. For a missed deadline, read `duties`
+**Start with** `storage.Task`, then `lifecycle`, which has most transitions below. For a missed deadline, read `duties`
 and `accounting.fine_worker`. For a lost dispute, read `accounting.slash_worker`.
 
 Storage

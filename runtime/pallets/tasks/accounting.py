@@ -129,13 +129,13 @@ def fine_worker(
 ) -> tuple[Task, int]:
     """Fine a worker for a missed deadline, and end its job. Return the task and the fine.
 
-    The fine comes out of the job's stake, whose rest is unlocked, and goes to the treasury. The caller replaces the
-    worker.
+    The fine comes out of the job's stake, whose rest is unlocked, and goes to the treasury. In an attempt that
+    `predates_upgrade`, it first refunds the task's profile. The caller replaces the worker.
 
     :param parts: the fine, in parts per billion of the job's fee (`duties.Duty.parts`).
     :param repays: whether to raise the fine to the cost of the task's profile, in an attempt that `predates_upgrade`.
     :param accepted: whether a verifier had accepted the job; for a solver, the task's status tells. The ask of a worker
-        that had not is paused.
+        that had not is paused, if its release can resume.
     """
     never_accepted = not accepted or (who == task.solver and task.status == ASSIGNED)
     is_absent = parts > 0 and never_accepted

@@ -1,7 +1,8 @@
 """Assignment: the hooks that draw workers for waiting tasks, and replace solvers that miss a deadline.
 
 A draw takes two visits of `_look_for_worker`. The first finds the task ready, and fixes a future *beacon*, the chain's
-randomness (`system.beacon`). The second draws with that beacon. If nobody qualifies, a later beacon is fixed.
+randomness (`system.beacon`). The second draws with that beacon. If nobody qualifies, a later beacon is fixed. On a
+chain with one author, the beacon is fixed when the task is queued, so one visit can be enough.
 """
 
 from __future__ import annotations

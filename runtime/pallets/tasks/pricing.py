@@ -80,7 +80,7 @@ class Estimate(Record):
     gas: U63
     """The solver's gas: the initialisation and all training steps."""
     audit_gas: U63
-    """The most gas that one verifier's segments can take."""
+    """The gas that the escrow covers for each verifier's audit."""
     profile_gas: U63
     """The gas of measuring a tolerant task's noise; 0 in exact mode."""
     solver_fee: U63
@@ -100,13 +100,13 @@ class Estimate(Record):
     solver_lock: U63
     """The solver's stake."""
     verifier_lock: U63
-    """Each verifier's stake."""
+    """A verifier's full stake. A late search may draw one that locks less."""
     training_blocks: U63
     """The least time that a solver gets to train and to upload its checkpoints, whatever the spec says."""
     verdict_blocks: U63
     """A verifier's time to fetch its states, replay its segments and give its verdict."""
     challenge_blocks: U63
-    """The length of the challenge window."""
+    """The length of the challenge window. It is longer for an exact proof that no verifier has passed."""
     profile_blocks: U63
     """How long the profile can be disputed; 0 in exact mode."""
 

@@ -71,7 +71,7 @@ class PaymentRole(StrEnum):
     JACKPOT = "jackpot"
     """A payment into the jackpot pool, from the escrow or from a slash."""
     LISTING = "listing"
-    """The treasury's fee for a task that ended without a proof, from the escrow."""
+    """The treasury's fee for a task that is cancelled, expires, or fails by a solver's missed deadline."""
     REFUND = "refund"
     """The rest of the escrow, or the submitter's compensation from a slash."""
     CHALLENGER = "challenger"
@@ -83,11 +83,10 @@ class PaymentRole(StrEnum):
 
 
 class Payment(Record):
-    """One sum that a task moved: who received it (or lost it, in the list of slashes), in which role.
+    """One payment, fine or slash of a task.
 
-    Roles: ``solver``, ``verifier``, ``treasury``, ``jackpot`` (the pot's share), ``listing`` (the treasury's fee for a
-    task that came to nothing) and ``refund`` come from the escrow; ``challenger``, ``whistleblower`` and
-    ``audit_repaid`` from a slashed worker, and so does a ``refund`` of what the submitter has spent in vain.
+    The escrow pays the roles ``solver``, ``verifier``, ``treasury`` and ``listing``. A slash pays ``challenger``,
+    ``whistleblower`` and ``audit_repaid``. Either can pay ``jackpot`` (into the jackpot pool) and ``refund``.
     """
 
     account: AccountId
@@ -126,13 +125,14 @@ class Task(Record):
     excluded: tuple[AccountId, ...]
     """Earlier solvers, and verifiers whose profile was refuted. They are never drawn for the task again."""
     reviewers: tuple[AccountId, ...]
-    """Accounts that were drawn to profile it, audited a void proof, or refuted a claim. They may not solve it."""
+    """Verifiers that were drawn for a profile or a void proof, and challengers that refuted either. They may not solve
+    the task."""
     escrow: U63
     """What is still held of the submitter's balance."""
     final_root: bytes
     """The root of the trained state; empty until the task settles."""
     payments: tuple[Payment, ...]
-    """What was paid for the task, in order."""
+    """What was paid for the task, in order. Pruning keeps only the rewards of challengers and whistleblowers."""
     slashes: tuple[Payment, ...]
     """The fines and slashes of its workers, in order."""
 
@@ -344,7 +344,7 @@ class Assigned(Record):
     attempt: U32
     """The number of this attempt, from 1."""
     candidates: U32
-    """How many solvers asked at most the price limit, whether they qualified or not."""
+    """How many unpaused solvers asked at most the price limit, whether they qualified or not."""
     price: U63
     """The solver's pay per gas."""
     lock: U63
