@@ -158,3 +158,11 @@ def test_a_run_continues_its_log_and_tallies_all_of_it(monkeypatch: pytest.Monke
     tally = capsys.readouterr().out.splitlines()[-1]
     assert tally.startswith("2 same, ")
     assert "1 SILENT" in tally
+
+
+@pytest.mark.thorough
+def test_rounding_behind_a_head_of_zeros_is_refused_by_name() -> None:
+    verdict = judge(Recipe.draw(3015))
+    assert verdict.outcome is Outcome.REFUSED
+    assert "heads.0.bias" in verdict.evidence
+    assert "starts as zeros" in verdict.evidence

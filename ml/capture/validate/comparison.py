@@ -104,6 +104,10 @@ Distances = list[dict[str, float]]
 
 
 OTHERWISE = "the captured program does not match PyTorch"
+STARTS_AT_ZERO = (
+    "it starts as zeros, where its gradient can be mere rounding, which optimizers such as Adam scale up to a step. "
+    f"From small random values both agree: initialise it with nn.init.normal_(..., std={SMALLEST})"
+)
 
 
 class DifferentTraining(SolventError):
@@ -279,8 +283,32 @@ def validate_static_on_trial(training: Trainable, batch: Dataset) -> None:
 def find_difference(sides: ComparedTrainings, validate: Callable[[], None]) -> str | None:
     """Describe the first difference that rounding does not explain, if any. ``validate`` runs once PyTorch has.
 
-    Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `CapturedTensorsLeaked`.
+    Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `CapturedTensorsLeaked`,
+    and `DifferentTraining` if a weight's start at zero is the cause.
     """
+    difference = _find_unexplained(sides, validate)
+    if difference is None:
+        return None
+    if _agrees_away_from_zero(sides, difference.tensor):
+        raise DifferentTraining(f"{OTHERWISE}: {difference.what}; {STARTS_AT_ZERO}")
+    return difference.what
+
+
+def _agrees_away_from_zero(sides: ComparedTrainings, name: str) -> bool:
+    """Return whether a trained weight starts as zeros, and both runs agree if it starts with small values instead.
+
+    Perturbed runs scale each weight, so they show none of the rounding behind a layer of zeros.
+    """
+    weight = sides.training.tensors.get(name.removeprefix("model."))
+    if weight is None or not weight.requires_grad or weight.any():
+        return False
+    with restoring_state(sides.training), suppress(PyTorchFails, CapturedTensorsLeaked):
+        weight.detach().normal_(std=SMALLEST, generator=torch.Generator().manual_seed(0))
+        return _find_unexplained(sides, lambda: None) is None
+    return False
+
+
+def _find_unexplained(sides: ComparedTrainings, validate: Callable[[], None]) -> Difference | None:
     reference = _record(sides, find_untouched(check_program(sides.captured.train)))
     validate()
     if sides.is_long:
@@ -313,7 +341,7 @@ def find_difference(sides: ComparedTrainings, validate: Callable[[], None]) -> s
             drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
             difference = _first_difference(reference, ours, drift)
             enough = min(roundings * difference.excess, LOOKS[-1]) if difference else 0.0
-    return difference.what if difference else None
+    return difference
 
 
 def _is_near(start: State, wanted: State, actual: State) -> bool:
@@ -449,6 +477,7 @@ class Difference(NamedTuple):
 
     what: str
     excess: float
+    tensor: str = ""
 
 
 def _first_difference(reference: Reference, ours: Distances, drift: Distances) -> Difference | None:
@@ -458,7 +487,7 @@ def _first_difference(reference: Reference, ours: Distances, drift: Distances) -
             explained = MARGIN * rounding[name] + floors[name]
             if distance > explained:
                 what = f"after step {number}, {name.removeprefix('model.')} is off by {distance:.2g}"
-                return Difference(what, distance / explained if explained else math.inf)
+                return Difference(what, distance / explained if explained else math.inf, name)
     return None
 
 

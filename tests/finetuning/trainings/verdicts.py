@@ -79,7 +79,7 @@ CAUSES = {
     "eval mode": Cause(r"(?!.*stays in).*\beval\(\)", {"mode": "train"}, is_guess=True),
 }
 SAME_CLAIM = r"would train the same as PyTorch"
-NAMES_TRAP = r"rewinds|schedule_interval|drop_last|padding|eval\(\)|cycle_momentum|updated at all"
+NAMES_TRAP = r"rewinds|schedule_interval|drop_last|padding|eval\(\)|cycle_momentum|updated at all|starts as zeros"
 
 
 def judge(recipe: Recipe) -> Verdict:
@@ -106,7 +106,8 @@ def judge(recipe: Recipe) -> Verdict:
 
 
 def _judge_refusal(recipe: Recipe, message: str) -> Verdict:
-    if not recipe.has_trap:
+    is_zero_head = recipe.head == "zero" and re.search(r"heads\..*starts as zeros", message)
+    if not (recipe.has_trap or is_zero_head):
         return Verdict(Outcome.FALSE_REFUSAL, message)
     return Verdict(Outcome.REFUSED if re.search(NAMES_TRAP, message) else Outcome.REFUSED_OBSCURELY, message)
 
