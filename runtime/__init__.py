@@ -24,8 +24,8 @@ Terms
   `state.State` is the chain's storage instead.
 - A *segment* is the steps between two *checkpoints*; segment 0 is the initialisation. A *proof* lists the checkpoints'
   Merkle roots.
-- An *audit* is one verifier's replay of some segments, and a *board* holds a proof's audits. A *witness* is a state
-  root from inside a segment, which shows that the verifier replayed it.
+- An *audit* is one verifier's replay of some segments, and a *board* holds a proof's audits. A *witness* commits to
+  state roots from inside those segments, which shows that the verifier replayed them.
 - In the *challenge window* after the audits, a *challenger* can commit to a *dispute*, which it opens in the *hearing*.
   The *defender* is whoever made the disputed claim.
 - A *demand* requires the solver to make a checkpoint available. A *placement* is a set of files (*blobs*) that a
@@ -44,7 +44,8 @@ Units
 - Amounts are in *units*, 10^9 to a SOLV. Ratios are in *parts* per 10^9.
 - *Weight* is the chain's own work, in nanoseconds. *Gas* is training work: a thousand scalar operations in a task's
   price, and a single one in `vm`.
-- A *clock height* is a value of `pallets.system.CLOCK`, which follows finality and pauses while blocks are congested.
+- A *clock height* is a value of `pallets.system.CLOCK`, which follows finality and pauses while blocks are congested
+  with operational work.
 
 The other modules
 -----------------

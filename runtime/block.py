@@ -92,7 +92,7 @@ class SigningPayload(Record):
     genesis_hash: Hash
     """The hash of block 0, which binds the signature to one chain."""
     era_hash: Hash
-    """The hash of the era's birth block, which binds the signature to the forks that have it."""
+    """The hash of the era's birth block (genesis if immortal), which binds the signature to the forks that have it."""
     spec_version: U32
     """The version of the calls' encoding (`system.SPEC_VERSION`)."""
 

@@ -36,7 +36,9 @@ class InvalidExtrinsic(SolventError):
     """The extrinsic cannot be included in a block. ``code`` is the machine-readable reason.
 
     Codes: ``malformed``, ``bad_signature``, ``stale_nonce``, ``future_nonce``, ``expired``, ``unaffordable``,
-    ``too_long``, ``too_heavy``, ``unknown_call``, ``inherent``, ``block_full`` (it fits into a later block).
+    ``too_long``, ``too_heavy``, ``unknown_call``, ``inherent``, ``block_full`` (it fits into a later block),
+    ``not_proxy`` (the signer is not a proxy that may make this call), ``cap_exceeded`` (the proxy's cap does not cover
+    the fee).
     """
 
     def __init__(self, code: str, message: str) -> None:

@@ -41,7 +41,7 @@ class Source(NamedTuple):
 
 
 def global_step(game: Game) -> int:
-    """Return the number of the disputed step in the whole task."""
+    """Return the disputed global step, which selects its batch and scalars."""
     return game.claim.job.first_step + game.step - 1
 
 

@@ -117,7 +117,7 @@ class Evidence(Record):
     """The leaf of a dispute, for display. A field is zero or empty if the game ended before it was known."""
 
     step: U63
-    """The number of the disputed step in the whole task."""
+    """The disputed global step (`solvent.runtime.vm.job.Job.first_step`)."""
     value: U63
     """The number of the disputed value in the program."""
     operator: str

@@ -62,7 +62,7 @@ class Part(Record):
     amount: U63
     """The units to pay."""
     after: U63
-    """The clock blocks from approval until it is due."""
+    """The clock blocks from approval until it is due. It is paid at the end of that spend period at the earliest."""
 
 
 class Pay(Record):

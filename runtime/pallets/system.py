@@ -4,7 +4,7 @@ A *nonce* counts an account's extrinsics. It outlives a reaped account (see `non
 replayed if the account is recreated.
 
 There are three heights. `NUMBER` is the block's own. `FINALIZED` is the highest that is known to be final. `CLOCK`
-follows it, but pauses while blocks are congested. Deadlines count the clock.
+follows it, but pauses while blocks are congested with operational work (`is_crowded`). Deadlines count the clock.
 
 Storage:
 

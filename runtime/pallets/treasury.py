@@ -5,8 +5,8 @@ Part of the latter is held for validators (`solvent.runtime.pallets.staking.rewa
 Nobody holds its key: the account id is a hash of its name. Rounding is in favour of the other side: the treasury's
 share is rounded down and the author, or the payee, keeps the remainder.
 
-The pallet has no storage and no calls: its funds are the balances of `ACCOUNT` and `POT`, and the payments pallet
-spends the former. Start at `distribute_fees`.
+The pallet has no storage and no calls. Its funds are the balances of `ACCOUNT`, which the payments pallet spends, and
+of the jackpot pool `POT`. Start at `distribute_fees`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Jobs and claims. A job maps (program, start state root, inputs, steps) to an end state root.
 
-Initialisation, training, and later profiling and merging are all jobs, and a claim on any of them is disputed by
-the same game (`solvent.runtime.dispute`).
+Initialisation, training, profiling and merging are all jobs, and a claim on any of them is disputed by the
+same game (`solvent.runtime.dispute`).
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ class Job(Record):
     start: Hash
     """The root of the start state."""
     first_step: U63
-    """The number of the job's first step in the whole task. Such numbers select each step's batch and scalars."""
+    """The *global step* at which the job starts. Global steps select each step's batch and scalars. They count from 0,
+    but a continued task may start at a later one."""
     steps: U63
     """The number of steps."""
     seed: U64
@@ -61,7 +62,7 @@ class Job(Record):
     scalars_root: Hash
     """The tensor root of that table, an f32 tensor of shape (scalar_rows, len(scalar_names))."""
     scalar_rows: U63
-    """The rows of that table: one for each step of the task."""
+    """The rows of that table. Global step t reads row t."""
     noise: U64
     """A second Philox key, for the perturbed replays of tolerant mode; 0 in any other job."""
 

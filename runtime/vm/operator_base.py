@@ -28,7 +28,7 @@ class Application:
     node: int
     """The node's index in the program."""
     step: int
-    """The step's number in the whole task."""
+    """The global step (`job.Job.first_step`)."""
     attributes: tuple[int, ...]
     """The node's attributes."""
     inputs: tuple[TensorType, ...]

@@ -123,7 +123,10 @@ def disable(ctx: Context, account: bytes) -> None:
 
 
 def punishable_slots(state: State) -> int:
-    """Return the least number of slots for which an offence can be reported (`is_punishable`)."""
+    """Return the planned slots from an era's start until its offences can no longer be reported (`is_punishable`).
+
+    For an offence late in the era, up to one era less is left.
+    """
     consensus = system.parameters(state).consensus
     return consensus.epoch_slots * consensus.era_sessions * max(consensus.unbonding_eras - 1, 0)
 
