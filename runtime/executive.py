@@ -203,7 +203,7 @@ def _run_hook(ctx: Context, pallet: str, hook: Callable[[Context], None]) -> Non
     """Run a hook, and undo it if it fails: no bug in a market may halt the whole chain.
 
     If it fails at a deadline, only that deadline's handling is undone. The deadline is scheduled again, and the hook
-    continues with the next one, as far as the weight for deadlines reaches.
+    continues with the next one, until it has used up the weight for deadlines.
     """
     start = ctx.weight
     while True:
@@ -283,7 +283,7 @@ class _PrivilegeLost(Exception):
 def _execute(ctx: Context, checked: CheckedExtrinsic) -> tuple[CheckedExtrinsic, Failure]:
     """Take the fee and run the call. Return the extrinsic with the class and fee that hold for it, and the result.
 
-    Raises `InvalidExtrinsic`, with nothing written, if it has no room in that class or cannot pay that fee.
+    Raises `InvalidExtrinsic`, with nothing written, if that class is full or it cannot pay that fee.
     """
     _require_capacity(ctx, checked)
     weight_before = ctx.weight

@@ -192,7 +192,7 @@ def signature_of(state: State, number: int, parent_hash: bytes, item: Extrinsic)
 def birth_hash(state: State, number: int, parent_hash: bytes, era: Era) -> bytes:
     """Return the hash of the block that an era was born at, for block ``number``; genesis for the immortal one.
 
-    Raises `InvalidExtrinsic`: with code ``malformed`` for no era, ``expired`` when that block is no known ancestor.
+    Raises `InvalidExtrinsic`: with code ``malformed`` for an invalid era, ``expired`` for an unknown birth block.
     """
     if not era.is_valid():
         raise InvalidExtrinsic("malformed", f"invalid era: period {era.period}, phase {era.phase}")

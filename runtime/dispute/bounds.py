@@ -14,7 +14,7 @@ from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operators import OPERATORS
 
 LEAF_MOVES = 3
-"""Post a group, select an operand, open it."""
+"""The moves at a leaf: post a group, select an operand, and open it."""
 
 INTERPRETED_OPERATION = 10_000
 """Scalar operations of a kernel that take as long as one of the interpreter."""

@@ -261,7 +261,7 @@ def _enter_tree(game: Game, checked: CheckedProgram, level: Level, root: Hash, w
 
 
 def _reach_leaf(game: Game, checked: CheckedProgram) -> Game | Verdict:
-    """Turn the leaf that the cursor reached into the next question."""
+    """Record the finished descent, and advance to the phase or tree that its leaf leads to."""
     cursor = game.cursor
     game = replace(game, trail=(*game.trail, Descent(level=cursor.level, width=cursor.width, leaf=cursor.index)))
     if cursor.level is Level.SEGMENT:

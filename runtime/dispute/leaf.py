@@ -99,7 +99,7 @@ def operand_address(game: Game, checked: CheckedProgram) -> tuple[Address, str]:
 
 
 def judge_operand(game: Game, checked: CheckedProgram, move: OpenOperand) -> Verdict:
-    """Compare the disputed operand with what the defender opens. Raises `InvalidMove` when the opening is not one."""
+    """Compare the disputed operand with what the defender opens. Raises `InvalidMove` if its proof is invalid."""
     result = _run(game, checked)
     address, dtype = result.addresses[game.operand]
     source = source_of(game, checked, address)

@@ -253,7 +253,7 @@ def validate_report(state: State, report: ReportEquivocation) -> session.Session
 
 
 def validate_evidence(evidence: Evidence, genesis_hash: bytes) -> bytes:
-    """Return the key that contradicted itself. Raises `NoEquivocation` or `BadSignature`."""
+    """Return the key that equivocated. Raises `NoEquivocation` or `BadSignature`."""
     if isinstance(evidence, HeaderEquivocation):
         return validate_headers(evidence, genesis_hash)
     return validate_votes(evidence, genesis_hash)

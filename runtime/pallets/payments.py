@@ -394,7 +394,7 @@ def approve_request(ctx: Context, number: int) -> None:
 
 
 def reject_request(ctx: Context, number: int) -> None:
-    """Turn a request down; the treasury keeps the bond."""
+    """Reject a request; the treasury keeps the bond."""
     request = require_request(ctx.state, number)
     balances.move_held(ctx, request.asker, bond_reason(number), treasury.ACCOUNT, request.bond)
     _end_request(ctx, number, replace(request, bond=0), "rejected")

@@ -83,6 +83,6 @@ def compute_share(state: State, amount: int) -> int:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Check the invariants: the treasury's account and the pot exist."""
+    """Check the invariants: the treasury's account and the jackpot pool exist."""
     if min(balances.free(state, account) for account in (ACCOUNT, POT)) < balances.existential_deposit(state):
         raise InvariantBroken("the account of the treasury or of the pot is closed")

@@ -1,7 +1,7 @@
 """Validation of graph programs: everything the chain needs to know before it accepts, prices or disputes one.
 
-The check costs time proportional to the program's bytes, never to the tensors it speaks of. Nodes with the same
-operator, attributes and types of inputs are alike: the first is looked at closely and counts as *distinct*, the others
+The check costs time proportional to the program's bytes, never to the sizes of its tensors. Nodes with the same
+operator, attributes and types of inputs are alike: the first is checked in full and counts as *distinct*, the others
 cost a fraction of that. So a model of many equal layers is checked in little more time than one of a few. Whatever is
 wrong comes out as a `ProgramError` that names the node and the rule.
 """
@@ -147,7 +147,7 @@ class CheckedProgram:
 
 
 def decode_program(data: bytes) -> Program:
-    """Return the program behind its canonical bytes, unchecked but for its size."""
+    """Decode a program's canonical bytes. Only its size is checked."""
     try:
         program: Program = decode(data, Program, max_bytes=MAX_PROGRAM_BYTES)
     except CodecError as error:

@@ -30,7 +30,7 @@ def judge_noise(figures: bytes, tensors: int, replays: int, tau_max: int) -> Jud
 
 
 def choose_columns(figures: bytes, columns: int, chosen: Sequence[int]) -> bytes:
-    """Some of the ``columns`` of a comparison's figures, in another order."""
+    """Return the ``chosen`` columns of a comparison's output, which has ``columns`` f32 in each row."""
     rows = range(0, len(figures), 4 * columns)
     return b"".join(figures[row + 4 * one : row + 4 * one + 4] for row in rows for one in chosen)
 

@@ -201,7 +201,7 @@ def _max_pool_recipe(node: Application, output: int, element: int) -> Recipe:
 
 
 def _max_pool_price(node: Application, output: int) -> int:
-    """As if every window lay inside the image."""
+    """Price max pooling as if every window lay inside the image."""
     return node.outputs[output].elements * _max_pool_longest(node, output)
 
 

@@ -47,7 +47,7 @@ _OPERATIONS = tuple((opcode, opcode.operation.sources or (), opcode.operation.re
 _FEATURES = tuple(
     (Feature(opcode.operation.since, opcode.name.lower()), 1 + len(opcode.operation.sources or ())) for opcode in CODES
 )
-"""Since when each operation is there, and how many numbers of a line it takes."""
+"""Each operation by code: its feature, and the number of attributes that encode it."""
 _DTYPE_OF = {Kind.F32: "f32", Kind.I32: "i32"}
 
 
@@ -106,7 +106,7 @@ def decode_line(attributes: tuple[int, ...], inputs: Types) -> Line:
 
 
 class _Cursor:
-    """Mutable: a place in a list of attributes."""
+    """Mutable: a position in a list of attributes."""
 
     def __init__(self, attributes: tuple[int, ...]) -> None:
         self.attributes = attributes

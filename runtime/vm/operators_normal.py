@@ -106,7 +106,7 @@ def _last_recipe(node: Application, output: int) -> Recipe:
 
 
 def _softmax_price(node: Application, output: int) -> int:
-    """As if every row saw as many columns as the last."""
+    """Price a softmax as if every row saw as many columns as the last."""
     return node.outputs[output].elements * _last_recipe(node, output).gas
 
 

@@ -2,7 +2,7 @@
 
 A segment that a solver trained with PyTorch at some *precision* is replayed exactly from its committed start, and then
 again by the *perturbed* program, in which the operands of every matmul and convolution are rounded stochastically, as
-coarsely as that precision would. How far these noisy replays end from the exact one shows which tensors say anything.
+coarsely as that precision would. How far these noisy replays end from the exact one shows which tensors are stable.
 All of it is jobs, disputable like any other: the replays, and the comparison of their ends, whose output (the
 *figures*) is judged here.
 
@@ -36,9 +36,9 @@ PRODUCTS = ("matmul", "batch_matmul", "conv2d")
 MAX_REPLAYS = 6
 PARTS = 1_000_000_000
 FACTOR = 4
-"""How much farther than the whole state a single tensor may lie, where a network does not say otherwise."""
+"""The default ratio of a single tensor's tolerance to the whole state's."""
 MAX_DISTANCE = (1 << 63) - 1
-"""Stands for any distance beyond, also from a tensor that did not move."""
+"""The cap on distances. It also stands for any error in a tensor that did not move."""
 FIGURES = "figures"
 """The one tensor that a comparison leaves."""
 MAGNITUDE = "magnitude"
@@ -56,7 +56,7 @@ ROUNDINGS = {"fp32": Rounding(20, None), "tf32": Rounding(10, None), "bf16": Rou
 
 
 class _Writer:
-    """Mutable: a program written down value by value. Inputs come first."""
+    """Mutable: builds a program node by node. Inputs come first."""
 
     def __init__(self, inputs: Iterable[Input]) -> None:
         self.inputs = tuple(inputs)
@@ -237,7 +237,7 @@ _SCALED_BACK = 0x2F800000
 
 
 def magnitude_program(state: Sequence[StateEntry]) -> Program:
-    """Return the program that tells how far a segment moved the state, given the training program's.
+    """Return the program that measures how far a segment moved the state, given the training program's.
 
     It reads every f32 tensor NAME as ``end/NAME`` and ``start/NAME``, and leaves `MAGNITUDE`, f32[1]: the Euclidean
     distance of the two states. It does a part of what `distance_program` does, and is always smaller.

@@ -1,6 +1,6 @@
 """Vote thresholds in integer arithmetic: conviction multipliers and adaptive quorum biasing.
 
-Amounts are kept apart by conviction, so that they add up exactly and never exceed all money that there is. Only here
+Amounts are kept apart by conviction, so that they add up exactly and never exceed the total issuance. Only here
 are they multiplied, in tenths of a vote. With A and N the votes for and against, T the tokens that voted and E all
 tokens, `APPROVE` asks for A / sqrt(E) > N / sqrt(T), and `OBJECT` for A / sqrt(T) > N / sqrt(E) (Polkadot's adaptive
 quorum biasing). Squared and multiplied out, that compares integers.

@@ -63,7 +63,7 @@ def refresh(ctx: Context, who: bytes) -> None:
 
 
 def locks_of(state: State, who: bytes) -> tuple[Lock, ...]:
-    """Return an account's locks, with those that are over and wait for `refresh`."""
+    """Return an account's locks, including expired ones that `refresh` has not removed yet."""
     return LOCKS.get(state, who) or ()
 
 

@@ -31,7 +31,7 @@ class Lock(Record):
 FIGURES = PALLET.value("figures", GovernanceParameters, LIVE)
 """The current governance parameters."""
 LOCKS: Map[bytes, tuple[Lock, ...]] = PALLET.map("locks", AccountId, tuple[Lock, ...])
-"""Each account's locks. They overlap: the same token may vote, stand for the council and serve a conviction."""
+"""Each account's locks. They overlap: the same token may back a vote, a candidacy and a conviction lock."""
 
 # --- errors
 
