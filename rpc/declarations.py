@@ -14,6 +14,7 @@ from typing import Any
 from solvent.rpc.answers.node import TypeJson
 from solvent.rpc.schemas import COMPONENTS
 from solvent.rpc.views.encodings import describe_encoding
+from solvent.rpc.views.record_docs import field_docs
 from solvent.runtime import registry
 from solvent.runtime.pallet import CallDefinition
 
@@ -73,11 +74,14 @@ def render_declarations(document: dict[str, Any]) -> str:
     lines += [*(_method(method, method["x-notification"]["result"]) for method in told), "}", ""]
     lines += ["/** Each call that an account can sign: its arguments. */", "export interface CallTypes {"]
     for name, definition in _calls():
-        lines += [*_comment(definition.arguments.__doc__ or definition.handler.__doc__ or "", "  ")]
+        about = definition.arguments.__doc__ or definition.handler.__doc__ or ""
+        lines += _comment(about, field_docs(definition.arguments), "  ")
         lines += [f'  "{name}": {_argument(describe_encoding(definition.arguments))};']
     lines += ["}"]
     for name, schema in document["components"]["schemas"].items():
-        lines += ["", *_comment(schema.get("description", "")), f"export interface {name} {_object(schema)}"]
+        members = schema["properties"].items()
+        docs = {field: member["description"] for field, member in members if "description" in member}
+        lines += ["", *_comment(schema.get("description", ""), docs), f"export interface {name} {_object(schema)}"]
     return "\n".join(lines) + "\n"
 
 
@@ -102,11 +106,15 @@ def _calls() -> Iterator[tuple[str, CallDefinition]]:
             yield f"{pallet.name}.{call.name}", call
 
 
-def _comment(text: str, indent: str = "") -> list[str]:
+def _comment(text: str, fields: Mapping[str, str], indent: str = "") -> list[str]:
+    """Return a JSDoc comment: the first paragraph of ``text``, and a list item for each field's documentation."""
+    width = 116 - len(indent)
     words = " ".join(text.split("\n\n")[0].replace("``", "`").split())
-    if not words:
+    lines = textwrap.wrap(words, width)
+    for name, about in fields.items():
+        lines += textwrap.wrap(f"- `{name}`: {about}".replace("``", "`"), width, subsequent_indent="  ")
+    if not lines:
         return []
-    lines = textwrap.wrap(words, 116 - len(indent))
     if len(lines) == 1:
         return [f"{indent}/** {lines[0]} */"]
     return [f"{indent}/**", *(f"{indent} * {line}" for line in lines), f"{indent} */"]
@@ -125,7 +133,7 @@ def _method(method: dict[str, Any], result: dict[str, Any]) -> str:
     by_name = "; ".join(f"{name}{mark}: {kind}" for name, mark, kind in parameters)
     named = f" | {{ {by_name} }}" if parameters else ""
     declared = f'  "{method["name"]}": {{ params: [{by_place}]{named}; result: {_type(result)} }};'
-    return "\n".join([*_comment(method["summary"], "  "), declared])
+    return "\n".join([*_comment(method["summary"], {}, "  "), declared])
 
 
 def _type(schema: dict[str, Any]) -> str:

@@ -10,6 +10,7 @@ import types
 from typing import Any, Literal, NotRequired, TypeVar, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from solvent.rpc.answers.basic_types import Form, Rendered, Word
+from solvent.rpc.views.record_docs import field_docs
 from solvent.runtime.codec import Record
 
 Schema = dict[str, Any]
@@ -164,6 +165,9 @@ def _record(kind: type[Record]) -> Schema:
         "tuple[AccountId, ...]": {"type": "array", "items": {"type": "string"}},
     }
     properties = {name: accounts.get(written[name]) or _rendered(fields[name]) for name in kind.__struct_fields__}
+    for name, text in field_docs(kind).items():
+        # A copy, because fields of one type share their schema.
+        properties[name] = {**properties[name], "description": text}
     return {
         "type": "object",
         "description": inspect.cleandoc(kind.__doc__ or "").split("\n\n")[0].replace("\n", " "),

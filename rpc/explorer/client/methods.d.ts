@@ -354,23 +354,51 @@ export interface SubscriptionTypes {
 
 /** Each call that an account can sign: its arguments. */
 export interface CallTypes {
-  /** Make an on-chain remark of at most 64 KiB. */
+  /**
+   * Make an on-chain remark of at most 64 KiB.
+   * - `data`: Any bytes.
+   */
   "system.remark": { data: Bytes };
-  /** Transfer `amount` units to `to`. This may reap the sender's account. */
+  /**
+   * Transfer `amount` units to `to`. This may reap the sender's account.
+   * - `to`: The payee.
+   * - `amount`: The units to transfer.
+   */
   "balances.transfer": { to: AccountId; amount: Integer };
-  /** Transfer `amount` units to `to`, but fail rather than reap the sender's account. */
+  /**
+   * Transfer `amount` units to `to`, but fail rather than reap the sender's account.
+   * - `to`: The payee.
+   * - `amount`: The units to transfer.
+   */
   "balances.transfer_keep_alive": { to: AccountId; amount: Integer };
-  /** Transfer the whole free balance to `to`. With `keep_alive`, keep the existential deposit. */
+  /**
+   * Transfer the whole free balance to `to`. With `keep_alive`, keep the existential deposit.
+   * - `to`: The payee.
+   * - `keep_alive`: Whether to keep the existential deposit. An account with holds always keeps it.
+   */
   "balances.transfer_all": { to: AccountId; keep_alive: boolean };
-  /** Set the caller's session key. */
+  /**
+   * Set the caller's session key.
+   * - `key`: The public session key.
+   * - `possession`: That key's signature of `possession_message`.
+   */
   "session.set_keys": { key: AccountId; possession: Bytes };
   /** Remove the caller's session keys. */
   "session.purge_keys": {};
-  /** Bond `amount` units as a first stake. */
+  /**
+   * Bond `amount` units as a first stake.
+   * - `amount`: The units to bond: at least the minimum stake.
+   */
   "staking.bond": { amount: Integer };
-  /** Add `amount` units to the stake (Substrate's `bond_extra`). They count from the next election. */
+  /**
+   * Add `amount` units to the stake (Substrate's `bond_extra`). They count from the next election.
+   * - `amount`: The units to add, out of the free balance.
+   */
   "staking.bond_more": { amount: Integer };
-  /** Start unbonding `amount` units. What remains must be at least the minimum stake, or zero. */
+  /**
+   * Start unbonding `amount` units. What remains must be at least the minimum stake, or zero.
+   * - `amount`: The units to take out of the stake.
+   */
   "staking.unbond": { amount: Integer };
   /** Withdraw stake whose unbonding period has ended (Substrate's `withdraw_unbonded`). */
   "staking.withdraw": {};
@@ -378,162 +406,489 @@ export interface CallTypes {
   "staking.validate": {};
   /** Stop being a validator candidate. An active validator serves until the set changes. */
   "staking.chill": {};
-  /** Report an equivocation, with a key ownership proof for the offender. */
+  /**
+   * Report an equivocation, with a key ownership proof for the offender.
+   * - `evidence`: The two conflicting headers or votes.
+   * - `ownership`: The proof of whose key signed them.
+   */
   "offences.report_equivocation": { evidence: { tag: "HeaderEquivocation"; first: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> }; second: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> } } | { tag: "VoteEquivocation"; first: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes }; second: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes } }; ownership: { session: Integer; position: Integer; member: { account: AccountId; key: AccountId; weight: Integer }; path: Array<Bytes> } };
-  /** Register as a holder (storage provider), or add to the bond. The account's node should run with `--holder`. */
+  /**
+   * Register as a holder (storage provider), or add to the bond. The account's node should run with `--holder`.
+   * - `bond`: The units to add to the bond, which must then be at least `minimum_bond`.
+   */
   "blobs.register_holder": { bond: Integer };
   /** Stop being drawn, and get the bond back: at once without a seat, otherwise when the last seat ends. */
   "blobs.leave_holder": {};
-  /** Report that this validator's node tried for the whole period to fetch a demanded state, and failed. */
+  /**
+   * Report that this validator's node tried for the whole period to fetch a demanded state, and failed.
+   * - `placement`: The id of the state's placement.
+   */
   "blobs.report_missing": { placement: Bytes };
-  /** Attest that this account's node stores every blob of a placement, and will until it is released. */
+  /**
+   * Attest that this account's node stores every blob of a placement, and will until it is released.
+   * - `placement`: The placement's id.
+   */
   "blobs.sign_receipt": { placement: Bytes };
-  /** Ask a holder for a chunk of a blob that it signed a receipt for. */
+  /**
+   * Ask a holder for a chunk of a blob that it signed a receipt for.
+   * - `placement`: The placement's id.
+   * - `holder`: The holder or validator that signed for it.
+   * - `item`: The blob's index in the placement.
+   * - `chunk`: The chunk's index in the blob.
+   */
   "blobs.challenge_chunk": { placement: Bytes; holder: AccountId; item: Integer; chunk: Integer };
-  /** The chunk that was asked for, and its path to the blob's root. */
+  /**
+   * The chunk that was asked for, and its path to the blob's root.
+   * - `placement`: The placement's id.
+   * - `item`: The blob's index in the placement.
+   * - `chunk`: The chunk's index in the blob.
+   * - `data`: The chunk's bytes.
+   * - `path`: The Merkle path from the chunk to the blob's root.
+   */
   "blobs.post_chunk": { placement: Bytes; item: Integer; chunk: Integer; data: Bytes; path: Array<Bytes> };
   /**
    * Be drawn in `role` only for jobs that stake at most `maximum_stake`, for private tasks if `private`, and for tasks
    * that ask for a challenge window of at most `longest_window` blocks and a minimum speed of at most `speed` gas per
    * block.
+   * - `role`: `solver` or `verifier`.
+   * - `maximum_stake`: The largest stake of one job, in units.
+   * - `private`: Whether it takes private tasks.
+   * - `longest_window`: The longest challenge window that a submitter may ask for, in blocks.
+   * - `speed`: The speed that it promises on a job, in gas per block.
    */
   "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer; speed: Integer };
-  /** Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once. */
+  /**
+   * Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once.
+   * - `role`: `solver` or `verifier`.
+   * - `bond`: The units to hold as a bond; at least `minimum_bond`.
+   * - `price`: The least pay per gas, in units; at least 1.
+   * - `capacity`: How many jobs to hold at once; at most `maximum_capacity`.
+   */
   "workers.register": { role: string; bond: Integer; price: Integer; capacity: Integer };
-  /** Ask for another price or capacity. A capacity of 0 pauses. */
+  /**
+   * Ask for another price or capacity. A capacity of 0 pauses.
+   * - `role`: `solver` or `verifier`.
+   * - `price`: The least pay per gas, in units; at least 1.
+   * - `capacity`: How many jobs to hold at once; at most `maximum_capacity`.
+   */
   "workers.set_ask": { role: string; price: Integer; capacity: Integer };
-  /** Declare the latest runtime version that this worker supports in `role`. */
+  /**
+   * Declare the latest runtime version that this worker supports in `role`.
+   * - `role`: `solver` or `verifier`.
+   * - `rules`: The runtime version.
+   */
   "workers.declare": { role: string; rules: Integer };
-  /** Be drawn in `role` only for tasks that take at most so many bytes of `memory` and of `disk`. */
+  /**
+   * Be drawn in `role` only for tasks that take at most so many bytes of `memory` and of `disk`.
+   * - `role`: `solver` or `verifier`.
+   * - `memory`: The most memory that a task may need, in bytes.
+   * - `disk`: The most disk that a task may need, in bytes.
+   */
   "workers.set_limits": { role: string; memory: Integer; disk: Integer };
-  /** Add `amount` to the bond. */
+  /**
+   * Add `amount` to the bond.
+   * - `role`: `solver` or `verifier`.
+   * - `amount`: The units to add.
+   */
   "workers.bond_more": { role: string; amount: Integer };
-  /** Take `amount` out of the bond, down to the minimum or to nothing. */
+  /**
+   * Take `amount` out of the bond, down to the minimum or to nothing.
+   * - `role`: `solver` or `verifier`.
+   * - `amount`: The units to unbond, which no job may lock.
+   */
   "workers.unbond": { role: string; amount: Integer };
-  /** Withdraw all unbonded tokens whose waiting period is over. */
+  /**
+   * Withdraw all unbonded tokens whose waiting period is over.
+   * - `role`: `solver` or `verifier`.
+   */
   "workers.withdraw": { role: string };
-  /** Create an empty group. */
+  /**
+   * Create an empty group.
+   * - `group`: The group's name.
+   */
   "groups.create": { group: string };
-  /** Ask to join a group. */
+  /**
+   * Ask to join a group.
+   * - `group`: The group's name.
+   */
   "groups.ask": { group: string };
-  /** Add an account to a group that the caller owns. */
+  /**
+   * Add an account to a group that the caller owns.
+   * - `group`: The group's name.
+   * - `account`: The new member, which need not have asked.
+   */
   "groups.admit": { group: string; account: AccountId };
-  /** Remove a member or a join request. The owner may remove any account, and an account may remove itself. */
+  /**
+   * Remove a member or a join request. The owner may remove any account, and an account may remove itself.
+   * - `group`: The group's name.
+   * - `account`: The member, or the account that has asked to join.
+   */
   "groups.remove": { group: string; account: AccountId };
-  /** Delete a group that the caller owns. */
+  /**
+   * Delete a group that the caller owns.
+   * - `group`: The group's name.
+   */
   "groups.disband": { group: string };
-  /** Add a new key to a private task, and send all its keys to the remaining readers. `public` is the new public key. */
+  /**
+   * Add a new key to a private task, and send all its keys to the remaining readers. `public` is the new public key.
+   * - `task`: The task's id.
+   * - `keys`: All of the task's keys and the new one, encrypted for each remaining reader.
+   * - `public`: The public key that belongs to the new key.
+   */
   "groups.change_keys": { task: Bytes; keys: Array<{ account: AccountId; box: Bytes }>; public: Bytes };
-  /** Set a task's public name. */
+  /**
+   * Set a task's public name.
+   * - `task`: The task's id.
+   * - `name`: The label: 1 to `MAXIMUM_NAME` printable ASCII characters.
+   */
   "tasks.name": { task: Bytes; name: string };
   /**
    * Submit a task: the canonical bytes of its `TaskSpec`, its training program, and its init program, if any. `start`
    * has the roots of its start state's tensors, sorted by name.
+   * - `spec`: The encoded `TaskSpec`.
+   * - `program`: The encoded program of one training step.
+   * - `init_program`: The encoded program of the initialisation; empty if the spec names none.
+   * - `start`: The roots of the start state's tensors, in the order of their names.
    */
   "tasks.submit": { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> };
   /**
    * Submit a task and declare how many distinct nodes its programs have (`count_distinct`). These dominate the weight,
    * so a model with many equal layers pays less. The call fails if there are more than `distinct_nodes`.
+   * - `submission`: The task.
+   * - `distinct_nodes`: The most distinct nodes that its programs have together, derived programs included.
    */
   "tasks.submit_counted": { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer };
   /**
    * Have holders store the task's samples (a blob of `data_size` bytes), step scalars and start state until it is
    * over.
+   * - `task`: The task's id.
+   * - `data_size`: The size of the samples' blob, in bytes.
    */
   "tasks.place_data": { task: Bytes; data_size: Integer };
-  /** Accept an assignment. The training deadline starts. */
+  /**
+   * Accept an assignment. The training deadline starts.
+   * - `task`: The task's id.
+   */
   "tasks.accept": { task: Bytes };
-  /** Decline an assignment. */
+  /**
+   * Decline an assignment.
+   * - `task`: The task's id.
+   */
   "tasks.decline": { task: Bytes };
-  /** Report the steps done so far, and the latest loss as the bits of an f32. */
+  /**
+   * Report the steps done so far, and the latest loss as the bits of an f32.
+   * - `task`: The task's id.
+   * - `step`: The number of steps done. It may not decrease.
+   * - `loss_bits`: The latest loss, as the bits of an f32.
+   */
   "tasks.heartbeat": { task: Bytes; step: Integer; loss_bits: Integer };
-  /** Cancel a task that no solver has accepted. */
+  /**
+   * Cancel a task that no solver has accepted.
+   * - `task`: The task's id.
+   */
   "tasks.cancel": { task: Bytes };
   /**
    * Submit a private task. `keys` has a sealed key for each reader, the submitter included; they must belong to
    * `group` if one is named. `start` has the encrypted blobs of the start state, and `public` is the key that encrypts
    * states for holders.
+   * - `counted`: The task.
+   * - `group`: The group that the other readers must belong to; empty for none.
+   * - `keys`: The task's key, encrypted for each reader.
+   * - `start`: The encrypted blobs of the start state.
+   * - `public`: The public key of the secret with which states are encrypted for holders.
    */
   "tasks.submit_for": { counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes };
-  /** Replace the URLs of the task's samples, step scalars and start state. */
+  /**
+   * Replace the URLs of the task's samples, step scalars and start state.
+   * - `task`: The task's id.
+   * - `locations`: The new URLs, at most `MAXIMUM_LOCATIONS`.
+   */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
-  /** Name the blob that holds the loss of each of the task's steps, as little-endian f32. */
+  /**
+   * Name the blob that holds the loss of each of the task's steps, as little-endian f32.
+   * - `task`: The task's id.
+   * - `blob`: The root of the blob with the losses.
+   */
   "tasks.attach_losses": { task: Bytes; blob: Bytes };
-  /** Submit a public or private task with `options`. */
+  /**
+   * Submit a public or private task with `options`.
+   * - `submission`: The public or private task.
+   * - `options`: What the submitter asks for besides the spec.
+   */
   "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string } };
-  /** Submit a public or private task with `options`, which may all be left at their defaults, and `requirements`. */
+  /**
+   * Submit a public or private task with `options`, which may all be left at their defaults, and `requirements`.
+   * - `submission`: The public or private task.
+   * - `options`: What the submitter asks for besides the spec.
+   * - `requirements`: What it requires of the task's workers.
+   */
   "tasks.submit_with_requirements": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
-  /** Prove that tensors of a task's start state come from the final state of another task. */
+  /**
+   * Prove that tensors of a task's start state come from the final state of another task.
+   * - `task`: The task's id.
+   * - `base`: The id of that other task.
+   * - `prefix`: What the task puts before each tensor's name in the base.
+   * - `width`: The number of tensors in the start state.
+   * - `base_width`: The number of tensors in the base's final state.
+   * - `tensors`: The shared tensors, by ascending index in the start state, and after all that were traced before.
+   */
   "proofs.trace_start": { task: Bytes; base: Bytes; prefix: string; width: Integer; base_width: Integer; tensors: Array<{ name: string; dtype: string; shape: Array<Integer>; root: Bytes; place: Integer; path: Array<Bytes>; base_place: Integer; base_path: Array<Bytes> }> };
-  /** Register the proof-of-learning of a task that this account has trained. */
+  /**
+   * Register the proof-of-learning of a task that this account has trained.
+   * - `task`: The task's id.
+   * - `checkpoints`: The state roots after the initialisation and after each training segment. Without an
+   *   initialisation, the first is the task's start state.
+   * - `magnitudes`: In a tolerant task, how far each training segment moved the state (`magnitude_program`); otherwise
+   *   empty.
+   * - `manifest`: The blob root of the manifest that locates the checkpoints' files.
+   */
   "proofs.register": { task: Bytes; checkpoints: Array<Bytes>; magnitudes: Array<Integer>; manifest: Bytes };
-  /** Accept an audit, and commit to its two secrets. */
+  /**
+   * Accept an audit, and commit to its two secrets.
+   * - `task`: The task's id.
+   * - `commitment`: The `draw_commitment` to the secret that will select the segments.
+   * - `forcing`: The `forcing_commitment` to the secret that will decide whether an error is forced.
+   */
   "proofs.accept_audit": { task: Bytes; commitment: Bytes; forcing: Bytes };
-  /** Decline an audit. */
+  /**
+   * Decline an audit.
+   * - `task`: The task's id.
+   */
   "proofs.decline": { task: Bytes };
-  /** Pass or fail the segments of an audit. */
+  /**
+   * Pass or fail the segments of an audit.
+   * - `task`: The task's id.
+   * - `secret`: The secret behind the audit's `draw_commitment`.
+   * - `failed`: The audited segments whose replay did not end in the solver's checkpoint, ascending; empty for a pass.
+   *   In a tolerant task only the initialisation can fail here, since reports cover the other segments.
+   * - `seals`: For a pass, the `witness_seal` of the true witness and of a false one, ascending; otherwise empty.
+   */
   "proofs.submit_verdict": { task: Bytes; secret: Bytes; failed: Array<Integer>; seals: Array<Bytes> };
-  /** Open one of the seals: the false one if `is_forced`, else the true one. */
+  /**
+   * Open one of the seals: the false one if `is_forced`, else the true one.
+   * - `task`: The task's id.
+   * - `witness`: The witness behind that seal.
+   * - `salt`: The salt of that seal.
+   */
   "proofs.open_witness": { task: Bytes; witness: Bytes; salt: Bytes };
-  /** Open one of a full audit's seals: the false one if `is_forced`, else the true one. */
+  /**
+   * Open one of a full audit's seals: the false one if `is_forced`, else the true one.
+   * - `task`: The task's id.
+   * - `root`: The root of the tree behind that seal, which has one witness for each segment.
+   * - `salt`: The salt of that seal.
+   * - `witnesses`: The witness of each of `checked_segments`, in order.
+   */
   "proofs.open_sample": { task: Bytes; root: Bytes; salt: Bytes; witnesses: Array<{ leaves: Array<Bytes>; path: Array<Bytes> }> };
-  /** Replay a share for which no verifier was found, besides the one that this verifier has passed. */
+  /**
+   * Replay a share for which no verifier was found, besides the one that this verifier has passed.
+   * - `task`: The task's id.
+   * - `forcing`: A new `forcing_commitment`.
+   */
   "proofs.take_share": { task: Bytes; forcing: Bytes };
-  /** Play one move in a dispute. */
+  /**
+   * Play one move in a dispute.
+   * - `dispute`: The dispute's number.
+   * - `number`: The number of moves before this one, so that a repeated or delayed move is never taken for a later
+   *   one.
+   * - `move`: The move (`solvent.runtime.dispute.moves`).
+   */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
-  /** Commit to a challenge of a task's proof, or of a report on it. */
+  /**
+   * Commit to a challenge of a task's proof, or of a report on it.
+   * - `task`: The task's id.
+   * - `commitment`: `commitment_of` the segment, a salt and this account; for a report, `reports.challenge_of`.
+   */
   "disputes.commit": { task: Bytes; commitment: Bytes };
-  /** Open the dispute that a commitment of this account hides. */
+  /**
+   * Open the dispute that a commitment of this account hides.
+   * - `number`: The commitment's number.
+   * - `segment`: The segment to dispute.
+   * - `salt`: The random value that hid the commitment's contents.
+   */
   "disputes.reveal": { number: Integer; segment: Integer; salt: Bytes };
-  /** Dispute a segment that this account's own verdict failed. */
+  /**
+   * Dispute a segment that this account's own verdict failed.
+   * - `task`: The task's id.
+   * - `segment`: The segment to dispute.
+   */
   "disputes.open": { task: Bytes; segment: Integer };
-  /** Demand a state of a task's solver. */
+  /**
+   * Demand a state of a task's solver.
+   * - `task`: The task's id.
+   * - `segment`: The segment that starts from the state; one past the last for the final state.
+   * - `secret`: A verifier's secret, which shows that it drew the segment. Anybody else leaves it empty.
+   */
   "disputes.demand_state": { task: Bytes; segment: Integer; secret: Bytes };
-  /** Answer a demand for a state of a public task. */
+  /**
+   * Answer a demand for a state of a public task.
+   * - `task`: The task's id.
+   * - `segment`: The segment that starts from the state.
+   * - `tensors`: The roots of the state's tensors, sorted by name.
+   */
   "disputes.place_state": { task: Bytes; segment: Integer; tensors: Array<Bytes> };
-  /** Answer a demand for a state of a private task. */
+  /**
+   * Answer a demand for a state of a private task.
+   * - `task`: The task's id.
+   * - `segment`: The segment that starts from the state.
+   * - `tensors`: The roots of the state's plaintext tensors, sorted by name.
+   * - `sealed`: The roots of the blobs in which they are encrypted, in the same order.
+   * - `public`: The public key of the secret that encrypts them: the solver's latest, so that removed readers cannot
+   *   decrypt.
+   */
   "disputes.place_sealed": { task: Bytes; segment: Integer; tensors: Array<Bytes>; sealed: Array<Bytes>; public: Bytes };
-  /** Prove that a part of an encrypted state does not decrypt to what its parent's hash commits to. */
+  /**
+   * Prove that a part of an encrypted state does not decrypt to what its parent's hash commits to.
+   * - `task`: The task's id.
+   * - `segment`: The segment that starts from the state.
+   * - `item`: The index of the tensor, among those sorted by name.
+   * - `part`: The index of the wrong part.
+   * - `parts`: That part and its parent. The last part comes alone, since the tensor's root commits to it.
+   */
   "disputes.reject_state": { task: Bytes; segment: Integer; item: Integer; part: Integer; parts: Array<{ data: Bytes; path: Array<Bytes>; proof: Bytes }> };
-  /** Report on one segment of a tolerant task. Each state is given as its tensors' roots, sorted by name. */
+  /**
+   * Report on one segment of a tolerant task. Each state is given as its tensors' roots, sorted by name.
+   * - `task`: The task's id.
+   * - `secret`: The verifier's secret, which shows that it drew the segment.
+   * - `segment`: The training segment that it replayed.
+   * - `start`: The solver's state before the segment.
+   * - `claimed`: The solver's state after the segment.
+   * - `replayed`: The state after the exact replay.
+   * - `noisy`: The state after each perturbed replay.
+   * - `figures`: The f32 output of the program that compares these states.
+   */
   "reports.submit": { task: Bytes; secret: Bytes; segment: Integer; start: Array<Bytes>; claimed: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
-  /** Dispute a claim of a report that accuses this account. */
+  /**
+   * Dispute a claim of a report that accuses this account.
+   * - `task`: The task's id.
+   * - `verifier`: The verifier's account.
+   * - `segment`: The segment that the report is about.
+   * - `part`: The claim's index (`claims_of`).
+   */
   "reports.contest": { task: Bytes; verifier: AccountId; segment: Integer; part: Integer };
-  /** Reveal a commitment of this account, to dispute a claim of a report. */
+  /**
+   * Reveal a commitment of this account, to dispute a claim of a report.
+   * - `number`: The commitment's number.
+   * - `verifier`: The verifier's account.
+   * - `segment`: The segment that the report is about.
+   * - `part`: The claim's index (`claims_of`).
+   * - `salt`: The random value that hid the commitment's contents.
+   */
   "reports.reveal": { number: Integer; verifier: AccountId; segment: Integer; part: Integer; salt: Bytes };
-  /** Reveal a commitment of this account, to dispute a segment's magnitude. */
+  /**
+   * Reveal a commitment of this account, to dispute a segment's magnitude.
+   * - `number`: The commitment's number.
+   * - `segment`: The training segment whose magnitude is disputed.
+   * - `salt`: The random value that hid the commitment's contents.
+   * - `start`: The tensor roots of the state before the segment, sorted by name.
+   * - `end`: The tensor roots of the state after the segment, sorted by name.
+   */
   "magnitudes.reveal": { number: Integer; segment: Integer; salt: Bytes; start: Array<Bytes>; end: Array<Bytes> };
-  /** Accept a profiling job. Its noise is seeded by the next beacon. */
+  /**
+   * Accept a profiling job. Its noise is seeded by the next beacon.
+   * - `task`: The task's id.
+   */
   "profiles.accept": { task: Bytes };
-  /** Decline a profiling job. */
+  /**
+   * Decline a profiling job.
+   * - `task`: The task's id.
+   */
   "profiles.decline": { task: Bytes };
-  /** Submit the noise profile of a task's first segment. Each state is given as its tensors' roots, sorted by name. */
+  /**
+   * Submit the noise profile of a task's first segment. Each state is given as its tensors' roots, sorted by name.
+   * - `task`: The task's id.
+   * - `start`: The state before the segment.
+   * - `replayed`: The state after the exact replay.
+   * - `noisy`: The state after each perturbed replay. There is one more than in an audit: the first stands in for the
+   *   solver.
+   * - `figures`: The f32 output of the program that compares these states.
+   */
   "profiles.submit": { task: Bytes; start: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
-  /** Commit to a challenge of a task's profile. */
+  /**
+   * Commit to a challenge of a task's profile.
+   * - `task`: The task's id.
+   * - `commitment`: The hash that `challenge_of` returns.
+   */
   "profiles.commit": { task: Bytes; commitment: Bytes };
-  /** Reveal a commitment of this account, to dispute a claim of a profile. */
+  /**
+   * Reveal a commitment of this account, to dispute a claim of a profile.
+   * - `number`: The commitment's number.
+   * - `verifier`: The verifier's account.
+   * - `part`: The claim's index (`claims_of`).
+   * - `salt`: The random value that hid the commitment's contents.
+   */
   "profiles.reveal": { number: Integer; verifier: AccountId; part: Integer; salt: Bytes };
-  /** Bet that a replay of a verifier's segments gives another witness than it has shown. */
+  /**
+   * Bet that a replay of a verifier's segments gives another witness than it has shown.
+   * - `task`: The task's id.
+   * - `verifier`: The verifier's account.
+   * - `commitment`: `commitment_of` the witness that this account's replay gave.
+   */
   "jackpot.commit": { task: Bytes; verifier: AccountId; commitment: Bytes };
-  /** Answer the bets on this account's witness. */
+  /**
+   * Answer the bets on this account's witness.
+   * - `task`: The task's id.
+   * - `secret`: The secret behind the audit's `forcing_commitment`.
+   * - `witness`: The witness that it has not opened yet; in a full audit, that of the sample in the other tree.
+   * - `salt`: The salt of that witness's seal; ignored in a full audit.
+   * - `roots`: The state roots behind the witness that it claims to be true.
+   */
   "jackpot.expose": { task: Bytes; secret: Bytes; witness: Bytes; salt: Bytes; roots: Array<Bytes> };
-  /** Reveal a bet. */
+  /**
+   * Reveal a bet.
+   * - `task`: The task's id.
+   * - `verifier`: The verifier's account.
+   * - `witness`: The witness that was committed to.
+   * - `salt`: The random value that hid the commitment's contents.
+   * - `leaf`: If that differs from the verifier's claim, the leaf to dispute: the first in which they differ.
+   */
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
-  /** Dispute a verifier's pass of a segment about which this account has an open dispute with the solver. */
+  /**
+   * Dispute a verifier's pass of a segment about which this account has an open dispute with the solver.
+   * - `task`: The task's id.
+   * - `verifier`: The verifier's account.
+   * - `segment`: The segment that the verifier must defend.
+   */
   "jackpot.contest_pass": { task: Bytes; verifier: AccountId; segment: Integer };
-  /** Request a treasury payment from the council. */
+  /**
+   * Request a treasury payment from the council.
+   * - `payment`: The payee, instalments and purpose.
+   */
   "payments.ask": { payment: { to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } };
-  /** Withdraw a treasury request and recover its bond. */
+  /**
+   * Withdraw a treasury request and recover its bond.
+   * - `request`: The request's number.
+   */
   "payments.withdraw": { request: Integer };
-  /** Propose a decision for a public referendum, with a `deposit` in units. */
+  /**
+   * Propose a decision for a public referendum, with a `deposit` in units.
+   * - `decision`: What the referendum would decide.
+   * - `deposit`: The units to hold while the proposal is queued.
+   */
   "democracy.propose": { decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; deposit: Integer };
-  /** Second a proposal, with the same deposit as its proposer. */
+  /**
+   * Second a proposal, with the same deposit as its proposer.
+   * - `proposal`: The proposal's number.
+   */
   "democracy.back": { proposal: Integer };
-  /** Vote with `amount` units and a conviction from 0 to 6, replacing any earlier vote. */
+  /**
+   * Vote with `amount` units and a conviction from 0 to 6, replacing any earlier vote.
+   * - `referendum`: The referendum's number.
+   * - `aye`: Whether the vote is in favour.
+   * - `conviction`: 0 counts a tenth of `amount`. 1 to 6 multiply it, and keep it locked longer if the vote wins.
+   * - `amount`: The units to lock.
+   */
   "democracy.vote": { referendum: Integer; aye: boolean; conviction: Integer; amount: Integer };
-  /** Remove a vote from a running referendum. */
+  /**
+   * Remove a vote from a running referendum.
+   * - `referendum`: The referendum's number.
+   */
   "democracy.take_back": { referendum: Integer };
-  /** Delegate the voting power of `amount` units to another account. */
+  /**
+   * Delegate the voting power of `amount` units to another account.
+   * - `to`: The account that votes instead.
+   * - `conviction`: The conviction, from 0 to 6. Its lock starts when the delegation ends.
+   * - `amount`: The units to lock.
+   */
   "democracy.delegate": { to: AccountId; conviction: Integer; amount: Integer };
   /** End the account's delegation (Substrate's `undelegate`). */
   "democracy.end_delegation": {};
@@ -543,19 +898,45 @@ export interface CallTypes {
   "council.stand": {};
   /** Renounce the candidacy and any council seat. */
   "council.retire": {};
-  /** Vote for council candidates, splitting `amount` units among `names`. No names and 0 withdraw the ballot. */
+  /**
+   * Vote for council candidates, splitting `amount` units among `names`. No names and 0 withdraw the ballot.
+   * - `names`: Distinct accounts, which need not be candidates yet.
+   * - `amount`: The units to lock.
+   */
   "council.elect": { names: Array<AccountId>; amount: Integer };
-  /** Propose a council motion. The proposer counts as an aye. */
+  /**
+   * Propose a council motion. The proposer counts as an aye.
+   * - `action`: What is executed if the motion is carried.
+   */
   "council.move": { action: { tag: "PutToVote"; decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; urgent: boolean } | { tag: "ApprovePayment"; request: Integer } | { tag: "RejectPayment"; request: Integer } };
-  /** Vote aye or nay on a council motion, replacing any earlier vote. */
+  /**
+   * Vote aye or nay on a council motion, replacing any earlier vote.
+   * - `motion`: The motion's number.
+   * - `aye`: Whether the vote is in favour.
+   */
   "council.speak": { motion: Integer; aye: boolean };
-  /** Make up to 64 `calls` in order. If one fails, all are reverted. */
+  /**
+   * Make up to 64 `calls` in order. If one fails, all are reverted.
+   * - `calls`: The calls. None may be a batch or a proxy's call.
+   */
   "utility.batch_all": { calls: Array<{ pallet: string; name: string; arguments: Bytes }> };
-  /** Let `key` sign the calls of a `kind`, "worker" or "submitter". At most `cap` units can be lost by it. */
+  /**
+   * Let `key` sign the calls of a `kind`, "worker" or "submitter". At most `cap` units can be lost by it.
+   * - `key`: The proxy's public key, which must differ from the account's.
+   * - `kind`: `worker` or `submitter`.
+   * - `cap`: The most units that may be lost or at risk through it.
+   */
   "proxy.add_proxy": { key: AccountId; kind: string; cap: Integer };
-  /** Revoke the proxy `key`. */
+  /**
+   * Revoke the proxy `key`.
+   * - `key`: The proxy's public key.
+   */
   "proxy.remove_proxy": { key: AccountId };
-  /** Make `call` as the account `real`, whose proxy the signer is. */
+  /**
+   * Make `call` as the account `real`, whose proxy the signer is.
+   * - `real`: The account that makes the call and pays the fee.
+   * - `call`: A call that this kind of proxy may sign, or a batch of such calls.
+   */
   "proxy.proxy": { real: AccountId; call: { pallet: string; name: string; arguments: Bytes } };
 }
 
@@ -565,15 +946,27 @@ export interface AccountDetail { account: string; publicKey: string; exists: boo
 /** An extrinsic summary. `task` is the task that the call is about, if any; in a batch, the first one. */
 export interface Action { hash: string; pallet: string; call: string; ok: boolean; fee: string; task: string | null }
 
-/** A settled task whose final state another task continues from. `firstStep` is the first step of its schedule. */
+/**
+ * A settled task whose final state another task continues from. `firstStep` is the first step of its schedule.
+ * - `mode`: exact, tolerant; later releases may add values
+ */
 export interface Ancestor { task: string; mode: string; firstStep: number; steps: number; finalRoot: string }
 
-/** What a task's audits and its solver's stake promise about a single false segment. */
+/**
+ * What a task's audits and its solver's stake promise about a single false segment.
+ * - `level`: `sampled` or `full`: whether some segments are audited, or all.
+ * - `detection`: The chance, in parts per billion, that honest verifiers catch a single false segment.
+ * - `loss`: The stake that a caught solver loses, besides its fee.
+ * - `deterred`: Tampering that is worth up to this loses on average if no verifier colludes; 0 in tolerant mode.
+ * - `text`: The assurance in one sentence.
+ */
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
 
 /**
  * A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
  * `witness` is `proven` once it can no longer be refuted. If the witness is a forced error, finding it pays `jackpot`.
+ * - `status`: drawn, accepted, opened, passed, failed, disputing, accusing, sealed, called, confirmed, replaced,
+ *   voided; later releases may add values
  */
 export interface Audit { verifier: string; status: string; accepted: string; deadline: string; secretOpened: boolean; segments: Array<number>; failed: Array<number>; gas: string; witness: string | null; proven: boolean; jackpot: string }
 
@@ -675,10 +1068,14 @@ export interface DisputeCounts { total: number; open: number; challenger_won: nu
 /**
  * A dispute with its moves, bisection levels, leaf and payments. Its bond pays the treasury the fees of both sides'
  * moves: `feesFromBond`, which is not among the `payments`.
+ * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
 
-/** A dispute summary. `moves` is the number of moves so far. */
+/**
+ * A dispute summary. `moves` is the number of moves so far.
+ * - `status`: open, challenger_won, defender_won; later releases may add values
+ */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
 /**
@@ -697,7 +1094,11 @@ export interface DryRun { ok: boolean; error: Error | null; fee: string; weight:
  */
 export interface DuePart { payment: number; height: string; to: string; amount: string; purpose: string; missed: number }
 
-/** A payment to a worker, a slash, or a fee. */
+/**
+ * A payment to a worker, a slash, or a fee.
+ * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, holder,
+ *   defender, storage; later releases may add values
+ */
 export interface Earning { block: string; time: number | null; task: string; role: string; feeFor: string | null; amount: string; kind: "paid" | "slashed" }
 
 /**
@@ -717,6 +1118,31 @@ export interface ErrorDocs { name: string; docs: string }
 /**
  * A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
  * operations.
+ * - `program_gas`: The Merkle-sum root over the training program's nodes. Its sum is the scalar operations of one
+ *   step.
+ * - `init_gas`: The Merkle-sum root over the init program's nodes. Its sum is 0 if there is no init program.
+ * - `noise_operations`: The scalar operations of the perturbed replays of one audited step; 0 in exact mode.
+ * - `distance_operations`: The scalar operations of comparing a segment's end states; 0 in exact mode.
+ * - `gas`: The solver's gas: the initialisation and all training steps.
+ * - `audit_gas`: The gas that the escrow covers for each verifier's audit.
+ * - `profile_gas`: The gas of measuring a tolerant task's noise; 0 in exact mode.
+ * - `solver_fee`: `gas` at the price limit. The auction may lower the price.
+ * - `verifier_fee`: `audit_gas` at the price limit.
+ * - `profile_fee`: `profile_gas` at the price limit.
+ * - `treasury_fee`: The treasury's share, on top of all workers' fees.
+ * - `jackpot_fee`: The most that the escrow pays into the jackpot pool, which rewards whistleblowers.
+ * - `listing_fee`: What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline.
+ * - `escrow`: What is held of the submitter: all fees, and the pay for a longer challenge window.
+ * - `solver_lock`: The solver's stake.
+ * - `verifier_lock`: A verifier's full stake. A late search may draw one that locks less.
+ * - `training_blocks`: The least time that a solver gets to train and to upload its checkpoints, whatever the spec
+ *   says.
+ * - `verdict_blocks`: A verifier's time to fetch its states, replay its segments and give its verdict.
+ * - `challenge_blocks`: The length of the challenge window. It is longer for an exact proof that no verifier has
+ *   passed.
+ * - `profile_blocks`: How long the profile can be disputed; 0 in exact mode.
+ * - `assurance`: What the price buys.
+ * - `audit`: Who could be drawn now to audit the task; null once it is submitted, and on a runtime that cannot tell.
  */
 export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string }; audit: { pool: { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<{ reason: string; verifiers: string; stake: string }>; sampled: boolean }; bonds: Array<string>; floor: string; wait_blocks: string; undeclared: string } | null }
 
@@ -746,7 +1172,10 @@ export interface Field { name: string; type: string }
 /** A finalized block (the requested one or a later one) and its encoded `solvent.runtime.finality.Justification`. */
 export interface FinalityProof { number: string; block: string; justification: string }
 
-/** The Merkle node that the bisection has reached. It covers leaves `first` to `last` of `width`. */
+/**
+ * The Merkle node that the bisection has reached. It covers leaves `first` to `last` of `width`.
+ * - `level`: segment, step, tensor, state, trace; later releases may add values
+ */
 export interface Gameplace { level: string; width: number; height: number; index: number; node: string; first: number; last: number }
 
 /**
@@ -806,13 +1235,23 @@ export interface JackpotTerms { pot: string; rarity: number; multiple: number; f
  */
 export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: number; value: number; operator: string | null; dtype: string | null; shape: Array<number> | null; element: number; group: number | null; groups: number | null; instructions: Array<Instruction>; operands: Array<Operand>; registers: Registers; register: number | null; claimed: string | null; computed: string | null; claimedDecimal: string | null; computedDecimal: string | null }
 
-/** Unbonding funds, and the estimated time at which they can be withdrawn. */
+/**
+ * Unbonding funds, and the estimated time at which they can be withdrawn.
+ * - `role`: solver, verifier; later releases may add values
+ */
 export interface Leaving { role: string; amount: string; free: number | null }
 
-/** The verifiers that one reason kept out of a draw, and their stake. */
+/**
+ * The verifiers that one reason kept out of a draw, and their stake.
+ * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private, bond,
+ *   stake_limit, changed, busy; later releases may add values
+ */
 export interface LeftOut { reason: string; verifiers: string; stake: string }
 
-/** One Merkle tree of the bisection, with its selected leaf and its moves. */
+/**
+ * One Merkle tree of the bisection, with its selected leaf and its moves.
+ * - `level`: segment, step, tensor, state, trace; later releases may add values
+ */
 export interface Level { level: string; root: string | null; width: number; leaf: number | null; leafHash: string | null; moves: Array<number>; label: string; leafLabel: string | null }
 
 /** A body item with its position and result. */
@@ -844,7 +1283,13 @@ export interface Moment { block: string; time: number | null }
  */
 export interface Motion { number: number; action: "PutToVote" | "ApprovePayment" | "RejectPayment"; decision: Decision | null; urgent: boolean; request: number | null; mover: string; ayes: Array<string>; nays: Array<string>; needed: number; end: string }
 
-/** A move in a dispute, with its `phase`, the `next` phase, and the tree position before and after it. */
+/**
+ * A move in a dispute, with its `phase`, the `next` phase, and the tree position before and after it.
+ * - `phase`: segment_root, step_root, trace_root, reveal, select, chunk, element, group, operand, opening,
+ *   pack_opening; later releases may add values
+ * - `next`: segment_root, step_root, trace_root, reveal, select, chunk, element, group, operand, opening,
+ *   pack_opening, decided; later releases may add values
+ */
 export interface Move { number: number; mover: "defender" | "challenger"; account: string; kind: string; block: string; time: number | null; extrinsic: string; bytes: number; phase: string; next: string; before: Gameplace | null; after: Gameplace | null; details: MoveDetails }
 
 /** The contents of a move, which depend on its kind. */
@@ -867,10 +1312,19 @@ export interface OpenWitness { task: string; verifier: string; phase: "window" |
 /** An operand that the defender posted for the group, and the value that its Merkle proof showed. */
 export interface Operand { operand: number; from: string; dtype: string | null; posted: string; opened: string | null; decimal: string | null }
 
-/** One scalar operation that the chain executed. */
+/**
+ * One scalar operation that the chain executed.
+ * - `opcode`: The opcode's name.
+ * - `operands`: The operands' bit patterns, in hexadecimal.
+ * - `result`: The result's bit pattern, in hexadecimal.
+ */
 export interface Operation { opcode: string; operands: Array<string>; result: string }
 
-/** A task in a merge graph, `distance` merges away from the requested one. `footing` is the status of its source tasks. */
+/**
+ * A task in a merge graph, `distance` merges away from the requested one. `footing` is the status of its source tasks.
+ * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
+ *   later releases may add values
+ */
 export interface Origin { task: string; name: string | null; status: string; solver: string | null; steps: number; distance: number; footing: "proven" | "open" | "fallen"; madeOf: Array<MadeOf> }
 
 /**
@@ -975,7 +1429,12 @@ export interface PassedBy { reason: string; tasks: number }
 /** A payment from the treasury. */
 export interface Pay { to: string; amount: string; parts: Array<Part>; purpose: string }
 
-/** One payment, fine or slash of a task. */
+/**
+ * One payment, fine or slash of a task.
+ * - `account`: Who received the amount or, in the list of slashes, lost it.
+ * - `role`: The purpose of the payment or, in the list of slashes, the worker's role.
+ * - `amount`: The amount, in units.
+ */
 export interface Payment { account: string; role: string; amount: string }
 
 /** A peer and the chain status that it last reported. */
@@ -991,10 +1450,14 @@ export interface Place { number: string; hash: string }
  * `status` is `drawing` (the committee is being drawn), `placing` (it must sign by clock height `deadline`), `placed`
  * (`needed` holders signed), `failed` (too few signed), `lost` (too few remain) or `released` (the task has ended).
  * Each holder that signed receives `pay` on release.
+ * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
 export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat> }
 
-/** A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first. */
+/**
+ * A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first.
+ * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
+ */
 export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
 /** A point of the loss curve. */
@@ -1005,6 +1468,7 @@ export interface Point { attempt: number; step: number; loss: number | string; b
  * causes between replays of the first segment, and `threshold` is the tolerance, in parts per 10^9 of the segment's
  * update. Both refer to the `tensor` that is closest to failing or, if that is null, to the whole state. These fields
  * and `fit` are null until there is a report, which can be disputed until `until`.
+ * - `status`: drawn, accepted, opened, reported, stood, refuted, silent; later releases may add values
  */
 export interface Profile { verifier: string; status: string; fit: boolean | null; tensor: string | null; distance: string | null; threshold: string | null; until: string }
 
@@ -1020,6 +1484,7 @@ export interface ProgramFigures { nodes: number; inputs: number; values: number;
 /**
  * A proof-of-learning with its audits. `windowEnd` is the clock height at which the challenge window closes; during
  * the `hearing` (reveal phase), it is the block in which the hearing began.
+ * - `phase`: searching, auditing, window, hearing, revealing, void, done; later releases may add values
  */
 export interface Proof { attempt: number; solver: string; registered: Moment; manifest: string; finalRoot: string; phase: string; windowEnd: string; audits: Array<Audit>; segments: Array<Segment> }
 
@@ -1060,6 +1525,7 @@ export interface Record { name: string; fields: Array<Field>; docs: string; enco
  * are conviction-weighted votes in units; `turnout` is the tokens behind them, out of `electorate`. `share` is the
  * ayes' share of the votes, and `needed` the share that passes at this turnout, both in parts per 10^9. `carried` is
  * whether it passed, or would pass now. Voting closes at clock height `end`, and enactment is at `effective`.
+ * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
 export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
 
@@ -1077,7 +1543,13 @@ export interface Registers { before: Array<Register>; claimed: Array<Register> |
  */
 export interface Report { verifier: string; segment: number; passed: boolean; tensor: string | null; distance: string; threshold: string; until: string; contested: number }
 
-/** What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`). */
+/**
+ * What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
+ * - `pool_stake`: The least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn, and
+ *   a proof waits (`proofs.pools`).
+ * - `slashable`: Whether the solver must have declared a runtime version under which withholding any state costs its
+ *   stake.
+ */
 export interface Requirements { pool_stake: string; slashable: boolean }
 
 /**
@@ -1124,7 +1596,14 @@ export interface Seat { holder: string; signed: boolean }
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
-/** A proof's wait for a pool with enough stake. */
+/**
+ * A proof's wait for a pool with enough stake.
+ * - `attempt`: The task's attempt (`Task.attempt`), which tells its successive proofs apart.
+ * - `until`: The clock height at which draws go ahead in any case.
+ * - `stake`: The units of stake that counted at the last check.
+ * - `wanted`: The units of stake that end the wait.
+ * - `is_waiting`: Whether the wait went on after the last check.
+ */
 export interface Shortage { attempt: string; until: string; stake: string; wanted: string; is_waiting: boolean }
 
 /** A block, with its own encoded justification if one is stored. */
@@ -1142,6 +1621,7 @@ export interface Stake { stake: string; sessionKey: string | null; active: boole
 /**
  * A worker's eligibility in one role. `obstacle` is why it cannot be drawn for any task, or null. Its ask is `paused`
  * after a missed acceptance. `maxStake` is per job, and null if only the bond limits it.
+ * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
@@ -1166,7 +1646,11 @@ export interface Storage { key?: string; keyEncoding?: Type; name: string; prefi
  */
 export interface StorageTerms { receipts: number; committee: number; holders: number; minimumBond: string; lock: string; price: string; challengeBond: string }
 
-/** A payment or slash at the end of a dispute. */
+/**
+ * A payment or slash at the end of a dispute.
+ * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, bond; later
+ *   releases may add values
+ */
 export interface Sum { account: string; role: string; amount: string }
 
 /** Sync progress, with heights as JSON numbers, as in Substrate. */
@@ -1181,10 +1665,42 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
  * These need the index.
+ * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
+ *   later releases may add values
  */
 export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary> }
 
-/** The description of one training task. The hash of its canonical bytes is the task's id. */
+/**
+ * The description of one training task. The hash of its canonical bytes is the task's id.
+ * - `salt`: Any 32 bytes, which give otherwise equal tasks different ids.
+ * - `program`: The root of the program of one training step.
+ * - `init_program`: The root of the program that turns `start` into the first checkpoint; empty if `start` is that
+ *   checkpoint.
+ * - `base`: The id of the settled task that this one continues; empty for none.
+ * - `start`: The root of the start state: the base's final state, or else what the submitter uploads, possibly
+ *   nothing.
+ * - `first_step`: The first step's position in the schedule, which selects its scalars and its samples; 0 without a
+ *   base.
+ * - `seed`: The seed of the programs' random numbers.
+ * - `data`: The commitment to the samples, with their fields and how they are batched.
+ * - `data_blob`: The blob root of the packed samples.
+ * - `scalar_names`: The names of the step scalars: values, such as the learning rate, that a table gives for each
+ *   step.
+ * - `scalars_root`: The commitment to that table, against which disputes prove a scalar.
+ * - `scalars_blob`: The blob root of that table.
+ * - `scalar_rows`: The rows of that table; at least `first_step + steps`.
+ * - `steps`: The number of training steps.
+ * - `checkpoint_interval`: The steps of a segment. The last one may have fewer.
+ * - `mode`: `exact` or `tolerant`.
+ * - `precision`: The precision of the solver's matmuls (`solvent.runtime.vm.tolerance.PRECISIONS`); empty in exact
+ *   mode.
+ * - `tau_max`: The largest error of a segment's end, in parts per billion of the size of its update; 0 in exact mode.
+ * - `audits`: The segments that are drawn for each verifier, besides the initialisation. In a full audit, the size of
+ *   the sample on which a verifier is checked.
+ * - `verifiers`: The number of verifiers that audit a proof.
+ * - `price_limit`: The most that is paid per gas, in units.
+ * - `training_blocks`: The time from acceptance to the proof, unless the estimate's `training_blocks` is longer.
+ */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 
 /**
@@ -1193,6 +1709,8 @@ export interface TaskSpec { salt: string; program: string; init_program: string;
  * solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks. `fees` is
  * what the submitter has paid besides: for its calls about the task, for storage and for demanded states. It is null
  * if the node's index lacks them. `kind` is what the submitter declares by the names of its step scalars.
+ * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
+ *   later releases may add values
  */
 export interface TaskSummary { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null }
 
@@ -1229,7 +1747,10 @@ export interface Type { name: "AccountId" | "Bool" | "Bytes" | "Either" | "Hash"
 /** A field of a record. */
 export interface TypedField { name: string; type: Type }
 
-/** Unbonding funds, and the height at which they can be withdrawn. */
+/**
+ * Unbonding funds, and the height at which they can be withdrawn.
+ * - `role`: solver, verifier; later releases may add values
+ */
 export interface Unbonding { role: string; amount: string; release: string }
 
 /**
@@ -1258,6 +1779,10 @@ export interface Validators { hasOneAuthor: boolean; session: number; epoch: num
 
 export interface Value { dtype: string; shape: Array<number>; value: number }
 
+/**
+ * - `reason`: wrong_result, halted, wrong_operand, wrong_pack, nothing_to_dispute, operand_confirmed, pack_confirmed,
+ *   silence; later releases may add values
+ */
 export interface Verdict { winner: "defender" | "challenger"; reason: string; evidence: Evidence }
 
 /**
@@ -1278,6 +1803,7 @@ export interface Voter { account: string; usable: string; held: string; locks: A
 /**
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
  * the index.
+ * - `role`: solver, verifier; later releases may add values
  */
 export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; earned: string | null }
 
