@@ -1,6 +1,6 @@
 """Jobs and claims. A job maps (program, start state root, inputs, steps) to an end state root.
 
-Initialisation, training, profiling and merging are all jobs, and a claim on any of them is disputed by the
+Initialisation, training and the comparison of states are all jobs, and a claim on any of them is disputed by the
 same game (`solvent.runtime.dispute`).
 """
 
