@@ -2,6 +2,9 @@
 
 from typing import ParamSpec
 
+from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
+from solvent.runtime.vm.operator_base import Feature
+
 ANSWER_BYTES = 256
 """The most that the extrinsic of a demand's answer took in 0.4.0, without its tensors."""
 ANSWER_BYTES_EACH = 68
@@ -18,3 +21,11 @@ STAYS = ("keystore", "network", "account", "password")
 """What ``solvent purge-chain`` named as kept."""
 
 Given = ParamSpec("Given")
+
+
+class Part(Feature):
+    """A `Feature` under the class name that `BROUGHT` was released with."""
+
+
+BROUGHT = Part(*UPLOADED_START)
+"""Equal to `UPLOADED_START`."""
