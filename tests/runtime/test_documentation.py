@@ -64,6 +64,7 @@ def storage_names(value: object) -> set[str]:
 
 
 MODULES = modules_in(runtime)
+VERSIONED = [name for name in children(runtime) if name not in (*SHARED, "releases")]
 PALLET_HELPERS = {"system": [pallets.nonces], "proxy": [pallets.caps]}
 """Modules beside a pallet that declare some of its storage."""
 
@@ -80,7 +81,8 @@ def test_every_field_of_a_record_is_documented() -> None:
     assert not undocumented, f"add a string literal below {sorted(undocumented)}"
 
 
-@pytest.mark.parametrize("name", [name for name in children(runtime) if name not in (*SHARED, "releases")])
+@pytest.mark.extended(except_cases=tuple(name for name in VERSIONED if name != "pallets"))
+@pytest.mark.parametrize("name", VERSIONED)
 def test_records_are_built_by_keyword(name: str) -> None:
     positional = []
     for module in modules_in(getattr(runtime, name)):
