@@ -84,22 +84,22 @@ def describe_round(journal: Journal, number: int) -> Round:
 
 
 def create_shards(
-    secret_key: bytes, client: Client, source: Path | str, asked: Division, rule: Rule, request: Request
+    seed: bytes, client: Client, source: Path | str, asked: Division, rule: Rule, request: Request
 ) -> Run:
     """Create a run in shards."""
     shards = Shards(asked.shards or Shards.count, asked.rounds, asked.merging, rule)
-    return Run.create(secret_key, client, source, shards, request, "", asked.steps, asked.batch_size)
+    return Run.create(seed, client, source, shards, request, "", asked.steps, asked.batch_size)
 
 
 def resume_shards(
-    secret_key: bytes, client: Client, asked: Division, rule: Rule, request: Request, max_fee: int | None
+    seed: bytes, client: Client, asked: Division, rule: Rule, request: Request, max_fee: int | None
 ) -> Run | None:
     """Open the sharded run whose task a request continues, if any. Omitted settings keep their original values."""
     task = request.start.continues
-    folder = find_run(task) or _migrate(secret_key, client, task, request) if isinstance(task, bytes) else None
+    folder = find_run(task) or _migrate(seed, client, task, request) if isinstance(task, bytes) else None
     if folder is None or not isinstance(shards := read_plan(Journal.read(folder)), Shards):
         return None
-    run = Run.open(folder, secret_key, client)
+    run = Run.open(folder, seed, client)
     began = Division(shards.count, shards.rounds, shards.merging, run.builder.bundle.record.steps)
     for name, value, wanted in zip(Division._fields[:4], began, asked, strict=False):
         if wanted not in (None, value):
@@ -110,7 +110,7 @@ def resume_shards(
         journal.limit = journal.limit if max_fee is None else max_fee
         journal.plan = describe_plan(shards if rule == NEVER else replace(shards, until=rule))
     run.retry()
-    return Run.open(folder, secret_key, client)
+    return Run.open(folder, seed, client)
 
 
 def _migrate(secret_key: bytes, client: Client, task: bytes, request: Request) -> Path | None:
