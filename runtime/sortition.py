@@ -26,9 +26,9 @@ FANOUT = 16
 """The most entries of a node."""
 HISTORY = 512
 """Blocks of `system.CLOCK` for which earlier stakes stay readable."""
-LOOKED_AT = 64
-LOOKED_AT_EACH = 32
-"""A draw of k accounts looks at `LOOKED_AT` + k * `LOOKED_AT_EACH` candidates at most. If a tenth of the stake
+BASE_LOOKS = 64
+LOOKS_PER_ACCOUNT = 32
+"""A draw of k accounts looks at `BASE_LOOKS` + k * `LOOKS_PER_ACCOUNT` candidates at most. If a tenth of the stake
 qualifies, a draw of one finds nobody once in 25,000 times; the caller then waits for another beacon."""
 PRUNED = 2
 """Earlier updates that each update, and each block, prunes: more than it adds."""
@@ -204,7 +204,7 @@ class Stakes:
 
 def most_candidates(count: int) -> int:
     """Return how many candidates a draw of ``count`` accounts looks at before it gives up."""
-    return LOOKED_AT + count * LOOKED_AT_EACH
+    return BASE_LOOKS + count * LOOKS_PER_ACCOUNT
 
 
 class Sortition:

@@ -255,7 +255,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 @PALLET.on_initialize
 def forget_nonces(ctx: Context) -> None:
     """Prune the nonces of accounts that were reaped long ago."""
-    nonces.forget(ctx, lambda state, who: ACCOUNTS.contains(state, who) or caps.KEYS.contains(state, who))
+    nonces.prune(ctx, lambda state, who: ACCOUNTS.contains(state, who) or caps.KEYS.contains(state, who))
 
 
 # --- functions for other pallets

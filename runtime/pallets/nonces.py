@@ -49,7 +49,7 @@ def on_closed(ctx: Context, account: bytes) -> None:
     CLOSED.schedule(ctx.state, ctx.clock + REMEMBERED, Closed(account=account))
 
 
-def forget(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:
+def prune(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:
     """Prune the nonces of accounts that were reaped `REMEMBERED` blocks ago and not recreated."""
     for account, _ in OLD.take(ctx.state, AT_ONCE):
         if not is_open(ctx.state, account):

@@ -324,7 +324,7 @@ def bond_reason(number: int) -> bytes:
 
 def compute_bond(state: State, amount: int) -> int:
     """Return the bond for a request of ``amount`` units."""
-    parameters = governance.figures(state)
+    parameters = governance.parameters(state)
     return max(amount * parameters.payment_bond // PARTS, parameters.minimum_payment_bond)
 
 
@@ -434,7 +434,7 @@ def _schedule_payment(ctx: Context, number: int, payment: Pay) -> None:
 
 def next_payout_height(state: State, height: int) -> int:
     """Return the first clock height, from ``height`` on, at which the treasury pays."""
-    spend_blocks = governance.figures(state).spend_blocks
+    spend_blocks = governance.parameters(state).spend_blocks
     return -(-height // spend_blocks) * spend_blocks
 
 

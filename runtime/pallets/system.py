@@ -249,7 +249,7 @@ def pace_clock(ctx: Context) -> None:
 
 
 @PALLET.on_upgrade(2)
-def renew_figures(state: State) -> None:
+def migrate_network_parameters(state: State) -> None:
     """Migrate the network's parameters to the defaults of runtime version 2."""
     PARAMETERS.put(state, migrate_parameters(PARAMETERS.get(state)))
 

@@ -218,7 +218,7 @@ def genesis_with_short_votes(preset: str) -> dict[str, Any]:
     config = {**build_genesis(ACCOUNT_NAMES, figures, VALIDATORS + 1), "preset": preset}
     state = build_state(config)
     rules_of_block(state, 1, {2: 1})
-    short = codec.replace(governance.figures(state), launch_blocks=4, voting_blocks=10, enactment_blocks=2)
+    short = codec.replace(governance.parameters(state), launch_blocks=4, voting_blocks=10, enactment_blocks=2)
     governance.FIGURES.put(state, short)
     democracy.storage.NEXT_LAUNCH.put(state, 4)
     entries = {key: value for key, value in state.changes().items() if value is not None}
@@ -229,7 +229,7 @@ def genesis_with_short_votes(preset: str) -> dict[str, Any]:
 
 def vote_for(market: MixedReleaseMarket, version: int) -> int:
     """Carry a referendum on a runtime version. Returns the height from which it may be enacted."""
-    voter, deposit = market.session("Whistleblower", "voter"), governance.figures(market.state).proposal_deposit
+    voter, deposit = market.session("Whistleblower", "voter"), governance.parameters(market.state).proposal_deposit
     assert voter.call("democracy", democracy.Propose(democracy.ScheduleRules(version, 0), deposit)).ok
     market.run(lambda: bool(democracy.RUNNING.get(market.state)))
     (referendum,) = democracy.RUNNING.get(market.state)

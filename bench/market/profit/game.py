@@ -111,7 +111,7 @@ class Game:
                     self._block(wait=False)
         self._run(self._is_over, MAX_BLOCKS)
         if self.setting.election and self.world.voters:
-            parameters = self.rules.governance.figures(self.market.state)
+            parameters = self.rules.governance.parameters(self.market.state)
             vote = parameters.launch_blocks + parameters.voting_blocks + parameters.enactment_blocks
             self._run(lambda: False, max(vote, 2 * parameters.term_blocks) + parameters.spend_blocks)
         self._wind_up()

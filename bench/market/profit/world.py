@@ -201,7 +201,7 @@ class World:
     def _schedule_first_votes(self) -> None:
         """Let the first election and the first referendum come after the scaled waits, too."""
         state = self.market.state
-        parameters = self.rules.governance.figures(state)
+        parameters = self.rules.governance.parameters(state)
         self.rules.council.TERM_END.put(state, parameters.term_blocks)
         self.rules.democracy.NEXT_LAUNCH.put(state, parameters.launch_blocks)
         self.market.chain.commit(state)

@@ -70,7 +70,7 @@ def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
                 f"all {len(candidates)} candidate slots are taken; get more than {to_beat} units of support first"
             )
         _stop_standing(ctx, weakest)
-    governance.set_lock(ctx, origin, CANDIDACY, governance.figures(ctx.state).candidacy_lock)
+    governance.set_lock(ctx, origin, CANDIDACY, governance.parameters(ctx.state).candidacy_lock)
     CANDIDATES.put(ctx.state, (*CANDIDATES.get(ctx.state), origin))
     ctx.deposit(Stood(account=origin))
 
@@ -177,7 +177,7 @@ def hold_election(ctx: Context) -> None:
     state = ctx.state
     if ctx.clock < TERM_END.get(state):
         return
-    parameters = governance.figures(state)
+    parameters = governance.parameters(state)
     candidates = CANDIDATES.get(state)
     ctx.consume(CALLS["council.election.candidate"] * len(candidates))
     ranked = tuple(supported(state, candidates))
@@ -212,7 +212,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 def begin(state: State) -> None:
     """Schedule the first election: after a full term if the genesis names a council, otherwise after a launch
     period."""
-    parameters = governance.figures(state)
+    parameters = governance.parameters(state)
     genesis_members = len(MEMBERS.get(state))
     SEATS.put(state, genesis_members or parameters.seats)
     first_term = parameters.term_blocks if genesis_members else min(parameters.launch_blocks, parameters.term_blocks)

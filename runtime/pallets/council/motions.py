@@ -66,7 +66,7 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
         payments.pin_request(ctx.state, args.action.request)
     _make_room(ctx, origin)
     number = MOTION_COUNT.get(ctx.state)
-    end = ctx.clock + governance.figures(ctx.state).motion_blocks
+    end = ctx.clock + governance.parameters(ctx.state).motion_blocks
     MOTION_COUNT.put(ctx.state, number + 1)
     motion = Motion(action=args.action, mover=origin, ayes=(origin,), nays=(), end=end)
     MOTIONS.put(ctx.state, number, motion)

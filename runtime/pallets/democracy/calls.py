@@ -91,7 +91,7 @@ def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
     """Propose a decision for a public referendum. If the queue is full, this replaces a proposal with less backing."""
     require_possible(ctx, args.decision)
     state = ctx.state
-    minimum = governance.figures(ctx.state).proposal_deposit
+    minimum = governance.parameters(ctx.state).proposal_deposit
     if args.deposit < minimum:
         raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {minimum} units")
     if len(WAITING.get(state)) >= MAXIMUM_PROPOSALS:

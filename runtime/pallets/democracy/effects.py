@@ -33,7 +33,7 @@ MAXIMUM_AHEAD = 50_000_000
 def group_of(state: State, name: str) -> Record:
     """Return the current parameters of a group that referenda may change. Raises `governance.UnknownParameter`."""
     network = system.parameters(state)
-    groups: dict[str, Record] = {FEES: network.fees, MARKET: network.market, GOVERNANCE: governance.figures(state)}
+    groups: dict[str, Record] = {FEES: network.fees, MARKET: network.market, GOVERNANCE: governance.parameters(state)}
     if name not in groups:
         raise governance.UnknownParameter(
             f"unknown parameter group {name!r:.60}; a referendum may change {', '.join(groups)}"

@@ -70,7 +70,7 @@ def end_proposal(ctx: Context, number: int, proposal: Proposal, referendum: int 
 @PALLET.on_upgrade(2)
 def begin(state: State) -> None:
     """Start the first launch period."""
-    NEXT_LAUNCH.put(state, system.CLOCK.get(state) + governance.figures(state).launch_blocks)
+    NEXT_LAUNCH.put(state, system.CLOCK.get(state) + governance.parameters(state).launch_blocks)
 
 
 @PALLET.on_initialize
@@ -79,7 +79,7 @@ def launch(ctx: Context) -> None:
     state = ctx.state
     if ctx.clock < NEXT_LAUNCH.get(state) or len(RUNNING.get(state)) >= MAXIMUM_REFERENDA:
         return
-    NEXT_LAUNCH.put(state, ctx.clock + governance.figures(state).launch_blocks)
+    NEXT_LAUNCH.put(state, ctx.clock + governance.parameters(state).launch_blocks)
     waiting = ranked_proposals(state)
     if waiting:
         ctx.consume(CALLS["democracy.launch"])

@@ -30,7 +30,7 @@ def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: s
     """Start a referendum and return its number. Some slots are reserved for public proposals. Raises
     `TooManyReferenda`."""
     state = ctx.state
-    parameters = governance.figures(ctx.state)
+    parameters = governance.parameters(ctx.state)
     running = RUNNING.get(ctx.state)
     if len(running) >= (MAXIMUM_OF_COUNCIL if origin == "council" else MAXIMUM_REFERENDA):
         raise TooManyReferenda(f"{len(running)} referenda are running; wait until one of them ends")

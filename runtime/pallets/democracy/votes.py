@@ -85,7 +85,7 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
     voter = settle(ctx, who)
     if not voter.delegate:
         raise NoVote("this account has no delegate")
-    until = ctx.clock + PERIODS[voter.conviction] * governance.figures(ctx.state).enactment_blocks
+    until = ctx.clock + PERIODS[voter.conviction] * governance.parameters(ctx.state).enactment_blocks
     _add_delegated(ctx.state, voter.delegate, stakes_of(voter.amount, voter.conviction), -1)
     put_voter(ctx.state, who, replace(voter, delegate=b"", conviction=0, amount=0))
     if until > ctx.clock:

@@ -19,5 +19,5 @@ declarations.
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
 from solvent.runtime.pallets.governance.locks import backing, largest, lock_until, locks_of, refresh, set_lock
 from solvent.runtime.pallets.governance.storage import (
-    FIGURES, LOCKS, PALLET, REASON, Lock, NoChange, OutOfBounds, UnknownParameter, figures,
+    FIGURES, LOCKS, PALLET, REASON, Lock, NoChange, OutOfBounds, UnknownParameter, parameters,
 )

@@ -57,6 +57,6 @@ def begin(state: State) -> None:
     FIGURES.put(state, initial_parameters(system.parameters(state).preset))
 
 
-def figures(state: State) -> GovernanceParameters:
+def parameters(state: State) -> GovernanceParameters:
     """Return the current governance parameters."""
     return FIGURES.get(state)

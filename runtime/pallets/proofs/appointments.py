@@ -155,8 +155,8 @@ def _on_audit_deadline(
     is_sample = audit.status == CALLED and tasks.options_of(ctx.state, appointment.task).full_audit
     duty = OPEN_SAMPLE if is_sample else OWED[audit.status]
     # Nobody has to continue with a doomed proof, except a verifier that has claimed to know an error in it.
-    is_spared = audit.status != FAILED and is_doomed(ctx.state, appointment.task, task)
-    fine_parts = 0 if is_spared else duty.parts(market)
+    is_fine_waived = audit.status != FAILED and is_doomed(ctx.state, appointment.task, task)
+    fine_parts = 0 if is_fine_waived else duty.parts(market)
     task, board = replace_verifier(ctx, appointment.task, task, board, appointment.place, fine_parts, duty.missed)
     advance(ctx, appointment.task, task, board)
 

@@ -271,7 +271,7 @@ def _prune(state: State, who: bytes, role: str) -> None:
         WORKERS.delete(state, (who, role))
         KNOWLEDGE.delete(state, (who, role))
         LIMITS.delete(state, (who, role))
-        consent.forget(state, who, role)
+        consent.remove_terms(state, who, role)
 
 
 @PALLET.check

@@ -119,7 +119,7 @@ def has_declared(state: State, account: bytes, role: str, since: int) -> bool:
     return can_resume(state, account, role) or (DOWNGRADED.get(state, (account, role)) or -1) >= since
 
 
-def forget(state: State, account: bytes, role: str) -> None:
+def remove_terms(state: State, account: bytes, role: str) -> None:
     """Remove the terms of a worker that has left."""
     TERMS.delete(state, (account, role))
     PAUSED.delete(state, (account, role))

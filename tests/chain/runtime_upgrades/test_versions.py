@@ -113,10 +113,10 @@ def test_on_a_network_of_value_a_vote_or_a_plan_for_3_enacts_4(preset: str) -> N
 def test_an_upgrade_does_not_repeat_the_migrations_of_version_2(version: int) -> None:
     state = network("testnet", version)
     council.MEMBERS.put(state, (account("//Alice"),))
-    voted = replace(governance.figures(state), voting_blocks=777)
+    voted = replace(governance.parameters(state), voting_blocks=777)
     governance.FIGURES.put(state, voted)
     rules_of_block(state, 10, {4: 10})
-    assert (version_of(state), governance.figures(state), council.storage.SEATS.get(state)) == (4, voted, 3)
+    assert (version_of(state), governance.parameters(state), council.storage.SEATS.get(state)) == (4, voted, 3)
 
 
 def test_a_migration_runs_once_when_its_version_is_reached(monkeypatch: pytest.MonkeyPatch) -> None:

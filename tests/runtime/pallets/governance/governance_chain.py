@@ -29,8 +29,8 @@ LOWER_FEE = democracy.SetParameters("fees", (Change("base", 50_000),))
 def shorten_periods(chain: TestChain, **overrides: int) -> None:
     """Let votes take a few blocks."""
     state = chain.state
-    governance.FIGURES.put(state, replace(governance.figures(state), **{**QUICK, **overrides}))
-    democracy.NEXT_LAUNCH.put(state, governance.figures(state).launch_blocks)
+    governance.FIGURES.put(state, replace(governance.parameters(state), **{**QUICK, **overrides}))
+    democracy.NEXT_LAUNCH.put(state, governance.parameters(state).launch_blocks)
     council.TERM_END.put(state, 4)
     chain.backend.apply(state.changes())
 
@@ -44,7 +44,7 @@ class GovernanceChain(CountedChain):
 
     @property
     def figures(self) -> GovernanceParameters:
-        return governance.figures(self.state)
+        return governance.parameters(self.state)
 
     @property
     def clock(self) -> int:

@@ -242,7 +242,7 @@ def test_the_genesis_file_may_name_the_first_council() -> None:
     assert state.changes().keys() - plain.keys() == {council.MEMBERS.key}
     upgrade(state)
     assert council.MEMBERS.get(state) == (account("//Eve"), account("//Dave"))
-    assert council.TERM_END.get(state) == governance.figures(state).term_blocks
+    assert council.TERM_END.get(state) == governance.parameters(state).term_blocks
     with pytest.raises(GenesisError, match=r"council\[0\]"):
         parse_genesis(json.dumps({**config, "council": ["nobody"]}))
     with pytest.raises(GenesisError, match=r"council\[1\]: \w+ is listed twice"):

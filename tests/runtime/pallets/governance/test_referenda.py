@@ -127,7 +127,9 @@ def test_a_referendum_can_cancel_another_and_unlocks_its_votes() -> None:
     chain.put_to_vote(LOWER_FEE)
     chain.vote("//Bob", 100, conviction=6)
     state = chain.state
-    governance.FIGURES.put(state, governance.figures(state).__class__(**{**_fields(chain.figures), "voting_blocks": 4}))
+    governance.FIGURES.put(
+        state, governance.parameters(state).__class__(**{**_fields(chain.figures), "voting_blocks": 4})
+    )
     chain.backend.apply(state.changes())
     chain.put_to_vote(CancelReferendum(0))
     chain.vote("//Alice", 1, number=1)

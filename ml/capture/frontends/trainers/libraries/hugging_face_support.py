@@ -49,14 +49,14 @@ def validate_trainer(trainer: Any) -> None:
                 f"{name} has a backward pass of its own, to save memory; use {name.removeprefix('Cached')}"
             )
     for callback in _list_unknown_callbacks(trainer):
-        step_hooks = _list_step_hooks(callback)
-        library_hooks = [hook for hook in step_hooks if not is_users_hook(callback, hook)]
+        mid_part_hooks = _list_mid_part_hooks(callback)
+        library_hooks = [hook for hook in mid_part_hooks if not is_users_hook(callback, hook)]
         if library_hooks:
             raise UnsupportedTrainer(
                 f"the callback {type(callback).__name__} has {', '.join(library_hooks)}, but steps run on the network: "
                 "remove it with trainer.remove_callback"
             )
-        if refusal := find_use_of_weights(callback, step_hooks):
+        if refusal := find_use_of_weights(callback, mid_part_hooks):
             raise UnsupportedTrainer(refusal)
 
 
@@ -64,7 +64,7 @@ def list_local_features(trainer: Any) -> dict[str, bool]:
     """Name the callbacks and arguments that need a replay, each with whether it decides which weights are kept."""
     local = {}
     for callback in _list_unknown_callbacks(trainer):
-        local[type(callback).__name__] = bool(_list_step_hooks(callback))
+        local[type(callback).__name__] = bool(_list_mid_part_hooks(callback))
     for callback in list_early_stopping(trainer):
         local[type(callback).__name__] = True
     arguments = trainer.args
@@ -131,7 +131,7 @@ def _is_harmless(kind: type) -> bool:
     return is_model_card or kind.__module__.startswith(REPORTING) or kind.__name__ in OF_THE_LOOP
 
 
-def _list_step_hooks(callback: Any) -> list[str]:
+def _list_mid_part_hooks(callback: Any) -> list[str]:
     return [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]
 
 

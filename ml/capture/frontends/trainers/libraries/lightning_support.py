@@ -67,14 +67,14 @@ def _find_problem(library: Any, callback: Any) -> str | None:
     has_time_limit = is_kind(library, callback, ["Timer"]) and callback._duration is not None
     if has_time_limit or getattr(callback, "_train_time_interval", None):
         return "max_time, a Timer's duration and train_time_interval are not supported: count steps or epochs"
-    step_hooks = _list_step_hooks(library, callback)
-    library_hooks = [hook for hook in step_hooks if not is_users_hook(callback, hook)]
+    mid_part_hooks = _list_mid_part_hooks(library, callback)
+    library_hooks = [hook for hook in mid_part_hooks if not is_users_hook(callback, hook)]
     if library_hooks:
         return (
             f"the callback {type(callback).__name__} has {', '.join(library_hooks)}, but steps run on the network: "
             "remove it"
         )
-    return find_use_of_weights(callback, step_hooks)
+    return find_use_of_weights(callback, mid_part_hooks)
 
 
 def list_callbacks(trainer: Any, module: Any) -> list[Any]:
@@ -90,7 +90,7 @@ def is_kind(library: Any, callback: Any, class_names: Sequence[str]) -> bool:
     return isinstance(callback, tuple(getattr(library.callbacks, name) for name in class_names))
 
 
-def _list_step_hooks(library: Any, callback: Any) -> list[str]:
+def _list_mid_part_hooks(library: Any, callback: Any) -> list[str]:
     """Return the hooks of a callback that may affect the steps."""
     if is_kind(library, callback, (*OF_THE_LOOP, *REPORTING, *DECIDING)):
         return []
@@ -103,7 +103,7 @@ def list_local_callbacks(library: Any, callbacks: Sequence[Any]) -> dict[str, bo
     for callback in callbacks:
         is_harmless = is_kind(library, callback, (*OF_THE_LOOP, *REPORTING, "ModelCheckpoint"))
         if not is_harmless or getattr(callback, "monitor", None):
-            decides = is_kind(library, callback, DECIDING) or bool(_list_step_hooks(library, callback))
+            decides = is_kind(library, callback, DECIDING) or bool(_list_mid_part_hooks(library, callback))
             local[type(callback).__name__] = decides
     return local
 
