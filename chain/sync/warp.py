@@ -5,7 +5,7 @@ set that this node trusts to the present one. The last step is a final block; it
 (`solvent.chain.sync.state_download`) and becomes this node's own. Blocks after it come as usual, those before it in the
 background (`solvent.chain.sync.history`).
 
-The set that a warp starts with must be one whose stake can still be slashed: members who have withdrawn theirs may sign
+The set that a warp starts with should have stake that can still be slashed: members who have withdrawn theirs may sign
 another history, and lose nothing. From genesis that is so for a young network only. Otherwise a *checkpoint* is needed,
 a recent block that a person trusts: the change of authorities at or before it is the *anchor*, and the steps must lead
 through it.
@@ -90,7 +90,11 @@ class Proved(Record):
 
 
 def slashable_seconds(state: State) -> float:
-    """Return for how many seconds after a block its session's set can be slashed (`session.is_punishable`)."""
+    """Return for how many seconds after an era's start its sets can be slashed (`session.punishable_slots`).
+
+    Warp sync compares this with a block's age. For a block late in its era, up to one era less is left, so a block near
+    the limit is accepted although its set can no longer be slashed.
+    """
     return session.punishable_slots(state) * system.parameters(state).block.slot_milliseconds / 1000
 
 

@@ -29,7 +29,8 @@ class Chain:
 
     :ivar time: The proof block's timestamp, in seconds since 1970.
     :ivar validators: The size of the validator set after the proof block; 0 on a single-author chain.
-    :ivar slashable: For how many seconds validators can be slashed for what they have signed.
+    :ivar slashable: For how many seconds after an era's start validators can be slashed for what they signed in it.
+        After a block late in the era, up to one era less is left.
     :ivar anchors: The blocks from which the evidence leads to the proof block: their times, by hash. The time of the
         genesis block is the latest that is possible.
     :ivar last_change: The number and the hash of the block that named those validators, which may be the genesis.
