@@ -1,4 +1,8 @@
-"""Finding the hook or callback that is running, to name it in a refusal."""
+"""Telling the user's hooks from a library's, naming the running one, and refusing step hooks that name the weights.
+
+A callback's *step hook* is one that training calls for each batch or update (`TRAINED_BATCH`). `find_use_of_weights`
+holds the rule that refuses one by its code, before anything is paid.
+"""
 
 from __future__ import annotations
 

@@ -132,6 +132,7 @@ def _is_harmless(kind: type) -> bool:
 
 
 def _list_mid_part_hooks(callback: Any) -> list[str]:
+    """Return the hooks of a callback that may affect the steps: all that it overrides, except `BETWEEN_PARTS`."""
     return [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]
 
 
