@@ -210,7 +210,7 @@ def signing_message(extrinsic: Extrinsic, genesis_hash: bytes, era_hash: bytes, 
     return hash_tagged(b"solvent:sign", encode(payload))
 
 
-def sign_extrinsic(  # noqa: PLR0913 - what users call keeps its arguments
+def sign_extrinsic(  # noqa: PLR0913 - a released signature cannot change
     seed: bytes, call: Call, nonce: int, tip: int, era: Era, genesis_hash: bytes, era_hash: bytes, spec_version: int
 ) -> Extrinsic:
     """Sign a call and return the extrinsic.

@@ -215,7 +215,7 @@ def begin(ctx: Context, name: bytes, segment: int, challenger: bytes, committed:
     start(ctx, name, PROOF, segment, claim, challenger, defender=solver, is_duty=is_duty)
 
 
-def start(  # noqa: PLR0913 - what users call keeps its arguments
+def start(  # noqa: PLR0913 - a released signature cannot change
     ctx: Context,
     name: bytes,
     kind: str,

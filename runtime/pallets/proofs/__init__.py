@@ -84,8 +84,9 @@ When a verifier misses a deadline
 ---------------------------------
 `appointments.process_appointments` finds the deadline, and calls `board.replace_verifier`:
 
-1. The verifier is not paid. It is fined a part of its *fee*, which goes to the treasury, and the rest of its stake is
-   unlocked. One that never accepted may also be paused, so that it is not drawn again (`tasks.fine_worker`).
+1. The verifier is not paid. It is fined a part of its *fee*, the most that an audit of this task can pay
+   (`Estimate.verifier_fee`). The fine goes to the treasury, and the rest of its stake is unlocked. One that never
+   accepted may also be paused, so that it is not drawn again (`tasks.accounting.fine_worker`).
 2. Another verifier is drawn, unless the solver has already lost. The solver loses only time.
 3. If the search finds nobody, the proof goes on with the audits that it has. With none, it stays open for longer, and
    then settles as unaudited unless it is refuted (`board.is_unaudited`).
@@ -102,15 +103,18 @@ failed  `disputes.open`              ``false_verdict_penalty``  50 %
 
 A verifier that was drawn with less than the full stake, and never accepted, is fined in proportion. There is no fine:
 
-- once the solver has lost, except in the status ``failed``;
-- for a missing verdict while a demand for a state is open;
-- in a private task that the verifier has not accepted, or whose keys were changed.
+- once the solver has lost, except in the status ``failed`` (`appointments._on_audit_deadline`);
+- for a missing verdict while a demand for a state is open (`board.replace_verifier`);
+- in a private task that the verifier has not accepted, or whose keys were changed (`tasks.accounting._fee_at_risk`).
 
 A verifier loses its whole *stake* instead if it times out as a defender, or in the dispute about a segment that it
-failed, or if it does not answer a bet on its witness (`jackpot.expose`).
+failed, or if it does not answer a bet on its witness (`jackpot.calls.expose`).
 
-When a solver loses a dispute
------------------------------
+The deadlines of a task's *profile* come before any proof, and `profiles.lifecycle.process_profiles` handles them. A
+verifier that does not accept or report in time is replaced, and fined ``silence_penalty`` of `Estimate.profile_fee`.
+
+When a solver loses a dispute as defender
+-----------------------------------------
 1. The disputes pallet returns the challenger's bond, less fees, and `challenges.doom` records the loss. A timeout
    counts as a loss. The proof is now *doomed*: it cannot settle, and takes no new verifiers, commitments or demands.
    Nobody is slashed yet.
@@ -119,11 +123,15 @@ When a solver loses a dispute
 3. `verdicts.conclude` slashes the solver's whole stake S for this task, and the solver is not paid. Each of k winners
    gets S / 2^k, and only the first eight count. The rest pays, in order: the verifiers that gave a verdict or an
    accusation and were not replaced, the jackpot pool, the submitter's profile and stated value, and the treasury. The
-   submitter's part never touches the last tenth of S (`tasks.slash_worker`).
+   submitter's part never touches the last tenth of S (`tasks.accounting.slash_worker`).
 4. The board becomes void. A verifier that passed the false segment keeps its stake, unless it has lost a dispute of its
-   own (`jackpot.contest_pass`).
+   own (`jackpot.passes.contest_pass`).
 5. The task keeps its escrow and waits for another solver. After ``maximum_attempts`` attempts, it fails and the rest of
-   the escrow is refunded (`tasks.drop_solver`).
+   the escrow is refunded (`tasks.lifecycle.drop_solver`).
+
+A withheld or wrong state, and an accusation that stands, doom the proof too. A solver that disputes an accusation is
+the challenger, so losing that dispute dooms nothing by itself. An accusation voids the proof without a slash if, of
+the audits drawn before the accuser's, more were opened than the task asked for (`reports.outcome._uphold`).
 
 The other modules
 -----------------

@@ -186,6 +186,7 @@ def start_search(ctx: Context, name: bytes, board: Board) -> Board:
     """Start a search for verifiers, with the beacon after this block. Its time runs from when the clock gets here."""
     searching = replace(board, phase=SEARCHING, since=ctx.number, begun=ctx.number)
     AUDITS.put(ctx.state, name, searching)
+    # A search has no audit's index. Its `place` holds `Board.since`, a block number, so a later search makes it stale.
     APPOINTMENTS.schedule(
         ctx.state, ctx.number, Appointment(task=name, attempt=board.attempt, place=ctx.number, status=SEARCHING)
     )

@@ -178,7 +178,7 @@ def _close_and_doom(ctx: Context, key: DisputeKey, by_silence: bool, is_magnitud
     doom(ctx, key.task, task, board, key.segment, key.challenger, by_silence, is_magnitude)
 
 
-def doom(  # noqa: PLR0913 - what users call keeps its arguments
+def doom(  # noqa: PLR0913 - a released signature cannot change
     ctx: Context,
     name: bytes,
     task: Task,
@@ -193,7 +193,8 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
 
     Nobody is slashed here: open disputes and replays go on, and `verdicts.conclude` follows the last of them.
 
-    :param by_silence: Whether the solver lost otherwise than by the game's computation, such as by a timeout.
+    :param by_silence: Whether the segment counts as conceded, not refuted. Besides a timeout, that covers a withheld
+        state, a wrong encrypted state, and an accusation that stands.
     :param is_magnitude: Whether it lost over a magnitude, which contradicts no verifier's verdict.
     :param is_spared: Whether this loss only voids the proof, with no winner and no slash.
     """

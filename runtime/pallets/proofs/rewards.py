@@ -60,8 +60,9 @@ def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
 def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
     """Return the largest jackpot that one more audit, besides these, can have.
 
-    Both the escrow and the solver's stake must cover what the pot is due for it. Half of the stake is for challengers,
-    and the audits and the task's value come first.
+    Both the escrow and the solver's stake must cover what the pot is due for it. The challengers' half of the stake,
+    the audits' fees and the task's value are set aside when sizing the jackpot. That is not the order in which a slash
+    pays them (`tasks.accounting.slash_worker`).
     """
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT

@@ -1,9 +1,9 @@
 """What follows once all disputes about a proof have ended: losers are slashed, and winners are paid.
 
-Start at `conclude`. A solver that lost any dispute loses its whole stake (`tasks.slash_worker`). At most half goes to
-challengers. The rest pays the attempt's audits, so that the escrow still covers the next attempt, then the jackpot pool
-(the *pot*), the submitter and the treasury. A verifier whose own report, witness or pass was refuted loses its whole
-stake too.
+Start at `conclude`. A solver that lost a dispute as defender loses its whole stake (`tasks.accounting.slash_worker`).
+At most half goes to challengers. The rest pays the attempt's audits, so that the escrow still covers the next attempt,
+then the jackpot pool (the *pot*), the submitter and the treasury. A verifier whose own report, witness or pass was
+refuted loses its whole stake too. The pallet's docstring says what else counts as a loss of the solver.
 
 A solver can lose a dispute about a true segment on purpose, so its loss proves nothing about verifiers that passed the
 segment. Unless they lose a dispute of their own (`jackpot.passes`), their audits are *voided* and repaid.
@@ -62,7 +62,7 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
     """Take the next step for a board without open disputes: the first of these that applies.
 
     1. If a verifier has lost, slash and replace it, and schedule this function again.
-    2. If the solver has not lost in a hearing, settle the task, or first have its bets decided (`end_window`).
+    2. If the phase is `HEARING` and the solver has not lost, settle the task, or first decide its bets (`end_window`).
     3. If the solver has lost, and no verifier may still object, void the proof.
     """
     if not is_live(board) or not is_quiet(board) or board.phase == REVEALING:

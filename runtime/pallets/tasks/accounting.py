@@ -134,6 +134,7 @@ def fine_worker(
 
     :param parts: the fine, in parts per billion of the job's fee (`duties.Duty.parts`).
     :param repays: whether to raise the fine to the cost of the task's profile, in an attempt that `predates_upgrade`.
+        Only `assignment` sets it, for a solver that misses its training deadline.
     :param accepted: whether a verifier had accepted the job; for a solver, the task's status tells. The ask of a worker
         that had not is paused, if its release can resume.
     """
@@ -218,6 +219,7 @@ def slash_worker(
         remaining -= amount
 
     # The jackpot pool's payment counts towards the unrecoverable part, so it is not deducted from `remaining`.
+    # If it exceeds that part, `_take` caps the refund at what the payouts leave, so the stake is never overspent.
     payouts.append((treasury.POT, PaymentRole.JACKPOT, min(pot, remaining)))
     refundable = max(remaining - stake // UNRECOVERABLE, 0)
     value = options_of(ctx.state, task_id).value if is_solver else 0

@@ -150,7 +150,7 @@ DEFENCES = (
         deed="move in a dispute that it began",
         blocks=lambda network: network.disputes.clock_blocks,
         besides="the replays",
-        stake="its bond",
+        stake="its bond; a verifier that failed the segment, also its stake",
     ),
     Defence(
         who="challenger",
