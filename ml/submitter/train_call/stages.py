@@ -23,7 +23,7 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects
 @with_large_frame_stack
 def run_stages(adapter: Adapter) -> Any:
     """Train the objects of a `PlainAdapter` or a `TrainerAdapter`. Returns and raises as `solvent.train`."""
-    call = adapter.call
+    call = adapter.call  # `restore` may replace it, but `certify` takes the origin from before the checkpoint
     with adapter.calling():
         with adapter.contexts:
             # 1. Restore a trainer's checkpoint. If the run that wrote it continues, no other is needed.
