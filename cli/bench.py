@@ -458,8 +458,8 @@ WITHOUT_OPTIONS = {
     ),
     "evaluation": (
         "training.evaluation",
-        "Compare the CPU time of an evaluation on the network with that of trainer.evaluate().\n\n"
-        "It needs transformers, and downloads a small encoder.",
+        "Compare the CPU time of an evaluation on the network with that of Transformers and lm-eval.\n\n"
+        "It needs transformers, and the extra lm-eval for generation. It downloads two small models.",
     ),
     "padding": (
         "training.padding",
