@@ -211,7 +211,7 @@ def test_a_misspelt_command_group_is_recognised() -> None:
 
 
 @pytest.mark.extended
-def test_a_missing_item_is_reported(url: str) -> None:
+def test_a_search_without_a_match_reports_that_and_succeeds(url: str) -> None:
     done = solvent("query", "search", "zz", "--url", url)
     assert (done.returncode, done.stdout.startswith("No match for zz")) == (0, True), done.stderr
     assert run_json("query", "search", "zz", "--url", url) == []

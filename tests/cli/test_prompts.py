@@ -21,7 +21,7 @@ def deciding() -> None:
 @pytest.mark.parametrize(
     ("typed", "message"), [("y\n", "agreed: True"), ("n\n", "agreed: False"), ("\n", "agreed: False")]
 )
-def test_a_prompt_accepts_its_answer_from_any_input(typed: str, message: str) -> None:
+def test_a_prompt_reads_a_piped_answer_and_defaults_to_no(typed: str, message: str) -> None:
     assert message in CliRunner().invoke(deciding, input=typed).output
 
 

@@ -54,7 +54,7 @@ def test_a_call_that_hits_a_bug_in_its_own_code_fails_like_any_other(probed: Tes
     assert receipt.error.pallet == "system"
 
 
-def test_the_executives_caller_gets_the_exception_and_the_block_records_no_details(
+def test_the_executives_caller_gets_the_exception_and_the_receipt_its_message(
     probed: TestChain,
 ) -> None:
     probed.submit("//Alice", probe.SetAlarms((probe.BOMB,)))

@@ -60,7 +60,7 @@ def test_on_runtime_version_1_a_worker_declares_no_version(market: Market, monke
     assert known.rules == newest_sealed()
 
 
-def test_an_outdated_worker_reports_it_before_it_accepts_anything(
+def test_an_outdated_worker_refuses_a_task_and_names_the_version_that_it_needs(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     market.verifier("//Verifier1")

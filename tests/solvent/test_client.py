@@ -202,7 +202,7 @@ def test_an_unreachable_node_gives_a_clear_error() -> None:
 
 
 @pytest.mark.parametrize("url", ["not a url", "http://127.0.0.1:abc", "ftp://127.0.0.1", "http://", ""])
-def test_a_malformed_address_is_reported_at_once(url: str) -> None:
+def test_a_malformed_url_is_reported_at_once(url: str) -> None:
     with pytest.raises(BadAddress, match="example: http"):
         Client(url)
 

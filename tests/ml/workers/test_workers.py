@@ -172,7 +172,7 @@ def test_every_fee_is_counted_also_of_calls_that_nobody_waits_for() -> None:
 
 
 @pytest.mark.parametrize(("fee", "reports"), [(1, STEPS), (10**12, 2)])
-def test_heartbeats_cost_a_tenth_of_its_pay_at_most(
+def test_heartbeats_between_the_first_and_last_step_are_limited_by_their_fees(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fee: int, reports: int
 ) -> None:
     monkeypatch.setattr(training, "HEARTBEAT_SECONDS", (0.0, 0.0))

@@ -211,7 +211,7 @@ def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: G
     assert not payments.WAITING.get(seated.state)
 
 
-def test_the_treasury_pays_what_it_has_and_the_remaining_debt_expires(seated: GovernanceChain) -> None:
+def test_a_payment_that_the_treasury_cannot_cover_is_postponed_and_then_lapses(seated: GovernanceChain) -> None:
     seated.vote("//Bob", 5, number=seated.put_to_vote(pay((900, 0))))
     for _ in range(payments.PATIENCE - 1):
         assert seated.until(payments.PartPostponed).until

@@ -159,7 +159,7 @@ def test_a_finder_that_has_closed_its_account_does_not_stop_the_chain() -> None:
     assert market.owned(ANNA) == 0
 
 
-def test_two_identities_earn_one_fee_less_than_a_single_one() -> None:
+def test_several_identities_win_no_more_of_a_jackpot_than_one() -> None:
     jackpots = [1_000_000 * jackpot_share(1_000, count) for count in (1, 2, 3, 4)]
     assert 1 * jackpots[0] >= 2 * jackpots[1] >= 3 * jackpots[2] >= 4 * jackpots[3]
     assert 2 * (2 * jackpots[2]) <= 2 * jackpots[1], "beside somebody else it earns less"
