@@ -191,9 +191,11 @@ class SolventLM(HFLM):  # type: ignore[misc]
             prompt = build_prompt(self.model, self.tokenizer, tuple(context[0].tolist()), stop, settings)
             return torch.tensor([prompt.tokens + answer(prompt)])
 
-        stand_in = copy.copy(self)
+        stand_in: Any = copy.copy(self)
         # In a larger batch, a request's special tokens and its stop can depend on the other requests.
-        vars(stand_in).update(batch_size_per_gpu=1, cache_hook=cache, _model_generate=generate)
+        stand_in.batch_size_per_gpu = 1
+        stand_in.cache_hook = cache
+        stand_in._model_generate = generate
         return list(HFLM.generate_until(stand_in, requests, disable_tqdm=True))
 
     def _generate(self, prompts: Collection[Prompt]) -> Texts:

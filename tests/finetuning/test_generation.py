@@ -164,14 +164,14 @@ def test_a_wrong_draft_is_corrected_within_one_budget_and_paid_once(notebook: No
         pytest.raises(BudgetExceeded),
     ):
         build_model(notebook, certify="model").generate_until(ask())
-    assert "has 4 certified texts" in Path("model/README.md").read_text()
+    assert "has 4 certified texts" in Path("model", "README.md").read_text()
     with pytest.raises(InvalidCertificate, match=r"for 1 of 5 prompts\. The network refuted"):
         SolventLM.from_folder("model", notebook.site.genesis).generate_until(ask())
 
     assert build_model(notebook, certify="model").generate_until(ask()) == expected
     assert build_model(notebook, budget=0, batch_size=2).generate_until(ask()[::-1]) == expected[::-1]
     assert [spec.data.sample_count for spec in notebook.tasks.values()] == [5, 1]
-    assert re.findall(r"has (\d) certified texts", Path("model/README.md").read_text()) == ["5"]
+    assert re.findall(r"has (\d) certified texts", Path("model", "README.md").read_text()) == ["5"]
     arguments = ["model", "--genesis", notebook.site.genesis.hex()]
     shown = CliRunner().invoke(verify, arguments)
     assert shown.exit_code == 0
@@ -344,7 +344,7 @@ def test_a_folder_answers_only_with_whole_unchanged_texts_of_the_same_prompts(no
     with forbid_generating():
         build_model(notebook, certify="model", budget=0).generate_until(ask())
     assert verify_folder("model", genesis).ok
-    card = Path("model/README.md")
+    card = Path("model", "README.md")
     card.write_text(card.read_text().replace("value: 5.0", "value: 6.0"))
     with pytest.raises(Unconfirmed, match="differs from the certified scores"):
         verify_folder("model", genesis)
