@@ -42,6 +42,16 @@ def find_changed_in_eval(model: nn.Module) -> str:
     return next(iter(names), "")
 
 
+def find_changed_in_train(model: nn.Module) -> str:
+    """Return the name of a tensor that switching to training mode changes; empty if none.
+
+    Switching back may leave rounding errors, so the caller must restore the tensors.
+    """
+    before = {name: tensor.clone() for name, tensor in dict(_list_switched(model)).items()}
+    with with_training_weights(model):
+        return next((name for name, tensor in _list_switched(model) if _differs(tensor, before.get(name, tensor))), "")
+
+
 def _has_own_switch(layer: nn.Module) -> bool:
     modules = (getattr(method, "__module__", None) or "" for method in (layer.train, layer.eval))
     return any(module.partition(".")[0] not in KEEP_WEIGHTS for module in modules)

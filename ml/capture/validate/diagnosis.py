@@ -26,6 +26,7 @@ from solvent.ml.capture.data_dependent.branches import without_branches
 from solvent.ml.capture.data_dependent.conditions import MaskBranchMode
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection
+from solvent.ml.capture.evaluation.modes import find_changed_in_train
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.task import training_mode
@@ -47,6 +48,7 @@ CLOSE = 1e-3
 """The relative change of a loss that another summation order may cause."""
 EXTREME_GRADIENTS = (1e9, -1e9, 1e-12, math.nan)
 HOOK = "{} has a hook, which is not captured; move its code into a step() function, after backward()"
+MERGED = "train() changes the tensor {}, as in a layer that has merged its LoRA in eval(); call model.train() first"
 SKIPS_STEP = (
     "the step returns no loss under a condition such as `if not mask.any()`, but a task cannot skip an update; remove "
     "the condition, and leave such batches out in the dataset or the sampler"
@@ -260,6 +262,9 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
             return HOOK.format(name)
     if repeated := _find_listed_twice(training):
         return f"the optimizer lists {repeated} twice, so PyTorch updates it twice in a step; list each parameter once"
+    with restoring_state(training):
+        if changed := find_changed_in_train(training.model):
+            return MERGED.format(changed)
     with trying(training), _Integers() as integers:
         training.compute_loss(batch, draws)
     own = training.find_own_cause(batch, draws)

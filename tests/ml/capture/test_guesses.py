@@ -20,6 +20,7 @@ from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
+from tests.support.evaluations import MergingLora
 
 pytestmark = pytest.mark.extended
 X = torch.sin(torch.arange(64.0)).reshape(16, 4)
@@ -171,3 +172,17 @@ def test_a_parameter_that_is_listed_twice_is_named(tmp_path: Path) -> None:
         optimizer = optim.SGD([*model.parameters(), model.get_parameter("1.weight")], 0.1)
     with pytest.raises(DifferentTraining, match=r"lists 1\.weight twice"):
         compile_loop(model, optimizer, tmp_path)
+
+
+@pytest.mark.parametrize("has_loader", [False, True])
+def test_a_merged_adapter_is_named_and_trains_once_it_is_unmerged(has_loader: bool, tmp_path: Path) -> None:
+    model = MergingLora(0.5).eval()
+    rows = (X.repeat(1, 2)[:, :6], X[:, :2])
+    data = DataLoader(TensorDataset(*rows), 4) if has_loader else rows
+    objects = (model, nn.MSELoss(), optim.SGD([model.adapter, model.bias], 0.1), data)
+    with pytest.raises(DifferentTraining, match=r"train\(\) changes the tensor weight.*call model.train\(\) first"):
+        compile_task(from_objects(*objects, steps=3, batch_size=4), tmp_path)
+    assert model.is_merged
+
+    model.train()
+    assert compile_task(from_objects(*objects, steps=3, batch_size=4), tmp_path).compared_steps == 3
