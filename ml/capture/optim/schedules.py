@@ -165,7 +165,8 @@ def run_schedules(
                 raise
             raise TaskFileError(
                 f"the schedule ends before the training, because it is stepped after every step: {error}. "
-                f"Give it total_steps={steps}. If it counts epochs instead, {BY_EPOCH}"
+                f"Raise total_steps to cover the {steps} steps of this training, and any that it has taken before. "
+                f"If it counts epochs instead, {BY_EPOCH}"
             ) from None
     for scheduler in () if interval.is_said else schedulers:
         for optimizer, course in zip(optimizers, courses, strict=True):

@@ -18,6 +18,7 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 from tests.support.evaluations import MergingLora
@@ -186,3 +187,12 @@ def test_a_merged_adapter_is_named_and_trains_once_it_is_unmerged(has_loader: bo
 
     model.train()
     assert compile_task(from_objects(*objects, steps=3, batch_size=4), tmp_path).compared_steps == 3
+
+
+def test_the_advice_for_a_short_cycle_counts_its_earlier_steps(tmp_path: Path) -> None:
+    model, optimizer = build()
+    scheduler = optim.lr_scheduler.OneCycleLR(optimizer, 0.1, total_steps=20)
+    optimizer.step()
+    scheduler.step()
+    with pytest.raises(TaskFileError, match="cover the 20 steps of this training, and any that it has taken before"):
+        compile_loop(model, optimizer, tmp_path, scheduler=scheduler)
