@@ -171,12 +171,24 @@ def refuse_script(path: Path) -> None:
         nodes = list(ast.walk(ast.parse(path.read_bytes())))
     except (SyntaxError, ValueError):
         return  # running it reports that, with the line
-    calls_train = any(isinstance(node, ast.Call) and ast.unparse(node.func) == "solvent.train" for node in nodes)
+    names = _list_names_of_train(nodes)
+    calls_train = any(isinstance(node, ast.Call) and ast.unparse(node.func) in names for node in nodes)
     if calls_train and not any(map(_may_define_build, nodes)):
         raise TaskFileError(
             f"{path} is a script that calls solvent.train, and no task file, which has DATA and a function build() -> "
             "(model, loss, optimizer); see examples/mnist.py"
         )
+
+
+def _list_names_of_train(nodes: list[ast.AST]) -> set[str]:
+    """Return the names that a file's imports give to `solvent.train`."""
+    names = {"solvent.train"}
+    for node in nodes:
+        if isinstance(node, ast.Import):
+            names |= {f"{alias.asname}.train" for alias in node.names if alias.name == "solvent" and alias.asname}
+        elif isinstance(node, ast.ImportFrom) and node.module == "solvent":
+            names |= {alias.asname or alias.name for alias in node.names if alias.name == "train"}
+    return names
 
 
 def _may_define_build(node: ast.AST) -> bool:

@@ -49,6 +49,15 @@ def test_a_plain_task_file_is_captured(tmp_path: Path, monkeypatch: pytest.Monke
     assert (tmp_path / "bundle" / "bundle.task").is_file()
 
 
+@pytest.mark.parametrize(
+    "call",
+    ["from solvent import train; train()", "from solvent import train as fit; fit()", "import solvent as s; s.train()"],
+)
+def test_a_script_is_recognised_by_its_imports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, call: str) -> None:
+    script = f"raise SystemExit('it ran')\n{call}\n"
+    assert "is a script that calls solvent.train" in capture_error(tmp_path, monkeypatch, script)
+
+
 @pytest.mark.parametrize("line", ["", "x = 1  # build the model", "'We build a model.'", "tokenizer.build()"])
 def test_a_script_is_refused_before_it_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str) -> None:
     script = f"raise SystemExit('it ran')\n{line}\nsolvent.train(model, loss, optimizer, data, budget=1)\n"
