@@ -31,7 +31,7 @@ Identify = Callable[[UserObjects], RequestedTraining]
 
 MAY_DIFFER = (
     "Release 0.5.0 or an earlier one submitted this training, and its result may differ from PyTorch's. {faults} "
-    "Under another `name`, this release compiles it as a new training."
+    "Under another `name`, this release checks it as a new training, and may refuse it."
 )
 REARRANGED = "It packed, padded or filled the batches in a way that can change the loss."
 READ_ONCE = "It read each sample once and alone, although some are random, or depend on their batch."

@@ -73,8 +73,10 @@ def test_a_new_refusal_locks_no_paid_script_out(notebook: Notebook) -> None:
 
     with compiling_as_0_5():
         paid = train(notebook, rewind, compare=False)
-    with pytest.warns(TrainingDiffers, match="Release 0.5.0.*generator"):
+    with pytest.warns(TrainingDiffers, match="Release 0.5.0.*generator.*may refuse it"):
         assert torch.equal(train(notebook, rewind), paid)
+    with pytest.raises(SolventError, match="generator"):
+        train(notebook, rewind, name="again")
     with pytest.raises(SolventError, match="generator"):
         train(notebook, rewind, rate=0.2)
     assert len(notebook.tasks) == 1
