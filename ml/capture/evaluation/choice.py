@@ -7,7 +7,7 @@ leave one pair, or the user names it.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
@@ -322,39 +322,51 @@ class _Probe:
 
 
 class _Probabilities(TorchFunctionMode):
-    """Records the results of softmax and sigmoid, and of exp, with which either may be written out. Mutable."""
+    """Records the results of softmax and sigmoid, and of exp and tanh, with which they may be written out. Mutable."""
 
     def __init__(self) -> None:
         super().__init__()
         self._results: list[Tensor] = []
         self._exponentials: list[Tensor] = []
+        self._tangents: list[Tensor] = []
 
     def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
         name = getattr(func, "__name__", "")
         if name in ("exp", "exp_"):
             self._exponentials = [*self._exponentials[-3:], result]
+        if name in ("tanh", "tanh_"):
+            self._tangents = [*self._tangents[-3:], result]
         if name in ("softmax", "sigmoid", "sigmoid_", "special_expit", "hardsigmoid"):
             self._results = [*self._results[-3:], result]  # those of a large model's layers would fill the memory
         return result
 
     def has(self, tensor: Tensor) -> bool:
         """Return whether a tensor lies in [0, 1], and is such a result, a view of one, or may be an average of some."""
-        if not (self._results or self._exponentials) or not bool(((tensor >= 0) & (tensor <= 1)).all()):
+        has_recorded = self._results or self._exponentials or self._tangents
+        if not has_recorded or not bool(((tensor >= 0) & (tensor <= 1)).all()):
             return False
         address = tensor.untyped_storage().data_ptr()
         if any(result.untyped_storage().data_ptr() == address for result in self._results):
             return True
         if tensor[0].numel() > 1:
             return torch.allclose(tensor.sum(-1), torch.ones(()), atol=1e-4)
-        for odds in map(torch.flatten, self._exponentials):
-            if _is_same(tensor.flatten(), 1 / (1 + odds)) or _is_same(tensor.flatten(), odds / (1 + odds)):
-                return True
+        if any(_is_same(tensor.flatten(), sigmoid.flatten()) for sigmoid in self._list_written_out()):
+            return True
         rows = tensor.shape[:1]
         candidates = [result for result in self._results if result.shape[:1] == rows and result[0].numel() == 1]
         # The logits of a few rows may lie between 0 and 1 too.
         is_logit = any(_is_same(result.flatten(), tensor.sigmoid().flatten()) for result in candidates)
         return bool(candidates) and not is_logit
+
+    def _list_written_out(self) -> Iterator[Tensor]:
+        """Yield the sigmoids that the recorded results of exp and tanh could be part of."""
+        for exponential in self._exponentials:
+            yield exponential  # of a log-probability
+            yield 1 / (1 + exponential)
+            yield exponential / (1 + exponential)
+        for tangent in self._tangents:
+            yield (1 + tangent) / 2
 
 
 def _list_predictions(returned: Any, rows: int, wanted: str | None) -> dict[str, Tensor]:

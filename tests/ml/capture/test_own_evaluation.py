@@ -266,7 +266,14 @@ def test_the_axis_of_the_classes_is_checked_or_named_if_there_are_as_many_positi
 
 @pytest.mark.parametrize(
     "sigmoid",
-    [lambda x: 1 / (1 + torch.exp(-x)), lambda x: x.exp() / (1 + x.exp()), torch.special.expit, nn.Hardsigmoid()],
+    [
+        lambda x: 1 / (1 + torch.exp(-x)),
+        lambda x: x.exp() / (1 + x.exp()),
+        lambda x: (x.tanh() + 1) / 2,
+        lambda x: nn.functional.logsigmoid(x).exp(),
+        torch.special.expit,
+        nn.Hardsigmoid(),
+    ],
 )
 def test_a_sigmoid_in_another_form_is_not_taken_for_a_logit(sigmoid):
     class Classifier(nn.Linear):
