@@ -26,6 +26,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.terminal import print_line
 
 
 class CompiledTraining(NamedTuple):
@@ -129,6 +130,8 @@ def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start
             return _compare_with_pytorch(call, objects, bundle)
     except IncompatibleStart:
         return None
+    if bundle.difference:
+        print_line(bundle.difference)
     return bundle.with_program(previous_program)
 
 

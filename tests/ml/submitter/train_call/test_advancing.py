@@ -21,7 +21,7 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.engine.task_names import read_note, write_note
-from solvent.ml.submitter.errors import InvalidRequest, NothingTrained
+from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
@@ -314,3 +314,13 @@ def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: N
     with pytest.raises(InvalidRequest, match="from other initial weights"):
         train(1, is_fresh=False)
     assert len(notebook.tasks) == 1
+
+
+def test_every_call_announces_a_known_difference(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
+    model = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 2))
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1, momentum=0.9)
+    loader = DataLoader(TensorDataset(torch.randn(21, 4), torch.arange(21) % 2), 8)
+    for _ in range(3):
+        with pytest.warns(TrainingDiffers):
+            solvent.train(model, nn.CrossEntropyLoss(), optimizer, loader, epochs=1, advance=True, **notebook.terms)
+        assert "".join(capsys.readouterr()).count("differs from PyTorch's in 1 of 3 updates") == 1
