@@ -276,6 +276,8 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
         notes.append(PADDED.format(names=f"{', '.join(shapes)} {verb}", effect=effect))
     if changes.borrowed:
         reason = "the loss is not a mean or a sum over single rows" if probe and may_weigh else "a step has one shape"
+        if probe and may_weigh and _updates_running_variance(probe.model):
+            reason += " (batch norm mixes them)"
         notes.append(BORROWED.format(count=len(changes.borrowed), total=len(batches), size=size, reason=reason))
     if changes.filled and FILLING in doubted:
         notes.append(FILLED.format(count=len(changes.filled), total=len(batches), size=size))
