@@ -101,7 +101,7 @@ class CapturedTask:
         return check_program(self.train), check_program(self.init), check_program(self.evaluation)
 
 
-def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
+def capture_task(  # noqa: PLR0913 - a released signature
     model: nn.Module,
     loss: Loss | Objective | None,
     optimizer: torch.optim.Optimizer,
