@@ -34,8 +34,8 @@ def describe_score(score: Score, publisher: bytes | None = None) -> Findings:
     )
     if score.drafts:
         findings.assumed.append(
-            f"The texts of {name_score(score)} answer the benchmark's prompts, and end at its stops. "
-            "SolventLM.from_folder checks that, and the program."
+            f"The texts of {name_score(score)} answer the benchmark's prompts, and end at its stops or at those of "
+            "the model's generation_config. SolventLM.from_folder checks that, and the program."
         )
     elif score.is_of_harness and score.dataset == TEXTS_DATASET:
         findings.doubt(
@@ -95,10 +95,10 @@ def name_score(score: Score) -> str:
 def assume_program(score: Score) -> str:
     """Return the assumption that only a check with the data removes."""
     named = "" if score.dataset == UNNAMED else f", which the publisher calls {quote(score.dataset)}"
+    check = "SolventLM.from_folder" if score.is_of_harness else "--task, or --spot-check with the data,"
     return (
         f"The program of {name_score(score)} scores this model honestly, on the data that you mean{named}. Its "
-        "submitter wrote it, and one that copies the labels passes every audit. --task, or --spot-check with the data, "
-        "checks that."
+        f"submitter wrote it, and one that copies the labels passes every audit. {check} checks that."
     )
 
 
