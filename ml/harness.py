@@ -180,6 +180,11 @@ class SolventLM(HFLM):  # type: ignore[misc]
             raise CannotEvaluate(
                 f"{str(error).rstrip('.')}. Nothing was paid for these texts.{kept if self._costs else ''}"
             ) from error
+        if own_limit := self.model.generation_config.max_new_tokens:
+            print_line(
+                f"The model's generation_config has max_new_tokens={own_limit}. As in HFLM, that replaces each "
+                "task's max_gen_toks, and so can change the score."
+            )
         texts = self._answer_prompts(prompts)
         return self._run_hflm(requests, lambda prompt: texts[prompt].answer, self.cache_hook)
 

@@ -124,7 +124,7 @@ def test_the_manuals_example_gives_the_texts_and_score_of_hflm(notebook: Noteboo
 
 @pytest.mark.thorough(except_cases=["plain"])
 @pytest.mark.parametrize("kind", ["plain", "own limit", "thinking"])
-def test_stops_lengths_and_truncation_are_those_of_hflm(notebook: Notebook, kind: str) -> None:
+def test_stops_lengths_and_truncation_are_those_of_hflm(notebook: Notebook, kind: str, capsys: Any) -> None:
     words = [text.split() for text in build_judge().generate_until(ask())]
     llama = tiny.build_llama()
     llama.generation_config.update(do_sample=True, top_k=5, eos_token_id=[2, tiny.WORDS.index(words[3][2])])
@@ -142,6 +142,7 @@ def test_stops_lengths_and_truncation_are_those_of_hflm(notebook: Notebook, kind
     cached = CachingLM(build_model(notebook, llama, **options), "cache.db")
     with closing(cached.dbdict):
         assert cached.generate_until(requests) == build_judge(llama, **options).generate_until(requests)
+    assert ("generation_config has max_new_tokens=4" in "".join(capsys.readouterr())) == (kind == "own limit")
 
 
 def test_three_batch_sizes_draft_the_same_task(notebook: Notebook) -> None:
