@@ -1,8 +1,7 @@
 """The committed table of weights: integer nanoseconds on the reference core, never measured at run time.
 
 Each figure is the 99th percentile over worst-case inputs, doubled, as ``solvent bench weights --write`` measures it.
-A
-call's weight depends on its arguments and, if it has a ``load``, on the state; it is known before the call runs.
+A call's weight depends on its arguments and, if it has a ``load``, on the state; it is known before the call runs.
 ``EXTRINSIC`` is what every signed extrinsic costs besides its call and its bytes.
 """
 

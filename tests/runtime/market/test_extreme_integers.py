@@ -1,6 +1,6 @@
 """Extreme integers in valid calls: each is refused with a typed error, or handled.
 
-Going on means that no call or hook meets a bug, every stored key, value and event decodes, and the invariants hold.
+Handled means that no call or hook meets a bug, every stored key, value and event decodes, and the invariants hold.
 """
 
 from __future__ import annotations
