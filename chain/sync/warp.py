@@ -270,7 +270,7 @@ class Warp:
             limit = slashable_seconds(State(self._ledger.state_at(self._ledger.finalized)))
             if age >= limit:
                 hours = f"{age / 3600:.1f} hours old; use a block from the last {limit / 3600:.1f} hours"
-                return [self._refuse(f"the checkpoint is {hours}, whose validators can still be slashed")]
+                return [self._refuse(f"the checkpoint is {hours}, as recent as possible")]
         anchor = next((header for header in reversed(headers) if changes_authorities(header)), None)
         if anchor is not None:
             self._anchor = (anchor.number, header_hash(anchor))
