@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import inspect
 import sys
-from functools import cache
+from functools import lru_cache
 from itertools import pairwise
 
 from solvent.runtime.codec import Record
@@ -26,7 +26,7 @@ def list_fields(kind: type[Record]) -> list[str]:
     return [f"- `{name}`: {docs[name]}" if name in docs else f"- `{name}`" for name in kind.__struct_fields__]
 
 
-@cache
+@lru_cache(maxsize=256)  # more than the runtime has modules
 def _read_module(name: str) -> dict[str, dict[str, str]]:
     """Return class -> field -> documentation."""
     try:
