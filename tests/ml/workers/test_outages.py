@@ -339,14 +339,14 @@ def test_a_damaged_status_file_is_ignored_or_read_with_the_right_types(tmp_path:
 
 def fill_ordinary_share(monkeypatch: pytest.MonkeyPatch) -> None:
     """Leave no room for ordinary calls in any block, as somebody does who outbids them."""
-    require_room = executive._require_room
+    require_capacity = executive._require_capacity
 
     def require_operational(ctx: Context, checked: CheckedExtrinsic) -> None:
         if not checked.operational:
             raise InvalidExtrinsic("block_full", "calls with higher tips have filled the block")
-        require_room(ctx, checked)
+        require_capacity(ctx, checked)
 
-    monkeypatch.setattr(executive, "_require_room", require_operational)
+    monkeypatch.setattr(executive, "_require_capacity", require_operational)
 
 
 @pytest.mark.extended
