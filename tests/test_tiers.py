@@ -18,8 +18,10 @@ TESTED_THROUGH = {
     "ml.capture.frontends.trainers.libraries": "ml.capture.frontends.trainers",
     "ml.capture.lowering": "ml.capture.task",
     "ml.certificates": "cli.verify",
+    "ml.submitter.train_call.trainers": "ml.submitter.train_call",
     "ml.training.saved_models": "ml.submitter.outputs",
     "solvent.certificates": "cli.verify",
+    "solvent.compat.shims": "solvent.compat",
 }
 """Packages that tests reach only through a module that uses them."""
 WHOLE_TASKS = {
