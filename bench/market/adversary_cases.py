@@ -102,7 +102,7 @@ TOLERANT = (
     Case(VERIFIER, "accomplice", accomplices=((SOLVER, "skip"),), setting=COARSE),
     *(Case(VERIFIER, name, setting=COARSE) for name in PROFILERS),
 )
-"""Cases on tolerant tasks (docs/guides/tolerance.md)."""
+"""Cases on tolerant tasks (docs/design/tolerance.md)."""
 CASES = (
     *(Case(SOLVER, name) for name in SENTENCES[SOLVER] if name not in (HONEST, SILENT, GARBLING, "withhold")),
     *(Case(SOLVER, GARBLING, stage) for stage in ANSWERS),

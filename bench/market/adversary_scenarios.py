@@ -63,7 +63,7 @@ CLOCK = "the clock"
 NOBODY = "nobody"
 """The ``caught_by`` of an error within the tolerance."""
 TOLERANCES = {"fp32": 10_000_000, "tf32": 100_000_000, "bf16": 300_000_000}
-"""The defaults, in parts per 10^9 (docs/guides/tolerance.md)."""
+"""The defaults, in parts per 10^9 (docs/design/tolerance.md)."""
 MAX_ATTEMPTS = 5
 """Most attempts at a scenario that a draw can spoil: a verifier may draw the hidden segment (one in `STEPS`), or be
 forced to the error that it meant to fake."""

@@ -304,7 +304,7 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
     anybody can compute without training.
 
     Noise never makes the limits narrower. Where a sum changes its sign under a ReLU, a replay jumps a thousand times
-    farther than its usual noise, and too seldom for a few noisy replays to show it (docs/guides/tolerance.md).
+    farther than its usual noise, and too seldom for a few noisy replays to show it (docs/design/tolerance.md).
     """
     columns = 2 + replays
     require(

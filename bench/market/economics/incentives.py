@@ -30,7 +30,7 @@ class TaskKind:
     max_audits: int = 0
     """Audited segments per verifier. 0 means three, or as many as the default stake requires."""
     tolerant: bool = False
-    """Whether verifiers report distances instead of comparing bits (docs/guides/tolerance.md)."""
+    """Whether verifiers report distances instead of comparing bits (docs/design/tolerance.md)."""
 
     @cached_property
     def audits(self) -> int:

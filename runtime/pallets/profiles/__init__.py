@@ -1,4 +1,4 @@
-"""Profiles pallet: a verifier measures a tolerant task's rounding noise before training (``docs/guides/tolerance.md``).
+"""Profiles pallet: a verifier measures a tolerant task's rounding noise before training (``docs/design/tolerance.md``).
 
 The verifier initialises the model and replays the first segment, exactly and with noise seeded by a later beacon. The
 chain checks how far apart the results are. A task that leaves solvers a margin enters the pool; any other fails before

@@ -1,4 +1,4 @@
-"""Reports pallet: verifiers' audits of tolerant tasks, and disputes about them (``docs/guides/tolerance.md``).
+"""Reports pallet: verifiers' audits of tolerant tasks, and disputes about them (``docs/design/tolerance.md``).
 
 In tolerant mode a replay need not match the solver bit for bit, so the end of a training segment is no claim that could
 be disputed. The verifier makes the claims instead. Its *report* states the ends of an exact replay and of replays
