@@ -37,6 +37,7 @@ PROGRAMS = blocks(GUIDE, "python")
 @pytest.fixture(scope="module")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     with running_node(tmp_path_factory.mktemp("guide"), seal_seconds=0.2) as (_, client):
+        wait(lambda: client.finalized_number() > 0)  # the light client refuses a chain without a block
         yield client
 
 
