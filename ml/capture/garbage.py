@@ -39,7 +39,8 @@ def collect_earlier_trainings() -> None:
     """Free discarded trainers before `collecting_only_new_objects` hides them for a whole call.
 
     A trainer is in reference cycles with its model, so the models of a sweep would pile up otherwise. A process's first
-    call seldom has any to free, so it saves that time, unless they could hold a GPU's memory.
+    call seldom has any to free, so it saves that time, unless they could hold a GPU's memory. A script that discards
+    a large model before its first call should run ``gc.collect()`` itself.
     """
     if _HAS_TRAINED.is_set() or torch.cuda.is_initialized():  # type: ignore[no-untyped-call]
         gc.collect()

@@ -1,4 +1,4 @@
-"""`solvent.train`: train a model in one call, which can be repeated without paying twice.
+"""`solvent.train`: train a model in one call, which a seeded script can repeat without paying twice.
 
 This module checks the arguments and connects. `solvent.ml.submitter.train_call.stages` shows what happens then.
 """

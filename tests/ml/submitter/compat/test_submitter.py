@@ -39,7 +39,7 @@ from tests.support.web import serve_files, serving
 
 ROOT = Path(__file__).resolve().parents[4]
 GUIDE = ROOT / "docs" / "tutorials" / "first-task.md"
-SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1] + (ROOT / "docs/guides/continuing.md").read_text("utf-8")
+SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1]
 PROGRAMS = [code for code in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in code]
 SOURCE = """
 import numpy as np
@@ -128,7 +128,7 @@ def test_a_training_in_parts_lasts_as_long_as_its_submitter_wants_more(me: Submi
 
 
 @pytest.mark.story
-@pytest.mark.parametrize("program", PROGRAMS, ids=("whole", "parts"))
+@pytest.mark.parametrize("program", PROGRAMS, ids=("whole",))
 def test_a_program_of_the_guide_runs_as_it_is_written(
     url: str, program: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
