@@ -1,4 +1,12 @@
-"""Decode images to one array, as a viewer shows them: upright, with transparency applied and all bits kept."""
+"""Decode images to one array, as a viewer shows them: upright, with transparency applied and all bits kept.
+
+16-bit grayscale becomes floats from 0 to 1, and 32-bit images keep their values. If no pixel exceeds 255, both stay
+bytes. Transparent images are drawn on white, or on black or gray if one would vanish. Hard-edged cutouts keep their
+background color.
+
+An ``Image`` column of `datasets` keeps its mode if all rows share it. Palettes become RGB, except in further image
+columns, which are masks.
+"""
 
 from __future__ import annotations
 
