@@ -2,6 +2,10 @@
 
 The operators are in `solvent.runtime.vm.operators_int8`. Weights, optimizer, attention and convolutions stay in
 float32, and so does a matmul that int8 would not make cheaper.
+
+The output layer is centered, which lowers its error: the mean of its input rows is multiplied in float32, and only the
+rest in int8. ``solvent bench int8 --only variants`` measures what that and the rotation gain. The rotation is 64 wide
+because 128 would pad widths such as 576. Groups have 128 floats because 64 would double the float operations.
 """
 
 from __future__ import annotations
