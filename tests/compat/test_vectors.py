@@ -72,6 +72,7 @@ def test_recording_refuses_to_replace_a_release_or_to_contradict_one(
 
 
 def test_the_guide_records_new_vectors_with_every_release_that_has_a_known_commit() -> None:
-    guide = (ROOT / "docs" / "guides" / "upgrading.md").read_text("utf-8")
-    for release in COMMITS:
-        assert f"-m tests.compat.vectors {release} " in guide
+    guide = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
+    assert "each release and its commit from `COMMITS`" in guide
+    assert "-m tests.compat.vectors RELEASE COMMIT" in guide
+    assert COMMITS.keys() <= load_vectors().keys()

@@ -50,7 +50,7 @@ def test_git_shows_a_seal_and_the_difference_of_two_archives_as_source(tmp_path:
     commit_seal(tmp_path, 9, fee=8)
     assert "Binary files" in git(tmp_path, "show")
 
-    (setting,) = re.findall(r"git (config diff\..*)", (ROOT / "docs/guides/upgrading.md").read_text("utf-8"))
+    (setting,) = re.findall(r"git (config diff\..*)", (ROOT / "CONTRIBUTING.md").read_text("utf-8"))
     git(tmp_path, *shlex.split(setting))
     for folder in (tmp_path, tmp_path / "runtime"):
         shown = git(folder, "show").splitlines()
