@@ -116,7 +116,7 @@ def test_every_page_that_a_file_names_exists() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-PAGES_WITH_HISTORY = {"CHANGELOG.md", "SECURITY.md", "docs/guides/upgrading.md"}
+PAGES_WITH_HISTORY = {"CHANGELOG.md", "SECURITY.md", "docs/guides/upgrading.md", "docs/reference/versions.md"}
 
 
 def find_old_versions(text: str) -> list[str]:
@@ -140,6 +140,18 @@ def test_a_page_describes_only_the_current_version(name: str) -> None:
     assert not named, f"{name} names {named}: move what differs there to one of {sorted(PAGES_WITH_HISTORY)}"
 
 
+def test_guides_and_tutorials_are_short() -> None:
+    """The aim is 1,000 words. The limit leaves room for markup, and Troubleshooting is a list to search."""
+    pages = [page for page in PAGES if page.parent.name in ("guides", "tutorials") and page.stem != "troubleshooting"]
+    too_long = [page.name for page in pages if len(page.read_text(encoding="utf-8").split()) > 1200]
+    assert not too_long, "move rules and rare cases to a reference page (CONTRIBUTING.md, The manual)"
+
+
+def test_the_newest_entry_of_the_changelog_is_short() -> None:
+    entry = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
+    assert len(entry.split()) < 1200
+
+
 def commands() -> Iterator[tuple[str, str]]:
     """Every ``solvent ...`` in the pages, with the page that has it."""
     for page in PAGES:
@@ -156,7 +168,7 @@ def test_every_command_in_the_pages_exists() -> None:
         words = iter(line.split())
         for word in words:
             context = click.Context(command)
-            if isinstance(command, click.Group) and re.fullmatch(r"[a-z][a-z-]*", word):
+            if isinstance(command, click.Group) and re.fullmatch(r"[a-z][a-z0-9-]*", word):
                 found = command.get_command(context, word)
                 if found is None:
                     wrong.append(f"{page}: solvent {line}")
