@@ -1,4 +1,23 @@
-"""What the exploit search can find, and the outcome of one of its games."""
+"""What the exploit search can find, and the outcome of one of its games.
+
+- An honest party is harmed if it loses over `SLACK` beyond the fees of its own calls (`fees`), its work is unpaid, or
+  it pays more than its task's price.
+- Demands cost too much if a verifier of a full audit spends over `SLACK` more on them than the manual states, and makes
+  more than one for each share.
+- The coalition gains if its mean gain beyond pay for work is four standard errors above `SLACK`, on fresh seeds. That
+  takes 20 games with a gain or loss, or 6 of 120. A rare, large loss that no game drew can mislead this test.
+- Draws and an estimate's odds get a sequential test that is wrong at most once in a million (`draws`). A solver may be
+  drawn at twice its share, and ``dev`` is exempt.
+- A false segment pays if it gains on average at the estimate's own chance, stake and value (`promises`).
+- A promised stake is kept if a caught solver loses less than the estimate named, or wins back over half of it.
+- The coalition wins too many seats if it has fewer votes per seat than the honest candidates that lost.
+- An honest call fails if the chain refuses it in two consecutive blocks that are not full.
+- A dispute cannot be decided if, on a fork, the timeout of either party fails or gives no verdict.
+
+Invariants, deadlines and the last two tests are checked after every block with a call or an event. Gains and odds are
+not tested in games without a plan (`mixed_play`), where the coalition's stake is arbitrary. The oldest runtimes get
+neither those games nor the checks after every block.
+"""
 
 from __future__ import annotations
 
