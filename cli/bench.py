@@ -378,7 +378,7 @@ def validators(quick: bool, as_json: bool, task_fee: int, count: int | None, sta
 
 @command.command()
 @bench_options
-@click.option("--write", is_flag=True, help="Write the results into the table in docs/design/guarantees.md.")
+@click.option("--write", is_flag=True, help="Update the adversaries that escape in docs/design/guarantees.md.")
 @click.option(
     "--only",
     default="",

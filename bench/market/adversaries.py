@@ -28,7 +28,7 @@ BEGIN, END = "<!-- outcomes: solvent bench adversaries --write -->\n", "<!-- end
 
 
 def run(quick: bool = False, progress: Progress = silent, only: str = "", target: Path | None = None) -> Report:
-    """Play all cases whose titles contain ``only``. With a ``target`` page, also update their rows in its table."""
+    """Play all cases whose titles contain ``only``. With a ``target`` page, also update its table of escapes."""
     outcomes, rows, stages = list[dict[str, Any]](), list[tuple[str, ...]](), dict[Setting, SharedSetup]()
     with tempfile.TemporaryDirectory(prefix="solvent-adversaries-") as folder:
         for case in QUICK if quick else CASES:
@@ -47,6 +47,8 @@ def run(quick: bool = False, progress: Progress = silent, only: str = "", target
         "Blocks and seconds: from the attack to the verdict. Lost: by the adversary and its accomplices.",
         "Slashed: stake lost. Rewarded: paid out of slashed stake, for challenges and repaid audits.",
         "Honest play: what honest workers in the same roles earned from the same task. Amounts in SOLV.",
+        "Mallory, Malvin and Mallow are the dishonest solver, verifier and whistleblower. Silence is a timeout.",
+        "Each row is one run with shortened deadlines, and depends on its draws. A precision marks a tolerant task.",
     )
     return Report("adversaries", figures, (Table("Adversaries", COLUMNS, tuple(rows)),), remarks)
 
@@ -102,7 +104,7 @@ def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
 
 
 def write_page(target: Path, played: Sequence[Sequence[str]]) -> None:
-    """Replace the ``played`` rows in the outcomes table of a documentation page. Equal outcomes share a row."""
+    """Replace the ``played`` rows in a page's table of the adversaries that escape. Equal outcomes share a row."""
     before, _, rest = target.read_text(encoding="utf-8").partition(BEGIN)
     table, _, after = rest.partition(END)
     rows = (line.strip("| ").split(" | ") for line in table.splitlines() if " | " in line)
@@ -110,7 +112,7 @@ def write_page(target: Path, played: Sequence[Sequence[str]]) -> None:
     known |= {row[0]: page_cells(row) for row in played}
     groups = dict[str, list[str]]()
     for case in CASES:
-        if case.title in known:
+        if case.escapes and case.title in known:
             groups.setdefault(" | ".join(known[case.title]), []).append(case.title)
     head = [COLUMNS[0], *(column.removeprefix(">") for column in page_cells(COLUMNS))]
     table = f"| {' | '.join(head)} |\n|{'---|' * len(head)}\n"

@@ -2,7 +2,7 @@
 
 `SENTENCES` describes each strategy by role and name, as ``solvent worker ROLE --help`` prints it. The modules `cheats`,
 `verifiers`, `whistleblowers` and `silence` turn these names into subclasses of the honest workers.
-`docs/design/guarantees.md` lists who catches each adversary, and what it loses.
+``solvent bench adversaries`` prints who catches each adversary, and what it loses.
 """
 
 from __future__ import annotations

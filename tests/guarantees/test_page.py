@@ -24,15 +24,14 @@ NOT_IN_ORDINARY_RUN = re.compile(r"(?<!marks=)pytest\.mark\.thorough\b(?!\(excep
 
 
 def list_guarantees(page: str) -> Iterator[str]:
-    """Yield what the page promises, without links: the first cell of each row, and any text beside the tables."""
+    """Yield what the page promises, without links: every line but the assumptions, which are nested bullets."""
     for section in page.split("\n## ")[1:]:
         title, *lines = filter(None, section.splitlines())
         if title in WITHOUT_PROMISES:
             continue
         for line in lines:
-            text = line.split("|")[1].strip() if line.startswith("|") else line
-            if text not in ("guarantee", "---"):
-                yield LINK.sub(r"\1", text)
+            if not line.startswith("    - "):
+                yield LINK.sub(r"\1", line.removeprefix("- **").removesuffix("**"))
 
 
 @cache
@@ -74,12 +73,12 @@ def test_every_guarantee_has_a_test_that_tries_to_break_it() -> None:
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        ("\n| A true claim", "\n| Nothing ever fails. | Nothing. |\n| A true claim"),
+        ("\n- **A true claim", "\n- **Nothing ever fails.**\n- **A true claim"),
         ("\n## As a worker\n", "\n## As a worker\n\n- Nothing ever fails.\n"),
         ("\n## As a worker\n", "\n## As a holder\n\n| Nothing ever fails. | Nothing. |\n\n## As a worker\n"),
         ("wins its dispute.", "wins its dispute at once."),
     ],
-    ids=["a row", "a bullet", "a section", "other words"],
+    ids=["a guarantee", "a bullet", "a section", "other words"],
 )
 def test_a_new_promise_is_noticed(old: str, new: str) -> None:
     new_gaps = set(find_gaps(PAGE.replace(old, new), ATTACKS)) - set(find_gaps(PAGE, ATTACKS))
