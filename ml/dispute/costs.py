@@ -2,7 +2,10 @@
 
 The chain counts scalar operations, and divides them by the task's speed. A player also interprets, hashes and runs
 Python for every step, and a higher speed makes none of that faster. What does not fit into the time for a replay comes
-out of the player's clock. ``docs/design/disputes.md`` has the measurements behind the constants.
+out of the player's clock.
+
+The constants exceed what games took on one AMD EPYC vCPU. An operation of a recipe took 9 to 25 microseconds, and 29
+with a schedule. In both replays together, a tiny step took 0.06 ms, and an epoch of a tiny dataset 0.5 ms.
 """
 
 from __future__ import annotations
