@@ -92,9 +92,10 @@ def test_the_manuals_example_certifies_a_score(notebook: Notebook, monkeypatch: 
     terms = {"account": notebook.me, "request": notebook.terms["request"]}
     monkeypatch.setattr(solvent, "train", partial(solvent.train, **terms))
     monkeypatch.setattr(solvent, "evaluate", partial(solvent.evaluate, **terms))
-    names: dict[str, Any] = {}
+    monkeypatch.setattr(solvent, "dev", nullcontext)
+    names: dict[str, Any] = {"__name__": "__main__"}
     exec(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)[0], names)
-    (score,) = verify(notebook.site, Path("model"))["scores"]
+    (score,) = verify(notebook.site, Path("scored"))["scores"]
     assert score["metrics"] == names["evaluation"].metrics
     assert list(score["metrics"]) == ["accuracy", "f1", "macro_f1", "loss"]
     assert (score["rows"], score["metrics"]["accuracy"] > 0.8) == (100, True)
