@@ -101,7 +101,7 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
 
     The node then syncs again from its peers. A validator's signing history is kept, so that it cannot equivocate. If
     the database is too damaged to read that history, give the validator a new session key
-    (docs/guides/running-a-network.md).
+    (docs/guides/running-a-validator.md).
     """
     folder = data_of(chain, base_path)
     doomed = [folder / name for name in GOES if (folder / name).is_dir()]

@@ -102,7 +102,7 @@ class Dask:
 
 def make_certificate(folder: Path) -> dict[str, str]:
     """Set up TLS in ``folder`` with the manual's commands, and return the variables that they export."""
-    script = commands_under("Securing a cluster", "tutorials/running-a-worker.md") + "env"
+    script = commands_under("Securing a cluster", "guides/worker-clusters.md") + "env"
     done = subprocess.run(["bash", "-ec", script], cwd=folder, check=True, capture_output=True, text=True)
     return dict(line.split("=", 1) for line in done.stdout.splitlines() if line.startswith("DASK_DISTRIBUTED__COMM__"))
 
@@ -124,7 +124,7 @@ def s3() -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def scheduler(tmp_path_factory: pytest.TempPathFactory, s3: str) -> Iterator[Dask]:
-    """The scheduler, with TLS set up as in docs/tutorials/running-a-worker.md."""
+    """The scheduler, with TLS set up as in docs/guides/worker-clusters.md."""
     folder = tmp_path_factory.mktemp("dask")
     settings = make_certificate(folder)
     with pytest.MonkeyPatch.context() as patches:

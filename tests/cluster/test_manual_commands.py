@@ -1,4 +1,4 @@
-"""The commands with which docs/tutorials/running-a-worker.md starts a cluster, on loopback."""
+"""The commands with which docs/guides/worker-clusters.md starts a cluster, on loopback."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from distributed import Client
 
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
-from tests.cli.worker.test_manual import add_proxy, list_commands
+from tests.cli.worker.test_manual import add_proxy
+from tests.deploy.machines import commands_under
 from tests.support.node import dev_process
 from tests.support.waiting import until
 
@@ -23,7 +24,7 @@ from tests.support.waiting import until
 @pytest.mark.usefixtures("scheduler")  # for its TLS settings
 def test_the_manuals_commands_start_a_solver_on_a_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     port = reserve_port()
-    commands = "\n".join(list_commands("One account on many machines"))
+    commands = commands_under("One account on many machines", "guides/worker-clusters.md")
     for example, local in (
         ("10.0.0.1:8786", f"127.0.0.1:{port}"),
         ("10.0.0.1", "127.0.0.1"),

@@ -16,6 +16,7 @@ import pytest
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses, solvent_command
 from solvent.runtime.parameters import TOKEN
+from tests.support.terminals import assert_shown, blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
@@ -28,7 +29,8 @@ def tutorial(page: str) -> list[list[str]]:
     """Return the arguments of each command in a page's tutorial. ``./run testnet`` is expanded from the Makefile."""
     section = (ROOT / "docs" / page).read_text("utf-8").split("\n## Tutorial")[1].split("\n## ")[0]
     recipe = re.findall(r"^testnet:.*\n.*/(solvent .*)$", (ROOT / "Makefile").read_text("utf-8"), flags=re.MULTILINE)[0]
-    lines = re.findall(r"^ {8}(\S.*)$", section.replace("./run testnet", recipe), flags=re.MULTILINE)
+    commands = "".join(re.findall(r"```sh\n(.*?)```", section, flags=re.DOTALL))
+    lines = commands.replace("./run testnet", recipe).splitlines()
     assert all(line.startswith("solvent ") for line in lines)
     return [shlex.split(line)[1:] for line in lines]
 
@@ -49,6 +51,8 @@ class Terminals:
                 ports = [f"{option}={self.port + index * NODES}" for index, option in enumerate(options)]
                 self.processes.start("testnet", *arguments, *ports)
                 self.wait_for("testnet", self.url)
+            case ["node", *_]:
+                self.processes.start("node", *arguments, "--listen-addr=/ip4/127.0.0.1/tcp/0", "--no-prometheus")
             case ["worker", "solver" | "verifier" as role, *_]:
                 self.processes.start(role, *arguments)
                 self.wait_for(role, "registered")
@@ -93,14 +97,20 @@ def test_the_network_tutorial_transfers_tokens_and_trains_a_model(terminals: Ter
     assert match["kind"] == "task"
 
 
-def test_the_worker_tutorial_earns_a_fee(terminals: Terminals) -> None:
-    start, generate, *commands, earnings = tutorial("tutorials/running-a-worker.md")
-    terminals.run(start)
-    key = json.loads(terminals.run([*generate, "--json"]))
-    Path("owner.key").touch(mode=0o600)
-    Path("owner.key").write_text(f"{key['mnemonic']}\n", "utf-8")
+def test_the_worker_tutorial_earns_a_fee(terminals: Terminals, monkeypatch: pytest.MonkeyPatch) -> None:
+    page = "tutorials/running-a-worker.md"
+    join, setup, *commands, earnings = tutorial(page)
+    terminals.run(["testnet", "1", "--run"])
+    join_url, port = terminals.run(["invite"]).strip(), reserve_port()
+    terminals.run([*(word.replace("JOIN_URL", join_url) for word in join), f"--rpc-port={port}"])
+    monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{port}")
+
+    printed = terminals.run(setup)
+    [risk] = blocks(ROOT / "docs" / page, "text")
+    assert_shown(risk, printed)
+    [address] = re.findall(r"^Account +(\w+)$", printed, flags=re.MULTILINE)
     for arguments in commands:
-        terminals.run([word.replace("ADDRESS", key["address"]) for word in arguments])
+        terminals.run(arguments)
     terminals.wait_for("solver", "task over")
-    earned = json.loads(terminals.run([*(word.replace("ADDRESS", key["address"]) for word in earnings), "--json"]))
+    earned = json.loads(terminals.run([*(word.replace("ADDRESS", address) for word in earnings), "--json"]))
     assert int(earned["net"]) > 0, earned

@@ -14,7 +14,7 @@ from solvent.runtime.errors import SolventError
 
 GREETING_SECONDS = 10.0
 CONNECT_SECONDS = 30.0
-TLS_GUIDE = "docs/tutorials/running-a-worker.md#securing-a-cluster"
+TLS_GUIDE = "docs/guides/worker-clusters.md#securing-a-cluster"
 
 
 class ClusterFailed(SolventError):

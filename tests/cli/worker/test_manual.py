@@ -13,18 +13,13 @@ from click.testing import CliRunner
 
 from solvent.cli.processes import ChildProcesses
 from solvent.cli.root import solvent
+from tests.deploy.machines import commands_under
 from tests.support.node import dev_process
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.story
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs/tutorials/running-a-worker.md").read_text("utf-8")
-
-
-def list_commands(heading: str) -> list[str]:
-    """Return the indented commands of a section, without its subsections."""
-    section = PAGE.split(f"\n## {heading}\n")[1].split("\n##")[0]
-    return re.findall(r"^ {4}(\S.*)$", section, flags=re.MULTILINE)
 
 
 def run(command: str) -> str:
@@ -35,7 +30,7 @@ def run(command: str) -> str:
 
 def add_proxy() -> None:
     """Write the tutorial's ``solver.proxy``, for an account that has tokens."""
-    run("solvent proxy add --from //Alice --kind worker --cap 2000 --out solver.proxy")
+    run("solvent proxy add --from //Alice --kind worker --cap 1000 --out solver.proxy")
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +61,7 @@ def test_the_toml_file_passes_the_check_of_key_node_and_balance(url: str, folder
 
 @pytest.mark.usefixtures("url")
 def test_the_whistleblower_starts_with_the_proxy(folder: Path) -> None:
-    [command] = list_commands("Whistleblowers")
+    [command] = commands_under("Whistleblowers", "tutorials/running-a-worker.md").splitlines()
     with ChildProcesses(folder / "logs") as children:
         worker = children.start("whistleblower", *shlex.split(command)[1:])
         until(lambda: "started" in worker.tail(1000) or not worker.running)

@@ -141,7 +141,7 @@ def test_a_validator_sees_its_earnings(tmp_path: Path, monkeypatch: pytest.Monke
     assert "no earnings are recorded" in earnings("//Dave").output
 
 
-def test_the_validator_page_has_the_benchmarks_table() -> None:
-    page = (Path(__file__).parents[4] / "docs/guides/running-a-network.md").read_text()
+def test_the_node_reference_has_the_benchmarks_table() -> None:
+    page = (Path(__file__).parents[4] / "docs/reference/nodes.md").read_text()
     for row in validator_pay.run().tables[0].rows:
         assert f"| {' | '.join(row)} |" in page
