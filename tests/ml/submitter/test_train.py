@@ -34,6 +34,7 @@ from tests.support.chain import account
 from tests.support.evaluations import MergingLora, terms_of
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
+from tests.support.terminals import blocks
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "tutorials" / "first-task.md"
 X = torch.arange(240, dtype=torch.float32).reshape(40, 6) / 240
@@ -146,13 +147,14 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("node")
-def test_the_guides_first_program_trains_a_table(
+def test_the_tutorials_program_trains_a_table(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     rows = [f"{row % 3},{row % 3 + 1},{row % 7 / 10},2.5,{('iris', 'lily', 'rose')[row % 3]}" for row in range(150)]
     (tmp_path / "flowers.csv").write_text("\n".join(["stem,petal,leaf,width,kind", *rows]))
     monkeypatch.chdir(tmp_path)
-    exec(GUIDE.read_text("utf-8").split("```python\n")[1].split("```")[0], {})
+    [program] = [block for block in blocks(GUIDE, "python") if "solvent.train" in block]
+    exec(program, {})
     output = capsys.readouterr().out
     assert output.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
     assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in output

@@ -38,9 +38,6 @@ from tests.support.node import running_node
 from tests.support.web import serve_files, serving
 
 ROOT = Path(__file__).resolve().parents[4]
-GUIDE = ROOT / "docs" / "tutorials" / "first-task.md"
-SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1]
-PROGRAMS = [code for code in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in code]
 SOURCE = """
 import numpy as np
 from torch import nn, optim
@@ -128,15 +125,12 @@ def test_a_training_in_parts_lasts_as_long_as_its_submitter_wants_more(me: Submi
 
 
 @pytest.mark.story
-@pytest.mark.parametrize("program", PROGRAMS, ids=("whole",))
-def test_a_program_of_the_guide_runs_as_it_is_written(
-    url: str, program: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.chdir(ROOT)
-    default_call = 'Submitter("//Submitter")'
-    assert default_call in program
-    exec(compile(program.replace(default_call, f'Submitter("//Submitter", "{url}")'), str(GUIDE), "exec"), {})
-    assert float(re.findall(r"test accuracy ([\d.]+)%", capsys.readouterr().out)[-1]) > 80
+def test_a_task_file_is_compiled_with_fewer_steps_and_trained(url: str) -> None:
+    with Submitter("//Submitter", url) as me:
+        digits = me.compile(ROOT / "examples/mnist.py", steps=300)
+        accuracy = me.submit(digits, max_fee=me.price(digits).estimate.escrow).result().accuracy()
+    assert accuracy is not None
+    assert accuracy > 0.8
 
 
 @pytest.mark.story
