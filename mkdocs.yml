@@ -66,9 +66,14 @@ nav:
           - docs/guides/private-data.md
       - Verify:
           - docs/guides/certificates.md
+          - docs/guides/replaying.md
           - docs/guides/evaluation.md
+          - docs/guides/assurance.md
       - Operate:
           - docs/guides/running-a-network.md
+          - docs/guides/running-a-node.md
+          - docs/guides/running-a-validator.md
+          - docs/guides/worker-clusters.md
           - docs/guides/proxies.md
           - docs/guides/upgrading.md
           - docs/guides/governance.md
@@ -82,6 +87,7 @@ nav:
       - docs/design/guarantees.md
       - docs/design/origins.md
       - docs/design/exactness.md
+      - docs/design/tolerance.md
       - docs/design/disputes.md
       - docs/design/availability.md
       - docs/design/incentives.md
@@ -91,6 +97,13 @@ nav:
       - docs/reference/python-api.md
       - docs/reference/cli.md
       - docs/reference/models.md
+      - docs/reference/trainers.md
+      - docs/reference/certificates.md
+      - docs/reference/scores.md
+      - docs/reference/workers.md
+      - docs/reference/nodes.md
+      - docs/reference/encoding.md
+      - docs/reference/versions.md
       - docs/reference/rpc.md
       - docs/reference/glossary.md
       - docs/reference/benchmarks.md

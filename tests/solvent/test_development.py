@@ -120,7 +120,7 @@ def test_the_readmes_script_resumes_after_a_kill_and_then_pays_nothing_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))  # ./solvent would hide an editable installation
     [program] = blocks(Path(__file__).parents[2] / "README.md", "python")
     with running_script(program, tmp_path) as script:
         while "/625" not in (line := read_line(script)):  # the first report of the paid task
@@ -130,9 +130,9 @@ def test_the_readmes_script_resumes_after_a_kill_and_then_pays_nothing_again(
         with running_script(program, tmp_path) as script:
             printed, _ = script.communicate()
         assert "'Sequential' was submitted before" in printed
-        return printed.splitlines()[-3:]
+        return printed.splitlines()[-2:]
 
-    cost, _, _ = resumed = run_again()
+    cost, _ = resumed = run_again()
     assert "is trained and loaded. It cost" in cost
     assert run_again() == resumed
 

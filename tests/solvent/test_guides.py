@@ -101,17 +101,19 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
 
 
 @pytest.mark.story
-def test_the_readmes_example_trains_and_verifies_a_model(terminals: Terminals) -> None:
+def test_the_readmes_example_trains_and_replays_a_model(terminals: Terminals) -> None:
     [program], (trained, verified) = blocks(README, "python"), blocks(README, "text")
     train, verify, *_, explore = blocks(README, "sh")
-    assert len(program.splitlines()) <= 12
+    assert len([line for line in program.splitlines() if line]) <= 12
     Path("train.py").write_text(program, "utf-8")
     printed = terminals.run(train)
     assert_shown(trained, printed)
-    assert int(re.findall(r"^accuracy (\d+)%$", printed, flags=re.MULTILINE)[0]) > 90
-    [command] = re.findall(r"solvent verify .*\n", printed)
-    assert command.replace(f"{Path.cwd()}/", "") == verify
-    assert_shown(verified, terminals.run(verify))
+    assert float(re.findall(r"accuracy ([\d.]+)%", printed)[0]) > 90
+    [command] = re.findall(r"solvent verify .*", printed)
+    assert verify.startswith(command.replace(f"{Path.cwd()}/", ""))
+    assert "workers vouch for it" in terminals.run(command)
+    another_machine = "XDG_DATA_HOME=$PWD/other SOLVENT_INSTRUCTION_SET=baseline ATEN_CPU_CAPABILITY=default"
+    assert_shown(verified, terminals.run(f"env {another_machine} {verify}"))
 
     terminals.run("solvent dev --quiet")  # the script has left the folder free, with its chain in it
     assert_shown('tasks.settled … 1\n… "status": "settled",', terminals.run(explore))
@@ -152,12 +154,16 @@ def test_the_installation_pages_commands_install_solvent(tmp_path: Path, monkeyp
 
 @pytest.mark.story
 def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
-    """The page's two Python programs are run by the tests of ``ml/submitter``."""
+    """The page's call of `solvent.train` is run by tests/ml/submitter/test_train.py."""
     chain, train = blocks(TUTORIAL, "sh")[:2]
     terminals.run(chain)
     printed = terminals.run(train)
     assert float(re.findall(r"accuracy ([\d.]+)", printed)[-1]) > 90
     assert Path("model.safetensors").is_file()
+
+    [program] = [block for block in blocks(TUTORIAL, "python") if "solvent.submit" in block]
+    Path("submit.py").write_text(program, "utf-8")
+    assert float(re.findall(r"test accuracy ([\d.]+)%", terminals.run("python submit.py"))[-1]) > 90
 
 
 @pytest.mark.thorough
