@@ -14,8 +14,7 @@ from solvent.ml.exact.executor import Executor, ExecutorError
 from solvent.ml.training.large_arrays import take_rows
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
-from solvent.runtime.hashing import hash_rows
-from solvent.runtime.trees import hash_tagged
+from solvent.runtime.hashing import HASH_BYTES, hash_rows, split_hashes
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import SHUFFLE_ROUNDS, DataSource, Job
 from solvent.runtime.vm.shuffle import epoch_key
@@ -23,39 +22,37 @@ from solvent.runtime.vm.shuffle import epoch_key
 Array = np.ndarray
 Arrays = Mapping[str, Array]
 _COINS = 256
+_HASHED_BLOCKS = 64
+"""The blocks of coins that are hashed at once, for all rounds. It bounds the memory of their messages."""
 _TAG = b"solvent:shuffle"
 WINDOW = 1 << 16
 """Positions of an epoch that are permuted at once."""
+_NO_SAMPLES: Array = np.empty(0, np.int64)
 
 
 class _Shuffle:
-    """The order of one epoch, which takes 3 bytes a sample. Mutable: it remembers the last window."""
+    """The order of one epoch, which takes 3 bytes a sample."""
 
     def __init__(self, data: DataSource, epoch: int) -> None:
         self.epoch = epoch
         self._count = data.sample_count
-        self._rounds: list[tuple[int, Array]] = []
-        """Each round's pivot, and its coins as packed bits."""
-        self._window: tuple[int, Array] | None = None
         key = epoch_key(data.order_seed, epoch)
-        # The coins of a block are the hash of the key, the round and the block's number.
-        block_count = -(-self._count // _COINS)
-        messages = np.empty(block_count, [("key", np.uint8, len(key)), ("round", np.uint8), ("block", "<u8")])
-        messages["key"] = np.frombuffer(key, np.uint8)
-        messages["block"] = np.arange(block_count)
-        for shuffle_round in range(SHUFFLE_ROUNDS):
-            seed = key + bytes([shuffle_round])
-            pivot = int.from_bytes(hash_tagged(_TAG, seed), "little") % self._count
-            messages["round"] = shuffle_round
-            coins = hash_rows(_TAG, messages.tobytes(), messages.itemsize)
-            self._rounds.append((pivot, np.frombuffer(coins, np.uint8)))
+        seeds = b"".join(key + bytes([shuffle_round]) for shuffle_round in range(SHUFFLE_ROUNDS))
+        seed_bytes = len(key) + 1
+        digests = split_hashes(hash_rows(_TAG, seeds, seed_bytes))
+        self._pivots = [int.from_bytes(digest, "little") % self._count for digest in digests]
 
-    def take(self, first: int, most: int) -> Array:
-        """Return the samples from position ``first`` on, at most up to the end of its window."""
-        start = first - first % WINDOW
-        if self._window is None or self._window[0] != start:
-            self._window = start, self.permute(start)
-        return self._window[1][first - start : first - start + most]
+        # The coins of a block are the hash of the round's seed and the block's number.
+        block_count = -(-self._count // _COINS)
+        self._coins = np.empty((SHUFFLE_ROUNDS, block_count, HASH_BYTES), np.uint8)
+        """Each round's coins, as packed bits."""
+        for first in range(0, block_count, _HASHED_BLOCKS):
+            blocks = np.arange(first, min(first + _HASHED_BLOCKS, block_count))
+            messages = np.empty((SHUFFLE_ROUNDS, len(blocks)), [("seed", np.uint8, seed_bytes), ("block", "<u8")])
+            messages["seed"] = np.frombuffer(seeds, np.uint8).reshape(SHUFFLE_ROUNDS, 1, seed_bytes)
+            messages["block"] = blocks
+            coins = np.frombuffer(hash_rows(_TAG, messages.tobytes(), messages.itemsize), np.uint8)
+            self._coins[:, first : first + len(blocks)] = coins.reshape(SHUFFLE_ROUNDS, -1, HASH_BYTES)
 
     def permute(self, start: int) -> Array:
         """Return the samples of the window that begins at position ``start``."""
@@ -64,7 +61,7 @@ class _Shuffle:
     def _permute_all(self) -> Array:
         """Swap the entries of the whole order, last round first. Without lookups, that is several times as fast."""
         order = np.arange(self._count, dtype=np.min_scalar_type(self._count))
-        for pivot, coins in reversed(self._rounds):
+        for pivot, coins in zip(self._pivots[::-1], self._coins[::-1], strict=True):
             is_swapped = np.unpackbits(coins, bitorder="little")
             # A round mirrors the positions up to its pivot, and those after it. The upper half of each has the coins.
             for start, stop in ((0, pivot + 1), (pivot + 1, self._count)):
@@ -79,7 +76,7 @@ class _Shuffle:
         """Follow each position of a window through the rounds. Divisions and branches would double the time."""
         width = 32 if self._count < 1 << 31 else 64
         index = np.arange(start, min(start + WINDOW, self._count), dtype=f"int{width}")
-        for pivot, coins in self._rounds:
+        for pivot, coins in zip(self._pivots, self._coins, strict=True):
             mirror = pivot - index
             mirror += (mirror >> (width - 1)) & self._count  # wraps the negative ones around
             larger = np.maximum(index, mirror)
@@ -116,16 +113,21 @@ class JobInputs:
                 f"{job.scalar_names}"
             )
         self._shuffle: _Shuffle | None = None
+        self._window = _NO_SAMPLES
+        """The samples from the job's position ``_window_start`` on."""
+        self._window_start = 0
 
     def indices(self, step: int) -> Array:
-        """Sample numbers of the batch of a global step, row by row."""
-        data = self.job.data
-        first = step * data.batch_size
-        rows = np.empty(data.batch_size, np.int64)
+        """Return the sample numbers of a global step's batch, row by row. The caller must not change them."""
+        size = self.job.data.batch_size
+        first = step * size
+        offset = first - self._window_start
+        if 0 <= offset <= len(self._window) - size:
+            return self._window[offset : offset + size]
+        rows = np.empty(size, np.int64)
         done = 0
-        while done < len(rows):
-            epoch, within = divmod(first + done, data.sample_count)
-            taken = self._order(epoch).take(within, len(rows) - done)
+        while done < size:
+            taken = self._read_window(first + done)[: size - done]
             rows[done : done + len(taken)] = taken
             done += len(taken)
         return rows
@@ -144,12 +146,18 @@ class JobInputs:
     def forget_order(self) -> None:
         """Free the cached order."""
         self._shuffle = None
+        self._window = _NO_SAMPLES
 
-    def _order(self, epoch: int) -> _Shuffle:
-        if self._shuffle is None or self._shuffle.epoch != epoch:
-            self.forget_order()  # first, so that two are never in memory
-            self._shuffle = _Shuffle(self.job.data, epoch)
-        return self._shuffle
+    def _read_window(self, position: int) -> Array:
+        """Return the samples from a position of the job to the end of its window."""
+        if not 0 <= position - self._window_start < len(self._window):
+            epoch, within = divmod(position, self.job.data.sample_count)
+            if self._shuffle is None or self._shuffle.epoch != epoch:
+                self.forget_order()  # first, so that two are never in memory
+                self._shuffle = _Shuffle(self.job.data, epoch)
+            self._window = self._shuffle.permute(within - within % WINDOW)
+            self._window_start = position - within % WINDOW
+        return self._window[position - self._window_start :]
 
 
 OnStep = Callable[[int, dict[str, Array]], None]

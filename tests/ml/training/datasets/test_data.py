@@ -140,6 +140,19 @@ def test_both_ways_to_order_a_long_epoch_agree_with_the_chain(count: int) -> Non
     assert order[few].tolist() == [sample_index(source, position) for position in few]
 
 
+@pytest.mark.parametrize("batch_size", [1, 3, 4, 8])
+def test_batches_follow_the_chain_in_any_order_of_steps(batch_size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.training.job.WINDOW", 8)
+    data = tiny(20)
+    job = job_over(data, batch_size=batch_size)
+    inputs = JobInputs(job, data.fields, np.full((4, 1), 0.1, np.float32))
+    for step in (*range(25), *reversed(range(25)), 21, 2):
+        wanted = [sample_index(job.data, step * batch_size + row) for row in range(batch_size)]
+        assert inputs.indices(step).tolist() == wanted
+        if step == 5:
+            inputs.forget_order()
+
+
 def test_batches_run_across_the_ends_of_epochs() -> None:
     data = tiny(5)
     job = job_over(data, batch_size=12)
