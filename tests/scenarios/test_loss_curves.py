@@ -70,11 +70,10 @@ def test_heartbeats_stand_in_for_a_curve_that_is_gone_or_malformed(tmp_path: Pat
 
 def test_a_log_drops_steps_that_are_trained_again_and_marks_those_that_it_missed(tmp_path: Path) -> None:
     log = LossLog(tmp_path, 2)  # as in a folder that an earlier release wrote
-    for bits in (5, 6):
-        log.add(bits)
+    log.extend([5.0, 6.0])
     log.flush()
     LossLog(tmp_path, 3)
-    assert (tmp_path / LOSS_FILE).read_bytes() == 2 * UNKNOWN_LOSS + struct.pack("<I", 5)
+    assert (tmp_path / LOSS_FILE).read_bytes() == 2 * UNKNOWN_LOSS + struct.pack("<f", 5.0)
 
 
 def test_only_the_solver_attaches_losses_and_they_go_with_its_attempt() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from pathlib import Path
 
 from solvent.runtime.pallets.tasks.curves import UNKNOWN_LOSS
@@ -24,9 +25,9 @@ class LossLog:
             file.truncate(kept * len(UNKNOWN_LOSS))
             file.write(UNKNOWN_LOSS * (done - kept))
 
-    def add(self, bits: int) -> None:
-        """Record the next step's loss, as the bits of an f32."""
-        self._pending += struct.pack("<I", bits)
+    def extend(self, losses: Sequence[float]) -> None:
+        """Record the losses of the next steps."""
+        self._pending += struct.pack(f"<{len(losses)}f", *losses)
 
     def flush(self) -> None:
         """Write the recorded losses. Call it before the checkpoint of the same step is saved."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import math
 import struct
 import time
+from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 
 import numpy as np
@@ -24,6 +26,8 @@ from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
 
 HEARTBEAT_SECONDS = (0.2, 30.0)
 """Shortest and longest time between heartbeats; in between, a tenth of the time trained so far: each costs a fee."""
+BURST_SECONDS = 0.02
+"""How long steps run without bookkeeping. Each step evicts that code from the CPU's caches, which makes it slow."""
 
 Heartbeat = Callable[[int, int], None]
 """heartbeat(steps done, bits of the last loss)."""
@@ -76,35 +80,44 @@ class Trainer:
         checkpoints = checkpoint_steps(self.task_inputs.spec)
         first = checkpoints[0]
         end = checkpoints[-1]
-        segment_ends = frozenset(checkpoints)
         began = time.monotonic()
         next_heartbeat = _schedule_heartbeat(began, began)
-        losses = LossLog(self.task_inputs.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
-        latest = Tensors()  # the metrics with a loss, which stand in for those of a last batch without labels
+        curve = LossLog(self.task_inputs.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
+        last_known_loss = math.nan  # stands in for the loss of a last batch without labels
         while step < end:
             if self.stopped():
                 self.log.event("stopped_training", step=step)
                 return False
             saver.check()
-            metrics = self.runner.advance(step)
-            step += 1
+            segment_end = checkpoints[bisect_right(checkpoints, step)]
+            step, losses = self._run_burst(step, first + 1 if step == first else segment_end)
+            loss = losses[-1] if losses else math.nan
+            last_known_loss = next(filterfalse(math.isnan, reversed(losses)), last_known_loss)
             now = time.monotonic()
-            is_due = now > next_heartbeat or step in (first + 1, end)
-            loss = loss_of(metrics)
-            if not math.isnan(loss):
-                latest = metrics
-            if metrics and is_due:  # a task that only merges models has no loss
+            if losses and (now > next_heartbeat or step in (first + 1, end)):
                 next_heartbeat = _schedule_heartbeat(began, now)
-                is_unlabelled = step == end and latest and latest is not metrics and not has_nan(self.runner.state())
-                self.heartbeat(step - first, _to_bits(loss_of(latest) if is_unlabelled else loss))
-            if metrics and losses:
-                losses.add(_to_bits(loss))
-            if step in segment_ends:
-                if losses:
-                    losses.flush()
+                is_unlabelled = step == end and math.isnan(loss) and not has_nan(self.runner.state())
+                self.heartbeat(step - first, _to_bits(last_known_loss if is_unlabelled else loss))
+            if curve:
+                curve.extend(losses)
+            if step == segment_end:
+                if curve:
+                    curve.flush()
                 saver.take(self.runner.state)
                 saver.save(step, partial(self._on_saved, loss=loss))
         return True
+
+    def _run_burst(self, step: int, stop: int) -> tuple[int, list[float]]:
+        """Train towards ``stop`` for `BURST_SECONDS`, and at least one step. Return the step reached and the losses."""
+        deadline = time.monotonic() + BURST_SECONDS
+        losses = []
+        while True:
+            metrics = self.runner.advance(step)
+            step += 1
+            if metrics:  # a task that only merges models has no loss
+                losses.append(loss_of(metrics))
+            if step == stop or time.monotonic() >= deadline:
+                return step, losses
 
 
 def _schedule_heartbeat(began: float, last: float) -> float:
@@ -126,11 +139,9 @@ def initial_state(task_inputs: TaskInputs) -> Tensors:
 
 
 def loss_of(metrics: dict[str, np.ndarray]) -> float:
-    """Return the metric ``loss``, else the first one; NaN where a program reports none."""
-    if not metrics:
-        return float("nan")
+    """Return the metric ``loss``, or else the first one."""
     value = metrics["loss"] if "loss" in metrics else next(iter(metrics.values()))
-    return float(np.asarray(value).item(0))
+    return float(value.item(0))
 
 
 def _to_bits(loss: float) -> int:
