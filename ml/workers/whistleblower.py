@@ -26,8 +26,7 @@ from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
 from solvent.ml.workers.registration import report_end
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
-from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets import disputes, proofs, system, tasks
+from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_unaudited
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
@@ -81,7 +80,7 @@ class Whistleblower(HasStrategy):
             if task.solver:
                 proved.add(task_id)
             if task.status == PROFILING and not task.deadline:
-                is_worth_it = self._is_profile_worth_it(task) and self._has_agreed(task_id, task)
+                is_worth_it = self._is_profile_worth_it(task_id, task) and self._has_agreed(task_id, task)
                 check_profile = partial(question_profile, self.auditor, task_id, is_worth_it)
                 if self.session.jobs.run(task_id, check_profile, is_worth_it):
                     return True
@@ -257,11 +256,12 @@ class Whistleblower(HasStrategy):
             )
         return income.pays
 
-    def _is_profile_worth_it(self, task: Task) -> bool:
+    def _is_profile_worth_it(self, task_id: bytes, task: Task) -> bool:
         """Return whether repeating a profile is expected to earn more than it costs. It has no forced errors, so the
         only reward is half of a liar's stake. Submitters always check their own tasks."""
-        market: MarketParameters = self.session.chain.read(system.PARAMETERS).market
-        reward = compute_winner_share(parts_of(task.estimate.profile_fee, market.verifier_lock), 2)
+        profiler = self.session.chain.read(profiles.LATEST, task_id)
+        lock = self.session.chain.read(workers.LOCKS, (profiler, task_id)) if profiler else None
+        reward = compute_winner_share(lock.amount if lock else 0, 2)
         cost = task.estimate.profile_gas * self.price
         return self.session.account == task.submitter or self._records.verifiers.chance * reward > cost
 

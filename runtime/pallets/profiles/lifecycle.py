@@ -57,7 +57,7 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
     """Draw a verifier that has had no role in the task yet. Return whether one was found."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
-    stake = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
+    stake = parts_of(task.estimate.profile_fee, tasks.terms_of(ctx.state, name).verifier_lock)
     reservation = Reservation(stake=stake, reserve=0)
     verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, reservation, barred)
     drawn = verifiers.draw(randomness, 1)

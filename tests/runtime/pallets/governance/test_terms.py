@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import random
 from contextlib import suppress
+from unittest import mock
 
 import pytest
 
+from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.market_parameters import parts_of
@@ -17,6 +19,7 @@ from solvent.runtime.pallets.democracy.effects import enact
 from solvent.runtime.pallets.tasks import storage
 from solvent.runtime.pallets.tasks.terms import TERMS
 from tests.runtime.market.market import SUBMITTER, Market, with_salt
+from tests.runtime.market.tolerant import Tolerant
 
 SHARE = 100_000_000
 
@@ -50,6 +53,35 @@ def test_a_running_task_keeps_its_parameters_and_the_next_one_gets_the_new_ones(
     earned, taken = treasury_part(market)
     assert taken == parts_of(earned, SHARE)
     assert market.record.estimate.treasury_fee >= taken
+
+
+def test_a_profiler_that_is_drawn_after_a_vote_stakes_by_the_tasks_terms() -> None:
+    market = Tolerant()
+    market.to_sought()
+    state = market.state
+    terms = workers.parameters(state)
+    tasks.change_market(state, replace(terms, verifier_lock=5 * terms.verifier_lock))
+    market.backend.apply(state.changes())
+    market.let_profile()
+    assert market.stake(market.profiler) == parts_of(market.record.estimate.profile_fee, terms.verifier_lock)
+
+
+def test_a_whistleblower_expects_a_share_of_what_the_profiler_staked_before_a_vote() -> None:
+    market = Tolerant().to_profiling()
+    whistleblower = mock.Mock(price=market.spec.price_limit)
+    whistleblower.session.chain.read = lambda item, *key: item.get(market.state, *key)
+
+    def is_worth_it(chance: float) -> bool:
+        whistleblower._records.verifiers.chance = chance
+        return Whistleblower._is_profile_worth_it(whistleblower, market.task, market.record)
+
+    state = market.state
+    terms = workers.parameters(state)
+    tasks.change_market(state, replace(terms, verifier_lock=5 * terms.verifier_lock))
+    market.backend.apply(state.changes())
+    # The check costs one fee, and the reward is a quarter of a stake of ten fees.
+    assert is_worth_it(0.41)
+    assert not is_worth_it(0.39)
 
 
 def test_a_pruned_task_leaves_no_terms(monkeypatch: pytest.MonkeyPatch) -> None:
