@@ -23,11 +23,13 @@ from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import blobs, disputes, groups, system, tasks
+from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
+from solvent.runtime.releases.versions import as_of
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
@@ -186,7 +188,8 @@ def price_demand(client: Client, task_id: bytes) -> int:
     size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
 
     holders_pay = blobs.pot_for(network.blobs, size)
-    delivery_price = disputes.compute_delivery_price(network, task, holders_pay)
+    version = max(client.read(system.RUNTIME_VERSION), DEMANDS_VERSION)  # earlier runtimes have no such price
+    delivery_price = as_of(version, disputes.compute_delivery_price)(network, task, holders_pay)
     demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
     return holders_pay + delivery_price + _price_answer(client, demand)
 

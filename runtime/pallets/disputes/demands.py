@@ -167,11 +167,11 @@ def _is_for_model(task: Task, segment: int, demander: bytes) -> bool:
 def compute_delivery_price(network: Parameters, task: Task, pot: int) -> int:
     """Return what a submitter pays for a final state that is placed on its demand, besides the holders' ``pot``.
 
-    That is `DELIVERY_CHARGE` of a dispute bond, or of a smaller task's fee, and at least a listing fee, for the delay.
-    Two seats' pay come on top, since half of the price must cover the solver's costs.
+    That is `DELIVERY_CHARGE` of a dispute bond, or of a smaller task's fee, and at least the task's listing fee, for
+    the delay. Two seats' pay come on top, since half of the price must cover the solver's costs.
     """
     delay = parts_of(min(network.disputes.bond, task.estimate.solver_fee), DELIVERY_CHARGE)
-    return max(delay, network.market.listing_fee) + 2 * pot // (blobs.COMMITTEES * network.blobs.committee)
+    return max(delay, task.estimate.listing_fee) + 2 * pot // (blobs.COMMITTEES * network.blobs.committee)
 
 
 @PALLET.on_upgrade(DEMANDS_VERSION)

@@ -475,6 +475,21 @@ def test_a_client_knows_what_a_demand_pays_in_advance(demanded: tuple[Market, di
     assert prepaid.amount == compute_prepaid_fees(market.connection(SUBMITTER), demand)
 
 
+@pytest.mark.parametrize(("version", "rise"), [(5, TOKEN), (system.RULES_VERSION, 0)])
+def test_a_budget_follows_a_vote_on_the_listing_fee_only_if_the_runtime_does(version: int, rise: int) -> None:
+    with Market(version) as market:
+        market.start()
+        task = market.submit(SUBMITTER, PLAN)
+        market.to_window(task)
+        client = cast(Client, market.connection(SUBMITTER))
+        budgeted = price_demand(client, task)
+        state = market.state
+        terms = market.rules.workers.parameters(state)
+        market.rules.tasks.change_market(state, replace(terms, listing_fee=terms.listing_fee + TOKEN))
+        market.chain.commit(state)
+        assert price_demand(client, task) == budgeted + rise
+
+
 def test_a_budget_covers_all_that_a_demand_for_the_model_and_a_chunk_challenge_cost() -> None:
     with Market() as market:
         market.start()

@@ -77,10 +77,22 @@ def test_a_needless_demand_is_paid_by_the_submitter_and_costs_the_solver_nothing
     assert market.owned(solver) > before[solver] + market.record.estimate.gas * market.record.price
 
 
+def test_a_vote_on_the_listing_fee_does_not_change_the_price_of_a_running_tasks_model() -> None:
+    market = to_window(WithholdingMarket())
+    state = market.state
+    tasks.change_market(state, replace(workers.parameters(state), listing_fee=100 * TOKEN))
+    market.backend.apply(state.changes())
+    demand(market)
+    reason = disputes.demand_reason(market.record_of(FINAL).placement)
+    seat = blobs.parameters(market.state).price
+    assert balances.held(market.state, account(SUBMITTER), reason) == market.record.estimate.listing_fee + 2 * seat
+
+
 @pytest.mark.parametrize(("fee", "price"), [(2, 1), (60, 3), (1_000, 5)])
 def test_on_mainnet_a_model_costs_a_twentieth_of_fee_or_bond_and_at_least_a_listing_fee(fee: int, price: int) -> None:
     task = WithholdingMarket().to_pooled().record
-    task = replace(task, estimate=replace(task.estimate, solver_fee=fee * TOKEN))
+    estimate = replace(task.estimate, solver_fee=fee * TOKEN, listing_fee=MAINNET.market.listing_fee)
+    task = replace(task, estimate=estimate)
     assert disputes.compute_delivery_price(MAINNET, task, pot=10_000) == price * TOKEN + 2_000
 
 
