@@ -36,7 +36,7 @@ class LightClient:
     """A client that verifies finality proofs and storage proofs instead of trusting its node.
 
     It remembers the latest finalized block and never goes back behind it.
-    On a network older than the unbonding period minus one era,
+    On a network older than the unbonding period minus two eras,
     pass ``checkpoint`` or ``trusted``: validators that have unbonded can sign another history at no cost (a long-range
     attack; see docs/guides/clients.md).
 

@@ -90,12 +90,15 @@ class Proved(Record):
 
 
 def slashable_seconds(state: State) -> float:
-    """Return for how many seconds after an era's start its sets can be slashed (`session.punishable_slots`).
+    """Return for how many seconds after a block its set can still be slashed, even if the block ends its era.
 
-    Warp sync compares this with a block's age. For a block late in its era, up to one era less is left, so a block near
-    the limit is accepted although its set can no longer be slashed.
+    That is one era less than `session.punishable_slots`, which counts from the era's start. A network that unbonds in
+    two eras guarantees no such time, and gets one era: otherwise no block would be recent enough.
     """
-    return session.punishable_slots(state) * system.parameters(state).block.slot_milliseconds / 1000
+    network = system.parameters(state)
+    era_slots = network.consensus.epoch_slots * network.consensus.era_sessions
+    slots = max(session.punishable_slots(state) - era_slots, era_slots)
+    return slots * network.block.slot_milliseconds / 1000
 
 
 def choose_warp(ledger: Ledger, began: float | None, checkpoint: bytes | None, now: float) -> WarpOptions | None:

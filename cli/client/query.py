@@ -350,7 +350,7 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
 @click.option(
     "--checkpoint",
     type=BLOCK_HASH,
-    help="Start from this recent trusted block; needed on a network older than the unbonding period minus one era.",
+    help="Start from this recent trusted block; needed on a network older than the unbonding period minus two eras.",
 )
 @click.argument("account", type=ACCOUNT)
 def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | None, account: bytes) -> None:

@@ -29,8 +29,7 @@ class Chain:
 
     :ivar time: The proof block's timestamp, in seconds since 1970.
     :ivar validators: The size of the validator set after the proof block; 0 on a single-author chain.
-    :ivar slashable: For how many seconds after an era's start validators can be slashed for what they signed in it.
-        After a block late in the era, up to one era less is left.
+    :ivar slashable: For how many seconds after a block its validators can still be slashed, even if it ends its era.
     :ivar anchors: The blocks from which the evidence leads to the proof block: their times, by hash. The time of the
         genesis block is the latest that is possible.
     :ivar last_change: The number and the hash of the block that named those validators, which may be the genesis.
@@ -76,7 +75,7 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         time=timestamp.NOW.get(state) // 1000,
         validators=validators,
         is_development=not validators or system.parameters(first).preset == DEV.preset,
-        slashable=min(map(session.punishable_slots, (first, state))) * slot,
+        slashable=min(map(_count_slashable_slots, (first, state))) * slot,
         anchors=_date_blocks(genesis, [block.header for block in evidence.blocks], slot),
         last_change=(changes[-1].number, header_hash(changes[-1])),
         has_known_keys=_has_known_keys(first),
@@ -87,6 +86,13 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
 def changes_validators(header: Header) -> bool:
     """Return whether a block names the next validator set."""
     return any(isinstance(item, NextAuthorities) for item in header.digest)
+
+
+def _count_slashable_slots(state: State) -> int:
+    """Return the period of `solvent.chain.sync.warp.slashable_seconds`, which the SDK may not import, in slots."""
+    consensus = system.parameters(state).consensus
+    era_slots = consensus.epoch_slots * consensus.era_sessions
+    return max(session.punishable_slots(state) - era_slots, era_slots)
 
 
 def _has_known_keys(first: State) -> bool:

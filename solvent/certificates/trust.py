@@ -76,13 +76,13 @@ def describe_offline_trust(certified: Certified, checkpoint: bytes | None, now: 
         return findings
     if age <= chain.slashable:
         findings.assumed.append(
-            "That block is younger than the network's unbonding period minus one era. "
+            "That block is younger than the network's unbonding period minus two eras. "
             f"The certificate gives {age / DAY:,.1f} and "
             f"{chain.slashable / DAY:,.1f} days for these, but former validators could forge that; --url rules it out.",
         )
     else:
         findings.warnings.append(
-            f"The proof starts {age / DAY:,.1f} days ago, longer than the unbonding period minus one era, "
+            f"The proof starts {age / DAY:,.1f} days ago, longer than the unbonding period minus two eras, "
             f"{chain.slashable / DAY:,.1f} days. Former validators could have signed it at no risk. Renew it with "
             f"--url, or pass the hash of block {chain.number} from a source that you trust as --checkpoint."
         )

@@ -357,7 +357,7 @@ def test_genesis_is_not_trusted_once_its_set_may_have_withdrawn_its_stake(networ
     ledger = network.add("Late").chain.ledger
     began = network.now - 200
     limit = slashable_seconds(ledger.state())
-    assert limit == 8 * 2 * 27 * 2.0
+    assert limit == 8 * 2 * 26 * 2.0
     assert choose_warp(ledger, began, None, began + limit - 1) == WarpOptions()
     with pytest.raises(CheckpointNeeded, match="--checkpoint"):
         choose_warp(ledger, began, None, began + limit)

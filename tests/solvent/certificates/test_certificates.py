@@ -190,6 +190,14 @@ def test_a_proof_leads_from_a_trusted_block_through_every_validator_set(network:
         verify_folder(folder)
 
 
+def test_a_trusted_block_is_assumed_to_end_its_era(network: Settled) -> None:
+    chain, state = finality.verify_chain(read_evidence(network.original))
+    parameters = system.parameters(state)
+    consensus = parameters.consensus
+    era_seconds = consensus.epoch_slots * consensus.era_sessions * parameters.block.slot_milliseconds / 1000
+    assert chain.slashable == (consensus.unbonding_eras - 2) * era_seconds
+
+
 def test_a_node_renews_a_proof_from_any_checkpoint(network: Settled, dev: Settled) -> None:
     site, proven = network.site, read_evidence(network.original).blocks[-1].header.number
     site.market.run(lambda: site.ledger.finalized_number > proven + 2)
