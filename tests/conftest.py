@@ -79,6 +79,7 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any]) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     # Not for each fixture: two tests on one chain would then draw the same salt, and so the same task id.
     seeds.seed_secrets(item.name)
+    process.warn.cache_clear()  # it logs each warning once in a process, and an earlier test may have had the same
 
 
 @pytest.hookimpl(tryfirst=True)
