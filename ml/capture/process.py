@@ -13,7 +13,7 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from dataclasses import asdict
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from solvent.ml import training
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
-from solvent.ml.progress import Progress, stage
+from solvent.ml.progress import Advance, Progress, stage
 from solvent.runtime.codec import decode, encode
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def _answering(lines: Iterable[str], connection: Connection) -> Iterator[str]:
 def relay(file: str, lines: Iterable[str]) -> str:
     """Report the stages and log the warnings in a subprocess's stderr as they arrive; returns the other text."""
     printed, starting = list[str](), ExitStack()
-    stages: dict[str, tuple[ExitStack, Callable[[int], None]]] = {}
+    stages: dict[str, tuple[ExitStack, Advance]] = {}
     starting.enter_context(stage("starting PyTorch"))
     try:
         for report in _read_reports(lines):
@@ -105,7 +105,7 @@ def relay(file: str, lines: Iterable[str]) -> str:
             if report.stage not in stages:
                 opened = ExitStack()
                 stages[report.stage] = opened, opened.enter_context(stage(report.stage, report.total, report.unit))
-            stages[report.stage][1](report.done)
+            stages[report.stage][1](report.done, report.note)
             if report.is_over:
                 stages.pop(report.stage)[0].close()
     finally:  # the subprocess may have been killed in the middle of some

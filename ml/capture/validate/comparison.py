@@ -21,12 +21,12 @@ import math
 import os
 import sys
 import warnings
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_fields
 from functools import cache, cached_property, partial
-from itertools import islice, starmap
+from itertools import count, islice, starmap
 from pathlib import Path
 from typing import NamedTuple
 
@@ -49,7 +49,7 @@ from solvent.ml.capture.validate.offloading import measure_spare_memory, release
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
-from solvent.ml.progress import stage
+from solvent.ml.progress import Advance, stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.datasets.data import Dataset
@@ -99,6 +99,8 @@ CHUNK = 2**17
 
 State = Mapping[str, Tensor]
 Observe = Callable[[State], None]
+OnBatch = Callable[[], None]
+"""Is called before each batch of a run, to report progress."""
 Distances = list[dict[str, float]]
 """For every step and tensor ("loss" too), the largest difference of an element."""
 
@@ -135,9 +137,9 @@ class ComparedTrainings:
     training: Trainable
     captured: CapturedTask
     count: int
-    pytorch: Callable[[int, Observe], None]
+    pytorch: Callable[[int, Observe, OnBatch], None]
     """Trains with weights that are perturbed by so many rounding errors."""
-    program: Callable[[Collection[str], Sequence[State], Observe], None]
+    program: Callable[[Collection[str], Sequence[State], Observe, OnBatch], None]
     """Shows the tensors with these names. After each update, it takes the weights of that update's state, if any."""
     is_long: bool
     """Whether an update takes so long that a small difference is accepted without a perturbed run."""
@@ -169,7 +171,7 @@ class Reference:
 
     def measure(
         self,
-        run: Callable[[Observe], None],
+        run: Callable[[Observe, OnBatch], None],
         what: str,
         also: Callable[[State, State], None] | None = None,
         names: Sequence[Collection[str]] | None = None,
@@ -191,8 +193,14 @@ class Reference:
             advance(len(distances))
 
         with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
-            run(observe)
+            run(observe, _build_batch_counter(advance, distances))
         return distances
+
+
+def _build_batch_counter(advance: Advance, finished_updates: Sized) -> OnBatch:
+    """Return a function that reports a run's next batch. An update that accumulates gradients may take minutes."""
+    numbers = count(1)
+    return lambda: advance(len(finished_updates), f"batch {next(numbers)}")
 
 
 def _distance(first: Tensor, other: Tensor) -> float:
@@ -334,10 +342,12 @@ def _find_unexplained(sides: ComparedTrainings, validate: Callable[[], None]) ->
     drift = [dict.fromkeys(distances, 0.0) for distances in ours]
     difference = _first_difference(reference, ours, drift)
     enough = 0.0
+    run_numbers = count(1)
     for roundings in LOOKS:
         if difference is not None and roundings >= enough:  # fewer would explain nothing more
+            what = f"perturbed run {next(run_numbers)} of at most {len(LOOKS)}"
             with _running(sides.training):
-                nudged = reference.measure(partial(sides.pytorch, roundings), "a perturbed run", names=ours)
+                nudged = reference.measure(partial(sides.pytorch, roundings), what, names=ours)
             drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
             difference = _first_difference(reference, ours, drift)
             enough = min(roundings * difference.excess, LOOKS[-1]) if difference else 0.0
@@ -441,7 +451,7 @@ def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
 
     with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as warned:
         try:
-            sides.pytorch(0, observe)
+            sides.pytorch(0, observe, _build_batch_counter(advance, reference.states))
         except Exception as error:  # whatever the user's code or PyTorch raises
             if "FakeTensor" in str(error):
                 raise CapturedTensorsLeaked from error
@@ -507,14 +517,17 @@ def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
 # -- Both sides -------------------------------------------------------------------------------------------------------
 
 
-def _by_pytorch(training: Trainable, course: ComparisonInputs, roundings: int, observe: Observe) -> None:
+def _by_pytorch(
+    training: Trainable, course: ComparisonInputs, roundings: int, observe: Observe, on_batch: OnBatch
+) -> None:
     with training_mode(training.model):
         for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
+            on_batch()
             loss = training.step(step, batch, draws, roundings)
             observe({"loss": torch.tensor(loss), **training.state()})
 
 
-def run_program(
+def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedTrainings.program`
     captured: CapturedTask,
     training: Trainable,
     steps: Iterable[tuple[int, Batch, bool]],
@@ -522,6 +535,7 @@ def run_program(
     wanted: Collection[str],
     followed: Sequence[State],
     observe: Observe,
+    on_batch: OnBatch = lambda: None,
 ) -> None:
     """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
 
@@ -548,6 +562,7 @@ def run_program(
     following = iter(followed)
     after: dict[str, np.ndarray] = {}
     for step, batch, ends in steps:
+        on_batch()
         metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
         if not ends:
             continue

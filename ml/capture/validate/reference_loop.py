@@ -37,6 +37,7 @@ from solvent.ml.capture.validate.comparison import (
     ComparedTrainings,
     DifferentTraining,
     Observe,
+    OnBatch,
     PyTorchFails,
     find_difference,
     run_program,
@@ -237,7 +238,7 @@ def _has_short_batch(recording: Recording, numbers: Sequence[int]) -> bool:
 
 
 def _run_loop(
-    training: Trainable, loop: OwnLoop, updates: int, is_long: bool, roundings: int, observe: Observe
+    training: Trainable, loop: OwnLoop, updates: int, is_long: bool, roundings: int, observe: Observe, on_batch: OnBatch
 ) -> None:
     """Run a loop with constant random numbers, on weights that are perturbed by ``roundings`` rounding errors."""
     perturbations: list[tuple[torch.Tensor, torch.Tensor]] = []
@@ -259,6 +260,7 @@ def _run_loop(
 
     @contextmanager
     def around() -> Iterator[None]:
+        on_batch()
         with (
             seeded(0),
             offloader.saving(),

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from torch.utils.data import DataLoader
 
 from solvent.bench.weights.large_programs import of_activations
+from solvent.ml import progress
 from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
 from solvent.ml.capture.frontends.objects import from_objects
@@ -146,7 +147,7 @@ def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     monkeypatch.setattr(offloading, "KEPT_PER_TRAINED_BYTE", 0)
     monkeypatch.setenv(KEEP_VARIABLE, "0")
     monkeypatch.setattr(offloading, "MIN_MOVED_BYTES", 8)
-    monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
+    monkeypatch.setattr(reference_loop, "_run_loop", lambda *given: runs.append(given[-3]) or run(*given))  # type: ignore[func-returns-value]
     return runs
 
 
@@ -276,7 +277,7 @@ def test_the_last_states_moments_are_not_copied_and_outlast_a_perturbed_run(
         last = {name: tensor.clone() for name, tensor in reference.states[-1].items()}
         assert any(name.startswith("mean.") for name in last)
         with comparison._running(sides.training):
-            sides.pytorch(1024, lambda _: None)
+            sides.pytorch(1024, lambda _: None, lambda: None)
         torch.testing.assert_close(dict(reference.states[-1]), last, rtol=0, atol=0)
         return reference
 
@@ -286,6 +287,17 @@ def test_the_last_states_moments_are_not_copied_and_outlast_a_perturbed_run(
         from_objects(model, None, torch.optim.Adam(model.parameters()), in_order(), steps=6), tmp_path
     )
     assert {name.partition(".")[0] for name in copy.call_args.args[0]} == {"model"}
+
+
+def test_progress_numbers_the_perturbed_runs_and_advances_within_an_update(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(progress, "INTERVAL", 0)
+    weigh_wrongly(monkeypatch)
+    lines: list[str] = []
+    with progress.reporting(lambda report: lines.append(str(report))), pytest.raises(DifferentTraining):
+        compiled(tmp_path, Reader(), in_order())
+    assert "comparing perturbed run 2 of at most 10 with PyTorch: 0 of 5 steps, batch 1" in lines
 
 
 def test_a_large_models_wrong_rate_is_refused(
