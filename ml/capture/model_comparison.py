@@ -21,6 +21,7 @@ from torch.nn.utils.parametrize import type_before_parametrizations
 
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.saving import UNSAVED
+from solvent.ml.capture.user_step.lazy_weights import find_stored
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
@@ -165,6 +166,10 @@ def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
     """
     if tensor.is_meta or loaded.is_meta:
         return True
+    stored = find_stored(tensor)
+    loaded_stored = find_stored(loaded)
+    if stored is not None and loaded_stored is not None and _have_same_bits(stored, loaded_stored):
+        return True  # without widening two lazy weights
     tensor = tensor.detach().cpu()
     loaded = loaded.detach().cpu()
     if not tensor.is_floating_point():
@@ -173,8 +178,12 @@ def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
     tensor = tensor.to(dtype)
     loaded = loaded.to(dtype)
     # Bytes are compared several times as fast as numbers in half precision.
-    has_same_bits = tensor.shape == loaded.shape and np.array_equal(bytes_of(tensor), bytes_of(loaded))
-    return has_same_bits or torch.equal(tensor, loaded)
+    return _have_same_bits(tensor, loaded) or torch.equal(tensor, loaded)
+
+
+def _have_same_bits(tensor: Tensor, other: Tensor) -> bool:
+    has_same_type = tensor.shape == other.shape and tensor.dtype == other.dtype
+    return has_same_type and np.array_equal(bytes_of(tensor), bytes_of(other))
 
 
 def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:

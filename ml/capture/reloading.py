@@ -33,6 +33,7 @@ from solvent.machine.resources import available_memory
 from solvent.ml.capture.model_comparison import compare_layers, compare_tokenizers, have_same_values
 from solvent.ml.capture.saving import FIRST_MARKER, MODULE_COPY, find_saver, list_modules
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
+from solvent.ml.capture.user_step.wrappers import loading_lazily
 
 FLOAT_BYTES = 4
 IRRELEVANT_SETTING = re.compile(
@@ -251,7 +252,8 @@ def _load_named_base(adapted: Any, base: Any, base_class: Any) -> Any:
     revisions = [adapted.peft_config[ADAPTER_NAME].revision or "main", getattr(base.config, "_commit_hash", None)]
     for revision in filter(None, revisions):
         try:
-            loaded = base_class.from_pretrained(_name_base(adapted), revision=revision, **options)
+            with loading_lazily():
+                loaded = base_class.from_pretrained(_name_base(adapted), revision=revision, **options)
         except OSError:
             continue
         vocabulary_size = getattr(base.config, "vocab_size", None)

@@ -23,6 +23,8 @@ from solvent.formats.model_format import ALTERED_MODEL
 from solvent.ml.capture import reloading
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.reloading import check_reloading
+from solvent.ml.capture.user_step.lazy_weights import find_stored
+from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from tests.finetuning import tiny
 from tests.finetuning.test_complete_folders import fix
 
@@ -240,3 +242,19 @@ def test_the_trial_does_not_widen_the_base_of_a_sentence_models_adapter() -> Non
         assert check(model) == ""
     _, loaded = compare_layers.call_args.args
     assert next(loaded.parameters()).dtype == torch.bfloat16
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_the_trial_of_a_task_file_makes_no_float32_copy_of_a_half_precision_base(is_changed: bool) -> None:
+    tiny.build_llama().bfloat16().save_pretrained("llama")
+    build_other_llama().bfloat16().save_pretrained("other")
+    with disabling_wrappers() as seen:
+        model = adapt(AutoModelForCausalLM.from_pretrained("llama", dtype=torch.bfloat16))
+        seen.is_building = False
+        if is_changed:
+            model.peft_config["default"].base_model_name_or_path = "other"
+        with mock.patch.object(reloading, "_compare_settings", return_value=()) as compare:
+            assert bool(check(model)) == is_changed
+        assert not seen.is_building
+    _, loaded = compare.call_args.args
+    assert find_stored(loaded.lm_head.weight) is not None

@@ -186,6 +186,15 @@ def disabling_wrappers() -> Iterator[FoundWrappers]:
         yield seen
 
 
+@contextmanager
+def loading_lazily() -> Iterator[None]:
+    """Load half-precision weights in this block as the user's code did: as lazy weights, not as float32 copies."""
+    with ExitStack() as stack:
+        for seen in _ACTIVE:
+            stack.enter_context(mock.patch.multiple(seen, is_building=True, halves=seen.halves))
+        yield
+
+
 class _OneProcess(nn.DataParallel[nn.Module]):
     """Stands in for ``DistributedDataParallel``. It is a class, because libraries pass that to ``isinstance``."""
 
