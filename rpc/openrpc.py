@@ -127,7 +127,7 @@ it receives the newest head (and up to 15 before it), and complete timelines in 
 20 seconds is disconnected.
 
 **Unsafe methods** are for the node's operator. They are served to local callers unless `--rpc-external` is given
-or the request comes through a [reverse proxy](../guides/running-a-network.md#a-public-node-behind-nginx);
+or the request comes through a [reverse proxy](../guides/running-a-node.md#a-public-node-behind-nginx);
 `--rpc-methods safe` or `unsafe` overrides that.
 Browser requests are accepted from local origins and from those listed in `--rpc-cors`.
 
