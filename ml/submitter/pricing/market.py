@@ -241,7 +241,8 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
         waits = f"It would wait for a {role}"
         members = {key: worker for key, worker in active.items() if worker.role == role}
         if len(members) < count:
-            return f"{waits}: it needs {count}, and {len(members)} are registered."
+            verb = "is" if len(members) == 1 else "are"
+            return f"{waits}: it needs {count}, and {len(members)} {verb} registered."
 
         asks = sorted(worker.price for worker in members.values())
         price = asks[count - 1]
