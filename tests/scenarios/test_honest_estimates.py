@@ -125,6 +125,13 @@ def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(ve
         assert play_attempt(market, send(market, order)).status == "settled"
 
 
+def test_a_chance_of_zero_is_not_worded_as_a_promise() -> None:
+    with open_market(DRAFT, VERIFIERS[:1], price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        _, guarantee = estimate(market, SMALL._replace(full_audit=True, audits=1, verifiers=3))
+    assert "if its verifiers are honest, and as low as 0% if" in guarantee.assurance.text
+
+
 def test_without_a_warning_one_sentence_says_how_well_the_work_is_checked() -> None:
     with open_market(DRAFT, VERIFIERS, price=SMALL.limit) as market:
         market.solver(SOLVER)

@@ -119,7 +119,8 @@ class Guarantee:
         least = show_percent(self.risk.detection)
         if is_narrow(self.pool):
             return f"{caught} as low as {least} {condition}"
-        return f"{caught} {honest}, and at least {least} {condition}"
+        bound = "at least" if self.risk.detection else "as low as"
+        return f"{caught} {honest}, and {bound} {least} {condition}"
 
     def _describe_loss(self) -> str:
         loss = "a caught solver loses its fee"
