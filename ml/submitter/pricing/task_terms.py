@@ -18,7 +18,7 @@ from solvent.ml.submitter.pricing.market import default_price_limit
 from solvent.ml.submitter.pricing.min_speed import choose_deadline_options, count_training_blocks
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import replace
-from solvent.runtime.market_parameters import MarketParameters
+from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Options, TaskSpec
 from solvent.runtime.pallets.tasks.pricing import data_blocks
@@ -61,6 +61,9 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     """Return the terms for training ``part`` of the schedule, with the defaults that depend on the task."""
     precision, tau_max = request.tolerance
     market = market_of(client)
+    if tau_max > market.maximum_tolerance:
+        limit = market.maximum_tolerance / PARTS
+        raise InvalidRequest(f"`tau_max` is {tau_max / PARTS:.9g}; it must be at most {limit:g} on this network")
     if request.mode == tasks.TOLERANT:
         shortest_interval = -(-part.steps // market.maximum_segments)
         default_interval = max(DEFAULT_TOLERANT_INTERVAL, shortest_interval)

@@ -103,8 +103,9 @@ def test_a_value_that_nobody_could_stake_for_is_refused_with_what_works(
     [
         (("--value", "100000"), "--value 100,000 SOLV needs a stake of"),
         (("--assurance", "full", "--verifiers", "500"), "--verifiers is 500; it must be at most 8"),
+        (("--mode", "tolerant", "--tau-max", "1"), "--tau-max is 1; it must be at most 0.5 on this network"),
     ],
-    ids=["value", "verifiers"],
+    ids=["value", "verifiers", "tolerance"],
 )
 def test_a_large_number_is_refused_for_its_true_cause(
     me: Submitter, url: str, bundle: Bundle, options: tuple[str, ...], words: str
