@@ -80,7 +80,7 @@ class MarketParameters(Record):
     """Parts of its tolerance that a task's noise may take up in the first segment: beyond, the task fails before
     anybody trains it. Less than all of it, since a few noisy replays seldom show the farthest that there can be."""
     profile_blocks: U63
-    """The base time to dispute a profile, to which replay time is added. Challengers commit in its first half."""
+    """The base time to commit to a challenge of a profile, to which replay time is added."""
 
     forced_rarity: U32
     """One in so many passed audits must show a false witness, so that whistleblowers find something."""

@@ -38,7 +38,9 @@ NEAR = 4
 ONE_IN = 16
 """On average, one segment in this many is checked at random."""
 FALSE_POSITIVES = 1e-3
-"""The share of honest segments that fail an audit (`solvent bench noise`)."""
+"""The assumed share of honest segments that fail an audit: roughly the average of `solvent bench noise` at `SHORT`
+steps and default tolerances. At 30 steps, single models reach 2 % in fp32 and 16 % in tf32, so `explain_risk`
+underestimates longer segments."""
 MAXIMUM_RISK = 0.15
 """The largest expected loss, as a part of the fee."""
 

@@ -2,7 +2,7 @@
 
 A child process fetches and searches the untrusted files (`solvent.ml.training.weights.base_downloads`). It reads the
 task's first program and the missing roots as JSON, and writes each root that it finds, followed by the tensor. The
-store checks every tensor against its root.
+store checks every tensor against its root. A download gets half of the time that is left to sign, and peers the rest.
 """
 
 from __future__ import annotations
