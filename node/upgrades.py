@@ -66,7 +66,7 @@ def describe_upgrade(ledger: Ledger, upgrade: Upgrade, heard: Heard = None) -> s
         text += f"; {advise(upgrade.version)} before then, or this node stops at that block"
     elif _is_in_danger(ledger, upgrade, heard):
         text += (
-            ", and finality stops at that block unless two thirds are: ask the other validators to install the "
+            ", and finality stops at that block unless over two thirds are: ask the other validators to install the "
             "release, or raise the upgrade height in the genesis file on all nodes"
         )
     return text
@@ -109,4 +109,5 @@ def _is_in_danger(ledger: Ledger, upgrade: Upgrade, heard: Heard) -> bool:
     ready, total = readiness(ledger.state(), upgrade.version, heard or {})
     is_dated = resolve_schedule(ledger.state(), ledger.upgrades).get(upgrade.version) == upgrade.height
     is_known = ready > 0 or heard is not None
-    return is_dated and is_known and 3 * ready < 2 * total and _hours_until(ledger, upgrade) <= URGENT_HOURS
+    are_too_few = total > 0 and 3 * ready <= 2 * total
+    return is_dated and is_known and are_too_few and _hours_until(ledger, upgrade) <= URGENT_HOURS

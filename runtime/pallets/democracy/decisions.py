@@ -21,7 +21,7 @@ class SetParameters(Record):
 
 
 class ScheduleRules(Record):
-    """Decision: upgrade the runtime, once validators with two thirds of the stake support the new version."""
+    """Decision: upgrade the runtime, once validators with over two thirds of the stake support the new version."""
 
     version: U32
     """The next runtime version, or `system.REHEARSAL`."""

@@ -1,8 +1,8 @@
 """Readiness for runtime upgrades: which validators support the next version, and when a scheduled upgrade happens.
 
 If a third of the stake lacks the new runtime, finality stalls. So each author notes the newest runtime version that it
-supports whenever that changes, and an upgrade waits for two thirds of the stake. A chain's only author decides alone:
-it notes the version in that version's first block.
+supports whenever that changes, and an upgrade waits for over two thirds of the stake. A chain's only author decides
+alone: it notes the version in that version's first block.
 """
 
 from __future__ import annotations
@@ -73,4 +73,5 @@ def is_upgrade_due(state: State, number: int) -> bool:
         return False
     members = MEMBERS.get(state)
     ready = sum(member.weight for member in members if newest_rules(state, member) >= upgrade.version)
-    return 3 * ready >= 2 * sum(member.weight for member in members)
+    total = sum(member.weight for member in members)
+    return total == 0 or 3 * ready > 2 * total  # a chain with one author has no validators

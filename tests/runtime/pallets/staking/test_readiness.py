@@ -1,4 +1,4 @@
-"""An approved runtime upgrade waits until validators with two thirds of the stake support it."""
+"""An approved runtime upgrade waits until validators with over two thirds of the stake support it."""
 
 from __future__ import annotations
 
@@ -44,10 +44,21 @@ def test_an_upgrade_waits_for_two_thirds_of_the_stake(network: Network) -> None:
     while len(ready) < 3:
         weight = sum(member.weight for member in session.MEMBERS.get(network.state) if member.account in ready)
         total = sum(member.weight for member in session.MEMBERS.get(network.state))
-        is_due = network.number + 1 >= 3 and 3 * weight >= 2 * total
+        is_due = network.number + 1 >= 3 and 3 * weight > 2 * total
         assert is_upgrade_due(network.state, network.number + 1) == is_due
         ready.add(author_noting(network, NEXT))
     assert is_upgrade_due(network.state, network.number + 1)
+
+
+def test_exactly_two_thirds_are_too_few_because_they_cannot_finalize(network: Network) -> None:
+    decide(network, 3)
+    state = network.state
+    weights = {member.account: member.weight for member in session.MEMBERS.get(state)}
+    ready = [account("//Alice"), account("//Charlie")]
+    assert 3 * sum(weights[who] for who in ready) == 2 * sum(weights.values())
+    for who in ready:
+        session.KNOWN_RULES.put(state, who, NEXT)
+    assert not is_upgrade_due(state, 3)
 
 
 def test_nothing_is_due_before_its_height_or_out_of_turn(network: Network) -> None:
