@@ -176,6 +176,7 @@ def test_heartbeats_between_the_first_and_last_step_are_limited_by_their_fees(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fee: int, reports: int
 ) -> None:
     monkeypatch.setattr(training, "HEARTBEAT_SECONDS", (0.0, 0.0))
+    monkeypatch.setattr(training, "BURST_SECONDS", 0.0)
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
