@@ -44,6 +44,11 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.job import DataSource
 
 OTHER_BASE = "the task file's base model is not the one that training started from"
+OTHER_CPU = (
+    "Even with a seed, numbers that a task file draws or computes, as with torch.randn, can differ between CPUs. If "
+    "this file makes its inputs that way, the folder may be honest: ask its publisher for them as files"
+)
+"""A certificate has only the roots of the inputs, so a difference in rounding looks like any other difference."""
 RESIZED = "resized"
 """The scratch folder of a task file that was compiled with the certified steps and batch size."""
 AS_RELEASED = "The task file was compiled as in release 0.5.0, since it gives another task today, or is refused."
@@ -241,8 +246,8 @@ def _restore_omitted(verified: Verified, bundle: Bundle) -> Tensors:
     return {name: first[name] for name, root in roots.items() if root == omitted[name].root}
 
 
-def load_samples(path: Path, data: DataSource) -> Tensors:
-    """Map a data file, and check it against a task's data root. Raises `InvalidCertificate`."""
+def load_samples(path: Path, data: DataSource, advice: str = "") -> Tensors:
+    """Map a data file, and check its root. Raises `InvalidCertificate`, with ``advice`` if only the values differ."""
     try:
         samples = map_tensors(
             path, {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
@@ -251,13 +256,10 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
         raise InvalidCertificate(f"the data is not what the task was trained on: {error}") from None
     with stage("hashing the samples", data.sample_count, "samples") as advance:
         root = data_root_of(samples, data.fields, advance)
-    local = (
-        "; the submitter preprocessed it locally, so pass its compiled folder"
-        if describe_local_layers(data.fields)
-        else ""
-    )
+    if describe_local_layers(data.fields):
+        advice = "; the submitter preprocessed it locally, so pass its compiled folder"
     require(
-        root == data.root, f"the data is not what the task was trained on: yours has the root {show_hash(root)}{local}"
+        root == data.root, f"the data is not what the task was trained on: yours has the root {show_hash(root)}{advice}"
     )
     return samples
 
@@ -273,14 +275,15 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path, base: Path 
     certified = verified.certified
     findings = verified.findings
     first = list_parts(certified)[0]
+    advice = f". {OTHER_CPU}" if source.is_file() else ""
     shards: dict[bytes, Bundle] = {}
     if first.origins:
         shards = _confirm_shards(verified, bundle, source)
     else:
-        load_samples(bundle.data_file, first.spec.data)
+        load_samples(bundle.data_file, first.spec.data, advice)
         _confirm_cut_parts(certified, bundle)
         findings.established.append("The task file's training data has the certified root.")
-    init = _confirm_start(verified, bundle, first, base)
+    init = _confirm_start(verified, bundle, first, base, advice)
     has_format = confirm_format(verified, bundle)
     has_program = bool(shards)
     remarks = ["from the base that you gave"] if first.spec.base else []
@@ -369,23 +372,25 @@ def _confirm_shards(verified: Verified, bundle: Bundle, source: Path) -> dict[by
     return shards
 
 
-def _confirm_start(verified: Verified, bundle: Bundle, first: SettledTask, base: Path | None) -> bytes | None:
+def _confirm_start(
+    verified: Verified, bundle: Bundle, first: SettledTask, base: Path | None, advice: str
+) -> bytes | None:
     """Compare the weights that training started from. Return the init program that the task file gives for that
-    start: empty if it needs none, and None if the start is unknown."""
+    start: empty if it needs none, and None if the start is unknown. ``advice`` ends the message of a difference."""
     findings = verified.findings
     if draws := _list_uploaded_draws(verified.certified, first.spec, bundle):
-        require(_has_frozen_weights(verified, bundle), OTHER_BASE)
+        require(_has_frozen_weights(verified, bundle), OTHER_BASE + advice)
         findings.doubt(
             TRAINING,
             "Cannot confirm the initial weights, not even the base model's that were trained. The submitter uploaded "
             f"them together with values that the task file draws at random: {show_some(draws)}. If a script trained "
-            "this model, seed PyTorch in the file as that script did.",
+            f"this model, seed PyTorch in the file as that script did{advice}.",
         )
         return None
     if not first.spec.base:
         ancestors = verified.certified.lineage.values() if first.origins else [first]
         starts = {task.spec.start for task in ancestors if not task.origins and not task.spec.base}
-        require(starts <= {bundle.start_root}, OTHER_BASE)
+        require(starts <= {bundle.start_root}, OTHER_BASE + advice)
         if starts - {EMPTY_STATE_ROOT}:
             findings.established.append("The task file's base model has the certified root.")
         return bundle.record.init

@@ -16,7 +16,7 @@ from solvent.certificates.records import SettledTask
 from solvent.compat.shims.certified_shards import rebuild_shards
 from solvent.ml.capture.file import capture_file
 from solvent.ml.certificates import shards
-from solvent.ml.certificates.inputs import open_source
+from solvent.ml.certificates.inputs import OTHER_CPU, open_source
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.submitter.inputs import task_files
 from solvent.runtime import codec
@@ -48,7 +48,8 @@ class Sharded(NamedTuple):
 
 def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
-    folder, *words = (word for word in arguments if word not in ("--for-verification", "--cache-weights"))
+    flags = ("--for-verification", "--cache-weights", "--as-script", "--as-0-5")
+    folder, *words = (word for word in arguments if word not in flags)
     options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
     sizes = (options.get("--steps"), options.get("--batch-size"))
     caches_weights = "--cache-weights" in arguments
@@ -142,6 +143,28 @@ def test_a_submitter_cannot_plant_a_bias_that_the_task_file_does_not_draw(
     document = verify(notebook.site, tmp_path / "model", "--task", innocent, "--replay", "all")
     assert document["verdict"] == verdict
     assert f"initial value {bias} of `model.1.bias`" in (document.get("error") or " ".join(document["assumed"]))
+
+
+def test_inputs_that_differ_in_rounding_name_the_cpu_as_a_possible_cause(sharded: Sharded, tmp_path: Path) -> None:
+    notebook = sharded.notebook
+    file = tmp_path / "task.py"
+    folder = tmp_path / "model"
+    weights = "torch.linspace(1, 2, 8192)[None]"
+    script = change_task(f"model[1].bias.data.zero_(); model[1].weight.data = {weights}")
+    script = script.replace("(1, 4)", "(1, 8192)").replace("(4, 1)", "(8192, 1)")
+    file.write_text(script)
+    bundle = task_files.capture(file, tmp_path / "task")
+    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+
+    for old, new, finding in (
+        ("linspace(-1, 1,", "linspace(-1, 1.0000001,", "the data is not"),
+        ("linspace(1, 2,", "linspace(1.0000001, 2,", "base model is not"),
+        (weights, "torch.randn(1, 8192)", "Cannot confirm the initial weights"),
+    ):
+        file.write_text(script.replace(old, new))
+        error = verify(notebook.site, folder, "--task", file)["error"]
+        assert finding in error
+        assert OTHER_CPU in error
 
 
 def test_rebuild_shards_takes_its_arguments_of_0_4_0(sharded: Sharded, tmp_path: Path) -> None:
