@@ -49,5 +49,5 @@ def test_the_tutorial_fine_tunes_and_verifies_a_model(tmp_path: Path, monkeypatc
         assert_shown(trained, terminals.run(train))
         assert_shown(predicted.replace("positive", "…"), terminals.run("python use.py"))  # this model knows no English
         assert_shown(verified, terminals.run(verify))
-        assert_shown(confirmed, terminals.run(confirm))
+        assert_shown(confirmed, terminals.run(f"env ATEN_CPU_CAPABILITY=default {confirm}"))
         assert_shown(failed, terminals.run(f"{tamper.rstrip()} 2>&1; test $? = 1"))

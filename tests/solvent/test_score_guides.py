@@ -23,3 +23,4 @@ def test_the_guides_certify_a_score_and_replay_its_training(tmp_path: Path, monk
                 if commands not in printed:
                     printed[commands] = terminals.run(commands)
                 assert_shown(shown, printed[commands])
+                monkeypatch.setenv("ATEN_CPU_CAPABILITY", "default")  # the reader has another CPU than the publisher
