@@ -87,12 +87,20 @@ def add(
             _write_own_key(out, sending.secret_key, str(error))
             return
         bonding = [("workers", call) for role, bond in bonds for call in _raise_bond(client, sending, role, bond)]
+        active_keys = [listed.key for listed in client.read(caps.PROXIES, sending.account) or ()]
     if or_own_key and out is not None and out.exists() and read_secret(f"@{out}") == sending.secret_key:
         _write_own_key(
             out, sending.secret_key, "the chain has proxies now; delete the copy of the account's key to get one"
         )
         return
+    is_reused = out is not None and out.exists()
     adding = proxy.AddProxy(key or _open_key(Path(out or ""), sending), kind, cap)
+    if is_reused and adding.key not in active_keys:
+        # The chain does not distinguish a revoked key from one whose first addition failed.
+        warn(
+            f"authorizing the existing key in {out}, which was revoked or never added. If it may be stolen, run "
+            f"`solvent proxy remove {to_ss58(adding.key)}` now, and add a proxy with a new --out file."
+        )
     what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {format_amount(cap)}"
     call = batch_all(*bonding, ("proxy", adding)) if bonding else adding
     if sending.send("utility" if bonding else "proxy", call, what) is not None:

@@ -72,6 +72,27 @@ def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path
 
 
 @pytest.mark.extended
+def test_adding_a_revoked_proxy_from_its_file_warns(tmp_path: Path) -> None:
+    out = tmp_path / "worker.key"
+    genesis = development_genesis() | {"upgrades": {str(newest_version()): 1}}
+    with running_node(tmp_path / "node", genesis=genesis, seal_seconds=0.1) as (_, client):
+
+        def add(cap: str) -> str:
+            options = ["--from", "//Alice", "--kind", "worker", "--cap", cap, "--out", str(out), "--url", client.url]
+            done = CliRunner().invoke(solvent, ["proxy", "add", *options, "--json"])
+            assert done.exit_code == 0, done.output
+            return " ".join(done.stderr.split())
+
+        assert "revoked" not in add("10")
+        assert "revoked" not in add("20")
+        key = to_ss58(public_key(read_secret(f"@{out}")))
+        run(client.url, "proxy", "remove", key, "--from", "//Alice")
+        warning = add("10")
+        assert "revoked" in warning
+        assert f"solvent proxy remove {key}" in warning
+
+
+@pytest.mark.extended
 def test_a_worker_is_set_up_for_an_existing_account_with_from(tmp_path: Path) -> None:
     out = tmp_path / "worker.key"
     genesis = development_genesis() | {"upgrades": {str(newest_version()): 1}}
