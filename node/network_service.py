@@ -108,8 +108,8 @@ class NetworkNode(BaseNode):
             warp=self._choose_warp(config),
             quiet_slots=self._quiet_slots(config),
         )
-        if config.checkpoint is not None and not config.warp:
-            self.chain.trust(config.checkpoint)
+        if not config.warp and (checkpoint := config.checkpoint or self._choose_genesis_checkpoint()):
+            self.chain.trust(checkpoint)
         folder = config.folder
         self.host = SocketHost(
             config.node_key or load_node_key(folder),
@@ -144,6 +144,20 @@ class NetworkNode(BaseNode):
         self._next_reminder = time.time() + CHECKPOINT_SECONDS
         self._latest = 0.0
         self._due = 0.0
+
+    def _choose_genesis_checkpoint(self) -> bytes | None:
+        """Return the genesis file's checkpoint for full sync, unless it may be among the old blocks that are missing.
+
+        Peers may have pruned it too, and a restarted node would then wait for ever.
+        """
+        checkpoint = trusted_checkpoint(self.config.genesis)
+        lacks_blocks = self.ledger.store.oldest_block() > 1
+        if checkpoint is not None and lacks_blocks and self.ledger.header(checkpoint) is None:
+            logger.warning(
+                "this node lacks old blocks, so it skips the genesis file's checkpoint; pass a recent --checkpoint"
+            )
+            return None
+        return checkpoint
 
     def _choose_warp(self, config: NetworkConfig) -> WarpOptions | None:
         if not config.warp:
@@ -354,7 +368,7 @@ class NetworkNode(BaseNode):
         trusted = self.chain.trusted
         if trusted is not None and trusted.number is None and self.peer_count() and now >= self._next_reminder:
             self._next_reminder = now + CHECKPOINT_SECONDS
-            advice = "nothing is imported until one does; check --checkpoint and --bootnodes"
+            advice = "nothing is imported until one does; check --checkpoint and --bootnodes, or the genesis file"
             logger.warning("no peer has the checkpoint 0x%s, and %s", trusted.checkpoint.hex(), advice)
 
     def _warn_of_clock(self, now: float) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from solvent.chain.storage.store import Store
 from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions
 from solvent.node import network_service
 from solvent.node.config import NodeConfig
@@ -81,3 +82,23 @@ def test_without_the_age_of_the_network_a_warp_demands_a_checkpoint(tmp_path: Pa
         assert node.chain.is_warping
         node._listener.close()
         node._database.close()
+
+
+def test_full_sync_waits_for_the_checkpoint_of_the_genesis_file(tmp_path: Path) -> None:
+    node = open_node(tmp_path, checkpoint="0x" + "11" * 32)
+    node._listener.close()
+    node._database.close()
+    assert node.chain.trusted is not None
+    assert node.chain.trusted.checkpoint.hex() == "11" * 32
+    assert node.chain.is_behind
+
+
+def test_a_pruned_node_does_not_wait_for_the_checkpoint_of_the_genesis_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(Store, "oldest_block", lambda _: 100)
+    node = open_node(tmp_path, checkpoint="0x" + "11" * 32)
+    node._listener.close()
+    node._database.close()
+    assert node.chain.trusted is None
+    assert "--checkpoint" in caplog.text
