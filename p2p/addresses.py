@@ -192,8 +192,8 @@ class AddressBook:
             if trusted:
                 known.trusted, known.failures, known.next_try = True, 0, 0
             if trusted or (not known.answered and not known.trusted and known.failures):
-                known.move_to(address)
-            elif address != known.address:
+                return self._move(known, address)
+            if address != known.address:
                 known.heard = address
             return True
         if not trusted and not self._make_room(address):
@@ -211,12 +211,22 @@ class AddressBook:
             if address.kind != "dns" and address_scope(address.host) >= address_scope(host):
                 self.learn(text)
 
-    def _make_room(self, address: Address) -> bool:
+    def _move(self, entry: _Entry, address: Address) -> bool:
+        """Change an entry's address unless the new group or subnet is full, and return whether it is there now."""
+        if not entry.trusted and not self._is_within_limits(address):
+            return False
+        entry.move_to(address)
+        return True
+
+    def _is_within_limits(self, address: Address) -> bool:
         group, subnet = address.group, address.subnet
-        others = [entry for entry in self._entries.values() if not entry.trusted]
+        others = [entry for peer, entry in self._entries.items() if not entry.trusted and peer != address.peer]
         if sum(entry.group == group for entry in others) >= PER_GROUP:
             return False
-        if subnet and sum(entry.subnet == subnet for entry in others) >= PER_SUBNET:
+        return not subnet or sum(entry.subnet == subnet for entry in others) < PER_SUBNET
+
+    def _make_room(self, address: Address) -> bool:
+        if not self._is_within_limits(address):
             return False
         if len(self._entries) < CAPACITY:
             return True
@@ -235,10 +245,11 @@ class AddressBook:
         if named is None or not self.learn(str(named)):
             return
         entry = self._entries[peer]
-        entry.is_seen = True
         if not entry.trusted and (not entry.answered or entry.failures):
-            entry.move_to(named)
+            if not self._move(entry, named):
+                return
             entry.failures = entry.next_try = 0
+        entry.is_seen = True
 
     def on_answered(self, peer: PeerId, address: Address | None, now: int) -> None:
         """Record a successful dial of a peer, at ``address`` or at its stored one."""
@@ -248,7 +259,8 @@ class AddressBook:
                 if peer in self._hidden or not self._make_room(address):
                     return
                 entry = self._entries[peer] = _Entry(address, False)
-            entry.move_to(address)
+            elif not self._move(entry, address):
+                return
         if entry is not None:
             entry.answered, entry.failures, entry.next_try, entry.is_old = max(now, 1), 0, 0, False
             self._save(self.dump())
@@ -260,9 +272,8 @@ class AddressBook:
             return
         entry.failures += 1
         self._wait(entry, entry.failures, now)
-        if entry.heard is not None:
-            before, there = entry.address, entry.heard
-            entry.move_to(there)
+        before = entry.address
+        if entry.heard is not None and self._move(entry, entry.heard):
             entry.heard = before
         if entry.failures >= MAX_FAILURES and not entry.trusted and not entry.answered:
             del self._entries[peer]

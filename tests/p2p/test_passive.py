@@ -251,6 +251,34 @@ def test_addresses_of_this_node_or_of_nobody_are_not_kept() -> None:
         addresses.learn("nonsense", trusted=True)
 
 
+@pytest.mark.parametrize("way", ["reported", "heard", "seen", "answered"])
+@pytest.mark.parametrize(("host", "limit"), [("8.8.8.8", PER_SUBNET), ("8.8.{}.8", PER_GROUP)])
+def test_changed_addresses_keep_to_the_limits(way: str, host: str, limit: int) -> None:
+    book = AddressBook("me", Random(0))
+    moved = 0
+    for number in range(60):
+        peer = f"peer{number}"
+        assert book.learn(f"/ip4/9.{number}.0.1/tcp/1/p2p/{peer}")
+        address = parse_address(f"/ip4/{host.format(number)}/tcp/1/p2p/{peer}")
+        if way == "reported":
+            book.on_failed(peer, 0)
+            book.learn(str(address))
+        elif way == "heard":
+            book.learn(str(address))
+            book.on_failed(peer, 0)
+        elif way == "seen":
+            book.on_seen(peer, address)
+        else:
+            book.on_answered(peer, address, 1)
+        moved += book.get(peer) == address
+    assert moved == limit
+    assert not any("/ip4/9." in text for text in book.sample(60))
+
+    other_port = parse_address(f"/ip4/{host.format(0)}/tcp/2/p2p/peer0")
+    book.on_answered("peer0", other_port, 2)
+    assert book.get("peer0") == other_port
+
+
 # Places.
 
 
