@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import cast
@@ -143,6 +144,14 @@ def test_without_a_warning_one_sentence_says_how_well_the_work_is_checked() -> N
     assert summarize_guarantees([full], "FULL") == [
         "The work is checked in full: honest verifiers catch any segment that is false."
     ]
+
+
+def test_no_full_audit_is_recommended_for_a_tolerant_task() -> None:
+    with open_market(DRAFT, VERIFIERS, price=SMALL.limit) as market:
+        market.solver(SOLVER)
+        _, exact = estimate(market, SMALL)
+    tolerant = dataclasses.replace(exact, spec=replace(exact.spec, mode=tasks.TOLERANT))
+    assert summarize_guarantees([tolerant], "FULL")[0].endswith("but no tampering within the tolerance.")
 
 
 @VERSIONS

@@ -280,7 +280,7 @@ def summarize_guarantees(guarantees: Sequence[Guarantee], full_option: str) -> l
     chance = show_percent(weakest.honest_detection)
     if any(guarantee.honest_detection > weakest.honest_detection for guarantee in guarantees):
         chance += " or more"
-    advice = "" if weakest.level == tasks.FULL else f"; {full_option} has every segment checked"
+    advice = "" if is_tolerant or weakest.level == tasks.FULL else f"; {full_option} has every segment checked"
     return [
         f"The work is spot-checked: if one segment of it is {fault}, honest verifiers catch that with probability "
         f"{chance}{blind_spot}{advice}."
