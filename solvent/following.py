@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 import time
 from collections.abc import Iterator
@@ -11,7 +12,15 @@ from typing import Any
 
 from solvent.client import Client, Submitted
 from solvent.connection.pages import iterate_items
-from solvent.errors import BlobFailed, NodeUnreachable, ProxyFailed, SubscriptionEnded, UnknownTask, WaitTimedOut
+from solvent.errors import (
+    BadArgument,
+    BlobFailed,
+    NodeUnreachable,
+    ProxyFailed,
+    SubscriptionEnded,
+    UnknownTask,
+    WaitTimedOut,
+)
 from solvent.outcomes import Outcome
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import OVER
@@ -134,16 +143,21 @@ def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
             yield Heartbeat(entry["attempt"], entry["step"], float(entry["loss"]), int(entry["block"], 16))
 
 
-def fetch_losses(client: Client, task: bytes) -> dict[int, float]:
+def fetch_losses(client: Client, task: bytes | str) -> dict[int, float]:
     """Return the training losses of a task's current attempt by step, counted from 1.
 
     From runtime version 4 on, a solver attaches the loss of every step to its proof. Until it has, or if that blob is
     gone, there are only the losses of its heartbeats, for which the node must keep an index.
 
     :param client: The connection to a node.
-    :param task: The task id.
+    :param task: The task id, as bytes or in hex.
     :raises UnknownTask: The chain has no such task.
+    :raises BadArgument: The id is malformed.
     """
+    if isinstance(task, str):
+        if not re.fullmatch("(0x)?[0-9a-fA-F]{64}", task):
+            raise BadArgument(f"{task!r} is not a task id; pass 32 bytes or 64 hex digits")
+        task = bytes.fromhex(task.removeprefix("0x"))
     record: tasks.Task | None = client.read(tasks.TASKS, task)
     if record is None:
         raise UnknownTask(f"the chain has no task 0x{task.hex()}; is this the right node?")

@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task import losses as command
+from solvent.errors import BadArgument
 from solvent.following import fetch_losses
 from solvent.ml.training.checkpoints.loss_log import LOSS_FILE, LossLog
 from solvent.ml.training.replay import StepRunner
@@ -45,6 +46,10 @@ def test_the_curve_is_complete_after_a_restart(tmp_path: Path, monkeypatch: pyte
     materials.trainer.load(initial_state(materials))
     expected = {step + 1: materials.trainer.advance(step)["loss"].item() for step in range(STEPS)}
     assert fetch_losses(market.chain, name) == expected
+    assert fetch_losses(market.chain, name.hex()) == expected
+    assert fetch_losses(market.chain, "0x" + name.hex()) == expected
+    with pytest.raises(BadArgument, match="not a task id"):
+        fetch_losses(market.chain, "mnist")
 
     monkeypatch.setattr(command, "Client", lambda url: nullcontext(market.chain))
     shown = CliRunner().invoke(command.losses, [name.hex()]).output.splitlines()
