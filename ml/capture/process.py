@@ -13,7 +13,7 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from dataclasses import asdict
@@ -36,7 +36,7 @@ FAULT = "\x1c"
 """Marks a line with a fault that `compiling_as_0_5` has collected."""
 QUESTION = "\x1bmay compare?\n"
 """Announces a record on the connection, for which the subprocess awaits the answer of `may_compare`."""
-MAY_COMPARE = ContextVar["Callable[[BundleRecord], bool] | None"]("may_compare", default=None)
+MAY_COMPARE: ContextVar[Callable[[BundleRecord], bool] | None] = ContextVar("may_compare", default=None)
 """Decides whether a compiled program is compared with PyTorch, also in the subprocess. Without it, every one is."""
 logger = logging.getLogger("solvent.capture")
 
