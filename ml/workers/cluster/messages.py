@@ -18,6 +18,7 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.dispute.tracer import Trees
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
+from solvent.ml.training.job import JobInputs
 from solvent.ml.training.tensors import DTYPES
 from solvent.ml.workers.cluster.storage import Storage
 from solvent.ml.workers.resources.compute import Allocation
@@ -104,6 +105,8 @@ class _Packer(pickle.Pickler):
             return _open_executor, (obj.checked, obj.schedule)
         if type(obj) is ExecutorTracer:
             return ExecutorTracer, (obj.runner, obj.job, obj.state(0))
+        if type(obj) is JobInputs:
+            return JobInputs, (obj.job, obj.arrays, obj.table)
         if isinstance(obj, Trees):
             return Trees, (obj.tracer,)
         return NotImplemented
