@@ -338,7 +338,7 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
     from solvent.bench.market.profit.strategies import BadStrategy
 
     if int(rules) != RULES_VERSION and not costs and not replay:  # released programs rely on the old default
-        click.echo(f"Searching the old runtime version {rules}. For the newest: --runtime {RULES_VERSION}", err=True)
+        say(f"Searching the old runtime version {rules}. For the newest: --runtime {RULES_VERSION}", err=True)
     options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
