@@ -131,7 +131,7 @@ def _summary(state: State, decision: Decision, changes: list[ChangeJson]) -> str
         earliest = f", not before block {decision.height:,}" if decision.height else ""
         enacted = resolve(state, decision.version)
         name = describe_version(enacted) if enacted == decision.version else f"version {enacted} (voted for as 3)"
-        return f"runtime {name}, once over two thirds of the stake are ready for it{earliest}"
+        return f"runtime {name}, once enough stake is ready for it{earliest}"
     if isinstance(decision, Pay):
         instalments = [
             show_amount(instalment.amount)

@@ -69,7 +69,7 @@ export function atLarge(decision) {
     return large(
       "Runtime upgrade",
       ["version ", h("strong", {}, f.grouped(decision.rules[0]))],
-      "Activates once validators with over two thirds of the stake support this version",
+      "Activates once validators with enough stake support this version",
     );
   return large(inShort(decision));
 }
