@@ -55,6 +55,16 @@ def test_a_new_chain_is_described_by_the_runtime_of_its_first_block(network: Aut
     assert describe_rules(network.ledger).startswith("version 2 from block 1; version 4 activates at block 120000")
 
 
+@pytest.mark.usefixtures("sealed_only")
+@pytest.mark.parametrize(("ready_stake", "total", "warns"), [(200, 300, True), (201, 300, False), (0, 0, False)])
+def test_a_node_warns_unless_the_ready_stake_can_finalize(
+    network: Authorities, monkeypatch: pytest.MonkeyPatch, ready_stake: int, total: int, warns: bool
+) -> None:
+    monkeypatch.setattr("solvent.node.upgrades.readiness", lambda *_: (ready_stake, total))
+    network.ledger.upgrades[2] = 10
+    assert ("finality stops at that block" in describe_rules(network.ledger, {})) == warns
+
+
 def test_a_new_chain_whose_first_runtime_this_release_lacks_asks_for_another_release(network: Authorities) -> None:
     network.ledger.upgrades[system.RULES_VERSION + 1] = 1
     assert "this node stops at that block" in describe_rules(network.ledger)
