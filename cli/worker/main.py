@@ -537,7 +537,7 @@ def _list_excesses(options: dict[str, Any]) -> Iterator[str]:
 
 
 def _test_devices(options: dict[str, Any], folder: Path) -> None:
-    """Run the self-tests. A failed GPU stops only a new worker: one that has had tasks may have to finish some."""
+    """Run the self-tests. A failed GPU does not stop a worker that has a task's folder: the task may be open."""
     from solvent.ml.exact import selftest
     from solvent.ml.exact.devices import open_backend
 
