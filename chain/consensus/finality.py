@@ -2,8 +2,8 @@
 
 The voter itself (`solvent.chain.grandpa.voter`) knows nothing of the disk, peers or the next authority set. This module
 turns its records into one `Commit` that precedes all other effects, and its messages into gossip. When the block that
-ends a set is final, a voter for the next set takes over, with the keyring's key that is in that set. Until then, votes
-and the votes they rest on stay in the database (`solvent.chain.consensus.vote_memory`).
+ends a set is final, a voter for the next set takes over, with the keyring's key that is in that set. Votes and the
+votes they rest on stay in the database until the node signs in a later set (`solvent.chain.consensus.vote_memory`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from solvent.chain.consensus.keyring import KeyInUse, Keyring
 from solvent.chain.consensus.slots import SlotClock
-from solvent.chain.consensus.vote_memory import VoteMemory, forget_before
+from solvent.chain.consensus.vote_memory import VoteMemory, forget_before, signed_in
 from solvent.chain.consensus.voter_tree import LedgerTree
 from solvent.chain.effects import Commit, Effect, Publish, Punish
 from solvent.chain.grandpa.effects import (
@@ -137,9 +137,12 @@ class Finality:
         return self.on_time(now)
 
     def restart(self, now: float) -> list[FinalityEffect]:
-        """Start a voter for the current set, and prune the votes signed in earlier sets."""
+        """Start a voter for the current set, and prune the votes signed in earlier sets, except the last."""
         self._start()
-        stale = forget_before(self._ledger.store.database, self.set_id)
+        database = self._ledger.store.database
+        # After a purge, only the last votes keep this node from signing in the sets before theirs.
+        last_signed_set = max((_set_of(signed) for _, signed in signed_in(database)), default=self.set_id)
+        stale = forget_before(database, min(last_signed_set, self.set_id))
         cleanup: list[FinalityEffect] = [Commit(stale)] if stale else []
         return _merge([*cleanup, *self.on_time(now)])
 

@@ -1,6 +1,6 @@
 """Slashing protection: export and import of a validator's signing history, to move a key to another machine.
 
-The history is the last authored slot, the votes in the current authority set, and the votes that they rest on. With it,
+The history is the last authored slot, the votes in the latest authority sets, and the votes that they rest on. With it,
 a key never equivocates, even without blocks and state. The file contains no secret. Like Ethereum's interchange format
 (EIP-3076), it is imported only for its own chain, and never weakens the history that is already stored.
 """

@@ -14,6 +14,7 @@ from solvent.chain.consensus.signing_memory import MemoryRefused, export_memory,
 from solvent.chain.consensus.slot_author import AUTHORED
 from solvent.chain.consensus.slots import is_primary, slot_of_header
 from solvent.chain.consensus.vote_memory import VOTE, Signed, VoteMemory, forget_before, signed_in
+from solvent.chain.effects import Commit
 from solvent.chain.grandpa.memory import Grounds
 from solvent.chain.grandpa.messages import CatchUp, decode_gossip
 from solvent.chain.ledger import open_ledger
@@ -343,3 +344,19 @@ def test_a_key_that_signed_in_a_later_set_does_not_sign_in_an_earlier_one(tmp_pa
         assert forget_before(database, 3) == {}
         database.write(forget_before(database, 4))
         assert not VoteMemory(database, 2, OLD.public).is_over
+
+
+def test_the_last_votes_outlive_their_set_so_that_a_purged_node_signs_in_no_earlier_one(tmp_path: Path) -> None:
+    with PassiveNetwork(tmp_path, names=("Alice",)) as network, Database(tmp_path / "purged") as purged:
+        alice = network.nodes["Alice"]
+        for set_id in (2, 3):
+            alice.database.write(VoteMemory(alice.database, set_id, OLD.public).record(vote(OLD, set_id, 1)))
+        current = session.current(alice.chain.ledger.state())
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(session, "current", lambda state: replace(current, set_id=5))
+            effects = alice.chain.finality.restart(network.now)
+        (commit,) = (effect for effect in effects if isinstance(effect, Commit))
+        alice.database.write(commit.batch)
+        purged.write(signing_memory(alice.database))
+        assert VoteMemory(purged, 2, OLD.public).is_over
+        assert [signed for _, signed in signed_in(purged)] == [vote(OLD, 3, 1)]
