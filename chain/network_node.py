@@ -49,16 +49,16 @@ from solvent.chain.storage.db import Batch
 from solvent.chain.sync.block_sync import Sync, SyncState
 from solvent.chain.sync.history import History
 from solvent.chain.sync.state_download import DOWNLOAD
-from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, TrustedChain
+from solvent.chain.sync.trusted_checkpoint import CheckpointEffect, TrustedChain
 from solvent.chain.sync.warp import Warp, WarpOptions, WarpRefused
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.offences import HeaderEquivocation
 
 SWEPT_AT_ONCE = 2048
 
-NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointConflict
+NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointEffect
 """What happens inside. Out come `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken`,
-`WarpRefused` and `CheckpointConflict`."""
+`WarpRefused` and `CheckpointEffect`."""
 Step = Callable[[float], list[NodeEffect]]
 _VERDICTS: dict[bool | None, Literal["accept", "ignore", "reject"]] = {True: "accept", False: "ignore", None: "reject"}
 

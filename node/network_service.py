@@ -27,7 +27,7 @@ from solvent.chain.network.messages import MalformedMessage, UpgradeSchedule, de
 from solvent.chain.network.requests import TIMEOUT
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.sync.block_sync import SyncState
-from solvent.chain.sync.trusted_checkpoint import CheckpointConflict
+from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, CheckpointUnchecked
 from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, choose_warp
 from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
@@ -448,6 +448,8 @@ class NetworkNode(BaseNode):
                 self.fail(ChainBroken(reason))
             case WarpRefused(reason) | CheckpointConflict(reason):
                 self.fail(CheckpointNeeded(reason))
+            case CheckpointUnchecked(reason):
+                logger.warning("%s", reason)
             case _:
                 logger.debug("no handler for %s", effect)
 

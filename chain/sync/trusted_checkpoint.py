@@ -30,6 +30,16 @@ class CheckpointConflict:
     reason: str
 
 
+@dataclass(frozen=True, slots=True)
+class CheckpointUnchecked:
+    """This node has no block at the checkpoint's height to compare it with, and continues on its own chain."""
+
+    reason: str
+
+
+CheckpointEffect = CheckpointConflict | CheckpointUnchecked
+
+
 class TrustedChain:
     """The hashes of a checkpoint's ancestors. Mutable; call `advance` until `is_traced`."""
 
@@ -73,7 +83,7 @@ class TrustedChain:
         request = BlockRequest(FromHash(self._wanted), MAX_RANGE)
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, partial(self._take, peer))]
 
-    def _take(self, peer: str, data: bytes | None, now: float) -> list[Effect | CheckpointConflict]:
+    def _take(self, peer: str, data: bytes | None, now: float) -> list[Effect | CheckpointEffect]:
         self._is_asking = False
         blocks, fault = read_blocks(peer, data, lambda received: header_hash(received[-1].block.header) == self._wanted)
         # Peers take turns, so that one that serves a single block at a time cannot set the pace.
@@ -82,7 +92,7 @@ class TrustedChain:
             return [fault] if fault.points else []
         return [*self._descend([item.block.header for item in reversed(blocks)])]
 
-    def _descend(self, headers: list[Header]) -> list[CheckpointConflict]:
+    def _descend(self, headers: list[Header]) -> list[CheckpointEffect]:
         """Record linked headers, highest first, down to this node's finalized block."""
         if self.number is None:
             self.number = headers[0].number
@@ -96,9 +106,17 @@ class TrustedChain:
                 return self._attach(final, header.parent)
         return []
 
-    def _attach(self, number: int, hash_: bytes) -> list[CheckpointConflict]:
+    def _attach(self, number: int, hash_: bytes) -> list[CheckpointEffect]:
         own = self._ledger.hash_at(number)
-        if own is not None and own != hash_:  # None: pruned here, or skipped by a warp sync
+        if own is None:
+            self.is_traced = True
+            return [
+                CheckpointUnchecked(
+                    f"the checkpoint 0x{self.checkpoint.hex()} was not checked: this node has pruned or skipped block "
+                    f"{number}. To check this node's chain, pass a more recent block to --checkpoint"
+                )
+            ]
+        if own != hash_:
             self._is_asking = True
             return [
                 CheckpointConflict(

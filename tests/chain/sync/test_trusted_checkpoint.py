@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from solvent.chain.sync import trusted_checkpoint
-from solvent.chain.sync.trusted_checkpoint import CheckpointConflict
+from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, CheckpointUnchecked
 from tests.support.passive_network import PassiveNetwork, PassiveNode
 from tests.support.validators import START
 
@@ -72,3 +72,19 @@ def test_a_node_that_has_finalized_another_history_says_so(forked: PassiveNetwor
     forked.run(10)
     (conflict,) = (effect for effect in misled.effects if isinstance(effect, CheckpointConflict))
     assert "they differ at block 10" in conflict.reason
+
+
+def test_a_node_that_lacks_the_block_at_the_checkpoint_height_says_so(
+    forked: PassiveNetwork, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forger = forked.nodes["Forger"]
+    hash_at = forger.chain.ledger.hash_at
+    monkeypatch.setattr(forger.chain.ledger, "hash_at", lambda number: None if number == 10 else hash_at(number))
+    forger.chain.trust(final(forked.nodes["Honest"], 10))
+    forked.cut = lambda source, target: False
+    forked.connect("Honest")
+    forked.run(10)
+    assert forger.chain.trusted is not None
+    assert forger.chain.trusted.is_reached
+    (warning,) = (effect for effect in forger.effects if isinstance(effect, CheckpointUnchecked))
+    assert "pruned or skipped block 10" in warning.reason
