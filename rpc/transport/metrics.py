@@ -60,7 +60,7 @@ class NodeCollector:
             yield _gauge("finality_grandpa_round", "Current GRANDPA round", state["best"]["round"])
             yield _gauge("finality_grandpa_set_id", "Current GRANDPA authority set id", state["setId"])
         yield from self._rules()
-        yield _gauge("is_authority", "Whether the node authors blocks or votes", bool(node.session_keys()))
+        yield _gauge("is_authority", "Whether a session key is loaded, elected or not", bool(node.session_keys()))
 
     def _rules(self) -> Iterator[Metric]:
         node, ledger = self._node, self._node.ledger

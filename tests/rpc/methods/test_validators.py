@@ -60,3 +60,16 @@ def test_candidates_outside_the_active_set_are_listed(tmp_path: Path, monkeypatc
         waiting = ask(view, "explorer_validators")["result"]["waiting"]
         assert waiting == [{"account": to_ss58(account("//Dave")), "stake": str(MINIMUM)}]
         view.indexes.close()
+
+
+def test_the_authority_metric_says_that_it_counts_unelected_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with Authorities(tmp_path / "db") as network:
+        view = View(network, tmp_path)
+        monkeypatch.setattr(view, "session_keys", lambda: [session_signer("Unelected").public])
+        metrics = NodeCollector(view, ConnectionLimiter(RpcLimits())).collect()
+        (metric,) = (metric for metric in metrics if metric.name == "solvent_is_authority")
+        assert metric.samples[0].value == 1
+        assert "elected or not" in metric.documentation
+        view.indexes.close()
