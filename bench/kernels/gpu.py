@@ -144,10 +144,17 @@ def describe(row: Row) -> str:
 
 
 def faults(figures: Row) -> list[str]:
-    """List by name what did not match the CPU's bits. Training that the time limit skipped does not count."""
+    """List by name what did not match the CPU's bits. Matmuls and steps skipped for time do not count."""
     wrong = [row["kernel"] for row in figures["kernels"] if row["result"] != SAME]
     wrong += [f"matmul {row['sizes']}" for row in figures["products"] if row["result"] in (DIFFERENT, FAILED)]
     return wrong + [row["model"] for row in figures["training"] if row["result"] in (DIFFERENT, FAILED)]
+
+
+def _list_unchecked(figures: Row) -> list[str]:
+    """List by name what the time limit kept from being compared."""
+    names = [row["kernel"] for row in figures["kernels"] if row["result"] == NOT_TRIED]
+    names += [f"matmul {row['sizes']}" for row in figures["products"] if row["result"] == NOT_TRIED]
+    return names + [row["model"] for row in figures["training"] if row["result"] == NOT_TRIED]
 
 
 def _report(figures: Row, keep: Path | None) -> Report:
@@ -163,6 +170,8 @@ def _report(figures: Row, keep: Path | None) -> Report:
         remarks.append(counts["error"] or "The counts come from the compiler. They are not measurements of speed.")
     if figures["card"] is None:
         remarks.append(f"Nothing ran on a GPU: {figures['error']}")
+    if unchecked := _list_unchecked(figures):
+        remarks.append(f"Time ran out, so these were NOT checked against the CPU: {', '.join(unchecked)}.")
     file = None
     if keep is not None:
         model = figures["card"]["model"] if figures["card"] else "no card"
