@@ -84,7 +84,7 @@ def rekey(group: str, suri: str, url: str) -> None:
 
 def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
     """Rotate the keys of tasks that a former member can read, and return how many such tasks there are."""
-    from solvent.ml.submitter.inputs.key_rotation import change_keys, find_exposed, is_audited_by
+    from solvent.ml.submitter.inputs.key_rotation import change_keys, find_deserted, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
         exposed = list(find_exposed(client, group, account_of(secret_key)))
@@ -96,7 +96,14 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
                 told = "has a new key for the remaining members"
             if not is_quiet:
                 say(f"Task 0x{task.hex()} {told}.")
-    return len(exposed)
+        deserted = list(find_deserted(client, group, account_of(secret_key)))
+    if not is_quiet:
+        for task in deserted:
+            say(
+                f"Former members can still read task 0x{task.hex()}: all its workers have left, so it keeps its keys. "
+                "If its training has not started, withdraw it with `solvent task cancel`."
+            )
+    return len(exposed) + len(deserted)
 
 
 @command.command()

@@ -85,6 +85,18 @@ def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple
             yield task_id, leavers
 
 
+def find_deserted(client: Client, group: str, submitter: bytes) -> Iterator[bytes]:
+    """Yield a submitter's open tasks for a group that all their workers have left. These keep their keys."""
+    record: groups.Group | None = client.read(groups.GROUPS, group)
+    members = record.members if record else ()
+    for task_id, readers in client.items(groups.READERS):
+        if readers.group != group or readers.submitter != submitter:
+            continue
+        allowlisted = {key.account for key in readers.keys} - {submitter}
+        if allowlisted and allowlisted.isdisjoint(members) and _is_open(client, task_id):
+            yield task_id
+
+
 def _is_open(client: Client, task_id: bytes) -> bool:
     task = client.read(tasks.TASKS, task_id)
     return task is not None and task.status not in tasks.OVER
