@@ -240,7 +240,11 @@ def _report_sweep(
         rows.append([key, str(len(parts)), str(parts[-1].score), show_amount(cost)])
         documents.append({"figures": variants[key], "scores": scores, "paid": str(cost)})
     if not as_json:
-        best_key = next(iter(ranked_keys))
+        kept_key = next(iter(ranked_keys))
+        if all(part.score.is_measured for part in rounds[0].tasks.values()):
+            verdict = f"{kept_key} is the best."
+        else:
+            verdict = f"Without a test set, the variants are not ranked. The model is that of {kept_key}."
         print_table("", ["settings", ">rounds", "final score", ">paid"], rows)
-        say(f"{best_key} is the best. Wrote a plot of all losses to {plot}.")
+        say(f"{verdict} Wrote a plot of all losses to {plot}.")
     return {"best": documents[0]["figures"], "picture": str(plot), "variants": documents}

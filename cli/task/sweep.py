@@ -11,7 +11,7 @@ import click
 from click import option
 
 from solvent.cli.commands import Command
-from solvent.cli.output import fail
+from solvent.cli.output import fail, warn
 from solvent.cli.suri import read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import SECTIONS, name_options, take_request
@@ -51,7 +51,13 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
                 Run.create, secret_key, client, file, plan, request, "", options["steps"], options["batch_size"]
             )
             run = cap.create_run(client, request, plan, create)
+            _warn_if_unrankable(run)
             start_run(run, out, as_json, cap, options["yes"])
             follow_run(run, out, as_json, options["suri"])
     except SolventError as error:  # exit code 1, as released, also for a wrong request
         fail(name_options(error))
+
+
+def _warn_if_unrankable(run: Run) -> None:
+    if not all(bundle.record.test_samples for bundle in run.builder.bundles.values()):
+        warn("without a test set, this sweep cannot rank its variants, and drops them arbitrarily. Add one to DATA.")

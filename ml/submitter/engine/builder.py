@@ -95,7 +95,7 @@ class Builder:
     def title(self, number: int, done: Round) -> str:
         """Return the title under which a finished round is displayed."""
         best = done.ranking[0]
-        if best.job.key == ONLY_JOB:
+        if best.job.key == ONLY_JOB or not best.score.is_measured:
             return f"step {best.step:,}"
         return f"step {best.step:,}, best with {best.job.key},"
 
