@@ -18,7 +18,10 @@ from solvent.ml.submitter.engine.submission import cancel_task
 @task_command
 @signer_option("Sign with the task's submitter.", was_suri=True)
 def cancel(name: bytes, suri: str, url: str, as_json: bool) -> None:
-    """Cancel TASK before training starts. The escrow is refunded, minus the listing fee."""
+    """Cancel TASK before training starts.
+
+    The escrow is refunded, minus the listing fee and, if a solver is assigned, its compensation.
+    """
     with Client(url) as client:
         take_snapshot(client, name)  # report an unknown task before asking for a password
         refund = cancel_task(client, read_secret(suri), name)
