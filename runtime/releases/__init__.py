@@ -19,6 +19,7 @@ DIGESTS = {
     2: "5bea99d519df3ff65db598e01609c82bd47a7e676c1a95a41df18ad719eaa5f0",
     4: "7f834af56be2667eac1dc2ff748751a1216a63bc92d27eac5864206d040b1e77",
     5: "4fe123b97c33a722a70f7dc85cff4c26ab30a03e9668e049dee37b660d7ec6c5",
+    6: "2cf56ae303997538c155c244498cad26dd47cc9636954721d5f0a8ea83f19722",
 }
 """Runtime version -> blake2b-256 of its sealed sources. Entries are never changed or removed."""
 

@@ -10,9 +10,7 @@ import pytest
 
 from solvent.runtime.releases.versions import newest_sealed
 from tests.deploy.machines import NODES, Machine, commands_under, require_docker, wait
-
-RELEASE = "194f409"
-"""The commit of 0.4.0."""
+from tests.support.sealed import COMMITS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -91,29 +89,32 @@ def test_a_joiner_on_the_same_machine_syncs_and_no_query_touches_a_node(machine:
     assert machine.run(list_containers) == containers
 
 
-def test_volumes_of_0_4_0_come_up_whole_and_can_be_upgraded(machine: Machine, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("release", "version"), [("0.4.0", 2), ("0.5.0", 5)])
+def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
+    machine: Machine, tmp_path: Path, release: str, version: int
+) -> None:
     # The release's sources and Compose file, with today's Dockerfile so that the images share their layers.
     machine.run(f"""
         mkdir {tmp_path}/old
-        git archive {RELEASE} | tar -x -C {tmp_path}/old
+        git archive {COMMITS[release]} | tar -x -C {tmp_path}/old
         cp Dockerfile {tmp_path}/old
         cd {tmp_path}/old
-        sed -i -E 's/image: solvent-(node|worker)$/&:0.4.0/' docker-compose.yml
+        sed -i -E 's/image: solvent-(node|worker)$/&:{release}/' docker-compose.yml
         sed -i "s/10.30.33/$SOLVENT_SUBNET/g; s/:9944:9944/:$SOLVENT_RPC_PORT:9944/" docker-compose.yml
         docker compose up --build --wait
         docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --steps 100 --yes
         docker compose run --rm cli task watch mnist
     """)
-    assert machine.call("rpc", "system_rules")["version"] == 2
+    assert machine.call("rpc", "system_rules")["version"] == version
     [task] = machine.call("rpc", "tasks_list")["items"]
     height = get_finalized_number(machine, "rpc")
     block = machine.call("rpc", "chain_getBlockHash", str(height))
 
     resume, upgrade = commands_under("A Compose network", "guides/upgrading.md").splitlines()
     machine.run(resume)
-    assert machine.call("rpc", "chain_getSpec")["upgrades"] == {"2": 1}
+    assert machine.call("rpc", "chain_getSpec")["upgrades"] == {str(version): 1}
     for service in (*NODES, "solver", "verifier", "whistleblower"):
-        assert machine.run(f"docker compose logs {service}").count("runtime version 2 is outdated") == 1
+        assert machine.run(f"docker compose logs {service}").count(f"runtime version {version} is outdated") == 1
 
     machine.run(upgrade)
     activation = machine.call("rpc", "chain_getSpec")["upgrades"][str(newest_sealed())]

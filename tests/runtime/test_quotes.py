@@ -35,7 +35,7 @@ def estimate_pool(version: int) -> tasks.PoolEstimate | None:
     return pool_as_of(state, encode_submission(SPEC))
 
 
-@pytest.mark.parametrize("version", [2, 4, 5])
+@pytest.mark.parametrize("version", [2, 4, 5, 6])
 def test_a_task_has_its_sealed_price(version: int) -> None:
     price = quote_on_mainnet(version, MAINNET_SPEC)
     assert price.solver_fee == 17_000_000
@@ -46,20 +46,20 @@ def test_a_task_has_its_sealed_price(version: int) -> None:
     assert price.verifier_lock == 110_000_000
 
 
-@pytest.mark.parametrize("version", [4, 5])
+@pytest.mark.parametrize("version", [4, 5, 6])
 def test_options_have_their_sealed_price(version: int) -> None:
     price = quote_on_mainnet(version, MAINNET_SPEC, FULL_AUDIT)
     assert price.escrow == 1_089_780_000
     assert price.solver_lock == 12_578_000_000
 
 
-@pytest.mark.parametrize("version", [2, 4, 5])
+@pytest.mark.parametrize("version", [2, 4, 5, 6])
 def test_a_refusal_is_raised_as_the_error_class_of_the_draft(version: int) -> None:
     with pytest.raises(tasks.InvalidSpec, match="5 training blocks: 10 to 200000"):
         quote_on_mainnet(version, SPEC)
 
 
-@pytest.mark.parametrize(("version", "wait_blocks"), [(4, 0), (5, 12)])
+@pytest.mark.parametrize(("version", "wait_blocks"), [(4, 0), (5, 12), (6, 12)])
 def test_the_pool_counts_the_verifiers_that_could_be_drawn(version: int, wait_blocks: int) -> None:
     estimate = estimate_pool(version)
     assert estimate is not None
