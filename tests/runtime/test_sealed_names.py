@@ -44,6 +44,7 @@ FIRST_VERSIONS = {
     "pallets.council": 2,
     "pallets.democracy": 2,
     "pallets.disputes.demands:DELIVERY_CHARGE": 2,
+    "pallets.disputes.demands:compute_delivery_price": 4,
     "pallets.governance": 2,
     "pallets.nonces": 2,
     "pallets.tasks.spec:Options": 4,
