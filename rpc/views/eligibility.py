@@ -8,6 +8,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.runtime.pallets import balances, caps, groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
+from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
@@ -127,7 +128,26 @@ class Eligibility:
         if is_capped and lock > workers.spare_bond(state, worker.account, worker.role):
             needs = f"the task needs {show_amount(lock, 'up')}"
             return f"{needs}, more than is left of the proxy's cap; see `solvent proxy list`"
-        return self._lack_of_room(state, task_id)
+        return self._excess_over_terms(tasks.options_of(state, task_id)) or self._lack_of_room(state, task_id)
+
+    def _excess_over_terms(self, options: tasks.Options) -> str:
+        longest_window = self.terms.longest_window if self.terms else 0
+        if options.challenge_blocks > longest_window:
+            return (
+                f"the task asks for a challenge window of {options.challenge_blocks:,} blocks, above --max-window of "
+                f"{longest_window:,}"
+            )
+        speed = self.terms.speed if self.terms else 0
+        if options.minimum_speed > speed:
+            needed = speed_in_operations(options.minimum_speed, self.network.block) / 1e9
+            promised = speed_in_operations(speed, self.network.block) / 1e9
+            return f"the task needs {needed:g} GFLOP/s, above this worker's --speed of {promised:g}"
+        return ""
+
+    def _explain_lost_draw(self, draw_block: int) -> str:
+        """Return why a worker that fits a task was not drawn by the offers at the end of ``draw_block``."""
+        last_change = max(self.worker.since, self.terms.since if self.terms else 0)
+        return LATE if last_change > draw_block else BY_LOT
 
     def _lack_of_room(self, state: State, task_id: bytes) -> str:
         footprint = tasks.FOOTPRINTS.get(state, task_id)
@@ -150,7 +170,7 @@ class Eligibility:
                     f"this worker asks {self.worker.price} units per gas, and a cheaper solver took the task at "
                     f"{task.price}"
                 )
-            return LATE if self.worker.since > task.since else BY_LOT
+            return self._explain_lost_draw(task.since)
         if task.status in OVER:
             return f"the task ended without a solver: {task.status}"
         if task.status == POOLED and (there := self._count_verifiers(state, task_id, task)) < task.spec.verifiers:
@@ -169,12 +189,14 @@ class Eligibility:
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
         stake = task.estimate.verifier_lock
         is_private = groups.is_private(state, task_id)
-        asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
+        options = tasks.options_of(state, task_id)
+        asked = (options.challenge_blocks, options.minimum_speed)
+        asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER, asked)]
         return len(tasks.filter_by_footprint(state, task_id, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:
         if board is not None and board.audits and board.attempt == task.attempt:
-            return LATE if self.worker.since > board.since else BY_LOT
+            return self._explain_lost_draw(board.since)
         return "" if task.status in OVER else "the task's verifiers are drawn after training"
 
     def free_after(self, chunk: Chunk) -> float:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from solvent.rpc.views.eligibility import BY_LOT, LATE
 from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import proofs, tasks, workers
+from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.pallets.workers.consent import ANY_STAKE, ANY_WINDOW
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.support.chain import account
 
@@ -43,3 +46,28 @@ def test_a_verifier_that_declined_is_shown_that_reason() -> None:
     (first,) = market.auditors()
     market.submit(first, proofs.Decline(market.task))
     assert "declined" in reason_not_drawn(market, first)
+
+
+@pytest.mark.parametrize(
+    ("options", "flag"),
+    [(tasks.Options(challenge_blocks=500), "--max-window of 0"), (tasks.Options(minimum_speed=10**7), "--speed of 0")],
+)
+def test_chance_is_not_blamed_for_a_workers_own_terms(options: tasks.Options, flag: str) -> None:
+    market = Market(solvers=2, verifiers=1, spec=replace(SPEC, verifiers=1))
+    willing, unwilling = SOLVERS[:2]
+
+    def accept_any_terms(suri: str, role: str) -> None:
+        market.submit(suri, workers.SetTerms(role, ANY_STAKE, True, ANY_WINDOW, 10**7))
+
+    for suri, role in ((willing, "solver"), (unwilling, "solver"), (VERIFIERS[0], "verifier")):
+        market.submit(suri, workers.Declare(role, system.RULES_VERSION))
+    accept_any_terms(willing, "solver")
+    market.submit(SUBMITTER, tasks.SubmitWithOptions(tasks.SubmitCounted(market.submission(), 1000), options))
+    assert "waiting for verifiers" in reason_not_drawn(market, willing)
+
+    accept_any_terms(VERIFIERS[0], "verifier")
+    market.to_assigned()
+    assert market.solver == willing
+    assert flag in reason_not_drawn(market, unwilling)
+    accept_any_terms(unwilling, "solver")
+    assert reason_not_drawn(market, unwilling) == LATE
