@@ -13,6 +13,7 @@ from solvent.formats.model_format import read_format
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
+from solvent.ml.submitter.engine.placement import require_placeable
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
@@ -92,7 +93,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     :param record: is called with the new spec, before that is sent, if another account has taken the task's id.
     :param list_lineage: returns, for the task's id, the calls of ``proofs`` that go in one batch with the payment.
     :raises InsufficientBalance: before anything is uploaded.
-    :raises ChainRefused: if the chain rejects a call.
+    :raises ChainRefused: if the chain rejects a call, or would not place the data.
     """
     require_kept_private(client, spec, allowlist)
     sender = sender or client
@@ -286,6 +287,8 @@ def _upload_public(
 ) -> Record:
     from solvent.ml.training.saved_models.companions import upload_companions
 
+    start_sizes = [array.nbytes for array in state.values()]
+    require_placeable(client, [bundle.data_file.stat().st_size, len(bundle.scalars), *start_sizes])
     tensor_roots = _hash_start(bundle, spec, state)
     tensors_to_upload = {}
     if spec.start not in hosted_roots:
@@ -315,6 +318,7 @@ def _upload_private(
     hosted_roots: Set[bytes],
 ) -> Record:
     """Upload the step scalars and the encrypted start state. `seal_samples` has uploaded the samples."""
+    from solvent.ml.privacy.encryption import sealed_size
     from solvent.ml.privacy.keys import derive_holders_secret, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
 
@@ -329,6 +333,8 @@ def _upload_private(
         init_program = check_bytes(record.init) if record.init else None
         packs = choose_packs(train_program, init_program)
         encrypted_start = store_start(client, secret_key, allowlist.keys[-1], state, packs) if state else ()
+    start_sizes = [blob.size for blob in encrypted_start]  # known only now, since packs store equal tensors once
+    require_placeable(client, [sealed_size(bundle.data_file.stat().st_size), len(bundle.scalars), *start_sizes])
 
     # The task's keys go on chain, encrypted for each reader and for the submitter itself.
     submitter = account_of(secret_key)
