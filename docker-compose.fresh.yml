@@ -81,7 +81,7 @@ services:
     volumes: ["founder:/keys:ro", "solver-key:/worker"]
 
   solver:
-    command: [worker, solver, --from, "@/worker/key", --price, "50"]
+    command: [worker, solver, --from, "@/worker/key", --price, "50", --no-rejoin]
     depends_on: {solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver-key:/worker:ro"]
 
@@ -91,7 +91,7 @@ services:
     volumes: ["founder:/keys:ro", "verifier-key:/worker"]
 
   verifier:
-    command: [worker, verifier, --from, "@/worker/key", --url, "http://rpc-2:9944"]
+    command: [worker, verifier, --from, "@/worker/key", --url, "http://rpc-2:9944", --no-rejoin]
     depends_on: {verifier-setup: {condition: service_completed_successfully}}
     volumes: ["verifier-key:/worker:ro"]
 

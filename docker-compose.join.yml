@@ -58,7 +58,7 @@ services:
   solver: &solver
     <<: *worker
     profiles: [solver]
-    command: [worker, solver, --from, "@/worker/key"]
+    command: [worker, solver, --from, "@/worker/key", --no-rejoin]
     depends_on: {node: {condition: service_started}, solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver:/data", "solver-key:/worker:ro"]
 
@@ -67,7 +67,7 @@ services:
     image: ${COMPOSE_PROJECT_NAME}-worker-gpu
     build: {context: ., target: worker-gpu}
     profiles: [solver-gpu]
-    command: [worker, solver, --from, "@/worker/key", --device, "${SOLVENT_GPUS:-cuda}"]
+    command: [worker, solver, --from, "@/worker/key", --device, "${SOLVENT_GPUS:-cuda}", --no-rejoin]
     deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
 
   verifier-setup:
@@ -79,7 +79,7 @@ services:
   verifier:
     <<: *worker
     profiles: [verifier]
-    command: [worker, verifier, --from, "@/worker/key"]
+    command: [worker, verifier, --from, "@/worker/key", --no-rejoin]
     depends_on: {node: {condition: service_started}, verifier-setup: {condition: service_completed_successfully}}
     volumes: ["verifier:/data", "verifier-key:/worker:ro"]
 

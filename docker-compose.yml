@@ -82,13 +82,13 @@ services:
   solver:
     <<: *worker
     build: {context: ., target: worker}
-    command: [worker, solver, --from, //Solver, --price, "50"] # so that a solver that joins can ask less
+    command: [worker, solver, --from, //Solver, --price, "50", --no-rejoin] # so that a solver that joins can ask less
     volumes: ["solver:/data"]
     networks: [solvent]
 
   verifier:
     <<: *worker
-    command: [worker, verifier, --from, //Verifier, --url, "http://rpc-2:9944"]
+    command: [worker, verifier, --from, //Verifier, --url, "http://rpc-2:9944", --no-rejoin]
     volumes: ["verifier:/data"]
     networks: [solvent]
 

@@ -72,7 +72,7 @@ SECTIONS = {
     "Account and node": ("--config", "--from", "--password-file", "--url", "--node-timeout"),
     "Market": (
         *("--price", "--bond", "--capacity", "--max-stake", "--max-window", "--speed", "--private-tasks"),
-        "--extra-segments",
+        *("--no-rejoin", "--extra-segments"),
     ),
     "Resources": ("--device", "--threads", "--jobs", "--max-memory", "--max-disk", "--work-dir"),
     "Cluster": ("--cluster", "--cluster-storage", "--spread"),
@@ -217,14 +217,25 @@ _offer_options = combine(
         metavar="BLOCKS",
         help="Take no task that asks for a longer challenge window than this. The wait is paid. Default: no limit.",
     ),
+    click.option(
+        "--no-rejoin",
+        is_flag=True,
+        help="After `solvent worker leave`, idle instead of exiting, and take no new task after a restart. For "
+        "supervisors that restart every process, such as Docker.",
+    ),
 )
 
 
 def _read_offer(session: Session, options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
+    from solvent.ml.workers.service.departure import clear_departure, has_departed
 
     names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
     offer = Offer(*(options[name] for name in names))
+    if not options.get("no_rejoin"):
+        clear_departure(session)
+    elif has_departed(session):
+        offer = replace(offer, capacity=0)
     if options["cluster"] and options["speed"] is None:
         return replace(offer, measures_speed=True)
     return replace(offer, speed=_choose_speed(session, options))
@@ -461,6 +472,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.workers.resources.limits import Limits, default_memory, hold_memory, usable_disk
+    from solvent.ml.workers.service.departure import idle_while_departed
     from solvent.ml.workers.service.jobs import ThreadedJobs
     from solvent.ml.workers.service.monitor import Monitor
     from solvent.ml.workers.service.session import Session, claim_folder, run
@@ -515,6 +527,8 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             with monitor.running():
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(worker, options["patience"], on_stop=partial(_leave_draw, worker))
+            if options.get("no_rejoin"):
+                idle_while_departed(session)
     except (SolventError, OSError) as error:
         log.warn("failed", error=format_error(error))
         sys.exit(1)

@@ -11,6 +11,7 @@ from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.resources.compute import Supply
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED
+from solvent.ml.workers.service.departure import record_departure
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
@@ -69,6 +70,8 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     is_paused_by_chain = _is_paused_by_chain(session, record)
     is_paused = is_paused_by_chain or _is_paused_by_worker(session, record)
     is_ended = not is_paused and _is_ended_by_owner(session, record)
+    if is_ended and offer.capacity:
+        record_departure(session)
     if is_ended or not offer.capacity:
         if record is None or not record.jobs:
             raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")

@@ -87,3 +87,11 @@ def test_a_second_network_shares_no_address_or_port_with_the_first(tmp_path: Pat
         if ports:
             assert service["environment"]["SOLVENT_PUBLIC_ADDR"] == f"host:{ports[-1]}"
     assert sorted(map(int, published)) == [9945, *range(30343, 30349)]
+
+
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_a_worker_restarts_after_a_reboot_but_does_not_rejoin_after_leaving(files: str, tmp_path: Path) -> None:
+    services = load_project(files, tmp_path)["services"]
+    for name in ("solver", "verifier", *services.keys() & {"solver-gpu"}):
+        assert services[name]["restart"] == "unless-stopped"
+        assert "--no-rejoin" in services[name]["command"]
