@@ -135,6 +135,8 @@ class TaskTerms(NamedTuple):
     minimum_speed: int = 0
     tensors: int = 1
     """Tensors in the state. With more than one, the task has the default ``program`` and uploads no weights."""
+    dataset: int = 7
+    """The seed of the samples."""
 
     @property
     def options(self) -> tasks.Options:
@@ -154,8 +156,8 @@ class TaskTerms(NamedTuple):
 
 
 @cache
-def _samples() -> tuple[Tensors, DataSource]:
-    fields = {"x": np.random.Generator(np.random.PCG64(7)).uniform(-1, 1, (SAMPLES, WIDTH)).astype("<f4")}
+def _samples(seed: int) -> tuple[Tensors, DataSource]:
+    fields = {"x": np.random.Generator(np.random.PCG64(seed)).uniform(-1, 1, (SAMPLES, WIDTH)).astype("<f4")}
     layout = (Field("x", "f32", (WIDTH,)),)
     return fields, DataSource(data_tree_of(fields, layout).root, SAMPLES, layout, bytes(32), BATCH)
 
@@ -164,7 +166,7 @@ def build_task(terms: TaskTerms, start: Tensors) -> TinyTask:
     """Return the task of a plan. ``start`` is the state in which its base ended, or else the uploaded weights."""
     training, first = _widen(terms.tensors - 1) if terms.tensors > 1 else (terms.program, START)
     init = _checked(RESUME if start else first)
-    (fields, data), steps = _samples(), terms.segments * terms.interval
+    (fields, data), steps = _samples(terms.dataset), terms.segments * terms.interval
     program, scalars = _checked(training), np.full((steps, 1), RATE, "<f4")
     is_tolerant, table = terms.mode == tasks.TOLERANT, tensor_root(scalars.tobytes())
     spec = TaskSpec(
