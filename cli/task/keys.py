@@ -11,7 +11,7 @@ from solvent.cli.output import ACCOUNT, say
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import TASK_ARGUMENT, in_options
 from solvent.client import Client
-from solvent.ml.submitter.inputs.key_rotation import change_keys
+from solvent.ml.submitter.inputs.key_rotation import change_keys, rescue_task
 from solvent.ml.submitter.inputs.private_tasks import keys_folder, restore_keys
 
 
@@ -23,7 +23,10 @@ from solvent.ml.submitter.inputs.private_tasks import keys_folder, restore_keys
 )
 @NODE_URL
 def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -> None:
-    """Restore the keys of the private task TASK from the chain, or rotate them."""
+    """Restore the keys of the private task TASK from the chain, or rotate them.
+
+    If your open task has the untagged key of an older release, this also rotates that, for one transaction fee.
+    """
     secret_key = read_secret(suri)
     with Client(url) as client, in_options():
         if without:
@@ -31,4 +34,5 @@ def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -
             say(f"Rotated the key; {reader_count} workers can read new checkpoints.")
         else:
             restore_keys(client, secret_key, name)
+            rescue_task(client, secret_key, name)
     say(f"Its keys are in {keys_folder() / name.hex()}")

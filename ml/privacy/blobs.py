@@ -61,6 +61,11 @@ class SealedBlobs:
         """Compute a file's blob root under the latest key, without storing it. ``root`` is the plain file's."""
         return root_of_pieces(seal(self.find_keys()[-1], path, root))
 
+    def is_content_of(self, path: Path, root: bytes) -> bool:
+        """Return whether a file encrypts to the blob ``root`` under one of the task's keys."""
+        plain_root = root_of_file(path)
+        return any(root_of_pieces(seal(key, path, plain_root)) == root for key in self.find_keys())
+
     def bring(self, path: Path, secret_key: bytes, named: bytes) -> None:
         """Store a file under whichever key gives the blob root ``named``. Raises `ArtifactError`."""
         keys = self.find_keys()
@@ -78,7 +83,7 @@ class SealedBlobs:
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BYTES) -> None:
         """Write the plain bytes of a blob to a file."""
-        sealed = path.with_name(f".{path.name}.sealed")
+        sealed = path.with_name(f".{path.name}.{threading.get_native_id()}.sealed")
         try:
             self.blobs.save_blob(root, sealed, sealed_size(max_bytes))
             if is_sealed(sealed):

@@ -106,7 +106,7 @@ def test_only_the_final_state_outlasts_a_task_and_only_by_a_day(market: SweptMar
 
     kept = {path.name for path in (solver.session.folder / task_id.hex()).iterdir()}
     assert kept == {final_state(market, task_id), DOWNLOADS, ENDED, *([KEY_FILE] if kind == "private" else [])}
-    assert market.task(task_id).spec.data_blob in downloads(solver)
+    assert (market.task(task_id).spec.data_blob in downloads(solver)) == (kind != "private")
     for worker in market.workers.values():
         assert worker is solver or checkpoints(worker) == []
         if list_task_folders(worker.session.folder):  # a whistleblower has none for a private task

@@ -16,7 +16,7 @@ import numpy as np
 from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.rules import Rules
 from solvent.ml.privacy.encryption import seal
-from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.training.datasets.data import data_tree_of
 from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import Inputs
@@ -217,7 +217,7 @@ def trace_start(task: bytes, base: bytes, start: Tensors) -> proofs.TraceStart:
 
 def key_of(submitter: str) -> bytes:
     """Return the key of an account's private tasks."""
-    return hash_tagged(b"solvent:bench", secret_key_of(submitter))
+    return tag_key(hash_tagged(b"solvent:bench", secret_key_of(submitter)), account(submitter))
 
 
 def price_successor(rules: Rules, state: State, terms: TaskTerms) -> int:

@@ -17,7 +17,7 @@ from solvent.ml.submitter.engine.placement import require_placeable
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch, rescue_task
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, find_proxies, keep_keys, list_remaining_workers
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import locate
@@ -135,6 +135,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             break
 
     if existing is None or existing.status not in tasks.OVER:
+        if allowlist is not None:  # an older release may have journaled its key
+            rescue_task(client, secret_key, task_id, sender)
         _send_locations(client, sender, secret_key, task_id, locations)
         if has_holders:
             _place_data(client, sender, secret_key, task_id, bundle, is_private=allowlist is not None)
@@ -151,10 +153,10 @@ def seal_samples(
     Return the final spec, which names the encrypted samples, and the allowlist with the key.
     """
     from solvent.ml.privacy.blobs import SealedBlobs
-    from solvent.ml.privacy.keys import make_key
+    from solvent.ml.privacy.keys import make_key, tag_key
 
     require_balance(client, account_of(secret_key), price(client, bundle, spec).escrow, "the task's escrow")
-    keys = (make_key(),)
+    keys = (tag_key(make_key(), account_of(secret_key)),)
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
         encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, secret_key)
     spec = replace(spec, data_blob=encrypted_root)

@@ -1,4 +1,7 @@
-"""Rotating the key of a private task when a worker leaves its group. Rotations are logged to ``solvent.keys``."""
+"""Rotating the key of a private task: when a worker leaves its group, or when an older release left it untagged.
+
+Rotations are logged to ``solvent.keys``.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +11,15 @@ from collections.abc import Collection, Iterator, Sequence
 from solvent.client import Client
 from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.keys import account_of
+from solvent.ml import training
 from solvent.ml.submitter.engine.retry import is_transient
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import add_kept_keys, find_proxies, get_group_name, require_readers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import caps, groups, tasks, workers
+from solvent.runtime.pallets import caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.groups.storage import MAXIMUM_KEYS
+from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.terminal import get_logger
 
 TRIES = 60
@@ -38,12 +43,64 @@ def change_keys(
     client: Client, secret_key: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
-    accounts = [key.account for key in require_readers(client, task_id).keys]
+    readers = require_readers(client, task_id)
+    if readers.submitter != account_of(secret_key):
+        raise ChainRefused(
+            f"only its submitter {to_ss58(readers.submitter)} can rotate the key of task 0x{task_id.hex()}"
+        )
+    accounts = [key.account for key in readers.keys]
     for account in without:
         if account not in accounts or account == account_of(secret_key):
             raise InvalidRequest(f"{to_ss58(account)} is not on the allowlist of task 0x{task_id.hex()}")
+    return _rotate(client, sender or client, secret_key, task_id, {*without, *find_leavers(client, readers)})
+
+
+def rescue_task(client: Client, secret_key: bytes, task_id: bytes, sender: Sender | None = None) -> None:
+    """Add a tagged key to this account's open task if it has none, since workers would decline it. Logs a failure."""
+    readers: groups.Readers | None = client.read(groups.READERS, task_id)
+    if readers is None or not _lacks_tag(readers, secret_key) or not _is_open(client, task_id):
+        return
+    leavers = {leaver for leaver in find_leavers(client, readers) if not is_audited_by(client, task_id, [leaver])}
+    problem = f"Private task 0x{task_id.hex()} has the untagged key of an older release, which workers decline"
+    try:
+        _rotate(client, sender or client, secret_key, task_id, leavers)
+    except SolventError as error:  # workers that have accepted the task still finish it
+        if is_transient(error):
+            raise
+        logger.warning("%s. It could not be rotated: %s", problem, error)
+    else:
+        logger.warning("%s: rotated it.%s", problem, _advise_on_declined(client, task_id))
+
+
+def _lacks_tag(readers: groups.Readers, secret_key: bytes) -> bool:
+    """Return whether a task is this account's, and has keys that this secret can read and must tag."""
+    from solvent.ml.privacy.keys import are_tagged_for, open_keys
+
+    if readers.submitter != account_of(secret_key):
+        return False
+    try:
+        return not are_tagged_for(open_keys(readers, secret_key), readers.submitter)
+    except training.tensors.ArtifactError:  # a proxy reads only the tasks that it has submitted
+        return False
+
+
+def _advise_on_declined(client: Client, task_id: bytes) -> str:
+    """Say what to do if the rotation came too late for some workers; empty if it did not."""
+    task: tasks.Task = client.read(tasks.TASKS, task_id)
+    board: proofs.Board | None = client.read(proofs.AUDITS, task_id)
+    if not task.solver and (task.excluded or task.reviewers):
+        advice = f"run `solvent task cancel 0x{task_id.hex()}`, and submit it again"
+    elif board is not None and any(audit.status == REPLACED for audit in board.audits):
+        advice = f"the proof can be paid unaudited: check it with `solvent task verify 0x{task_id.hex()}`"
+    else:
+        return ""
+    return f" Workers that have declined it are not drawn again. If its allowlist has no others, {advice}."
+
+
+def _rotate(client: Client, sender: Sender, secret_key: bytes, task_id: bytes, without: Collection[bytes]) -> int:
+    """Give a task a tagged key that some readers lack, unless it has one; return how many workers remain."""
     for _ in range(TRIES):
-        worker_count = _try_rotation(client, sender or client, secret_key, task_id, without)
+        worker_count = _try_rotation(client, sender, secret_key, task_id, without)
         if worker_count is not None:
             return worker_count
         time.sleep(PAUSE_SECONDS)
@@ -54,17 +111,18 @@ def _try_rotation(
     client: Client, sender: Sender, secret_key: bytes, task_id: bytes, without: Collection[bytes]
 ) -> int | None:
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
-    from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
+    from solvent.ml.privacy.keys import are_tagged_for, make_key, open_keys, public_keys, seal_keys, tag_key
 
     readers = require_readers(client, task_id)
-    excluded = {*without, *find_leavers(client, readers)}
     accounts = dict.fromkeys(key.account for key in readers.keys)
-    remaining = [account for account in accounts if account not in excluded]
+    remaining = [account for account in accounts if account not in without]
     keys = open_keys(readers, secret_key)
-    if len(remaining) < len(accounts):
+    # Never the submitter that the chain names: a tag for it would hand it keys that it may only have copied.
+    owner = account_of(secret_key)
+    if len(remaining) < len(accounts) or not are_tagged_for(keys, owner):
         if len(keys) >= MAXIMUM_KEYS:  # the chain would only complain of the boxes' size
             raise ChainRefused(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
-        keys = (*keys, make_key())
+        keys = (*keys, tag_key(make_key(), owner))
         add_kept_keys(task_id, keys)  # before it is sent, so that it is here after a crash
         submitter_proxy = client.read(caps.BUDGETS, (readers.submitter, tasks.escrow_reason(task_id)))
         proxies = find_proxies(client, remaining) | {readers.submitter: submitter_proxy}
@@ -115,16 +173,26 @@ def is_audited_by(client: Client, task_id: bytes, leavers: Collection[bytes]) ->
 
 
 class KeyWatch:
-    """Rotates an account's task keys when members leave ``group``; without ``secret_key``, only warns. Mutable."""
+    """Rotates an account's task keys when members leave ``group``; without ``secret_key``, only warns. Mutable.
+
+    With ``rescues``, its first poll also tags the keys of all the account's open tasks (`rescue_task`).
+    """
 
     def __init__(
-        self, client: Client, group: str, submitter: bytes, secret_key: bytes = b"", sender: Sender | None = None
+        self,
+        client: Client,
+        group: str,
+        submitter: bytes,
+        secret_key: bytes = b"",
+        sender: Sender | None = None,
+        rescues: bool = False,
     ) -> None:
         self._client = client
         self._group = group
         self._submitter = submitter
         self._secret_key = secret_key
         self._sender = sender
+        self._is_rescue_due = rescues
         self._members: tuple[bytes, ...] = ()
         self._exposed: dict[bytes, set[bytes]] = {}
         """Task id -> the former members that can still read the task."""
@@ -134,7 +202,7 @@ class KeyWatch:
         cls, client: Client, secret_key: bytes, named: Sequence[str], sender: Sender | None = None
     ) -> KeyWatch:
         """Return the watch for tasks whose request has these ``readers``."""
-        return cls(client, get_group_name(named), account_of(secret_key), secret_key, sender)
+        return cls(client, get_group_name(named), account_of(secret_key), secret_key, sender, rescues=bool(named))
 
     @classmethod
     def of_task(cls, client: Client, task_id: bytes, secret_key: bytes = b"") -> KeyWatch:
@@ -143,7 +211,7 @@ class KeyWatch:
         if readers is None:  # a public task, so there is nothing to watch
             return cls(client, group="", submitter=b"")
         is_submitter = bool(secret_key) and account_of(secret_key) == readers.submitter
-        return cls(client, readers.group, readers.submitter, secret_key if is_submitter else b"")
+        return cls(client, readers.group, readers.submitter, secret_key if is_submitter else b"", rescues=is_submitter)
 
     def rotate_exposed(self) -> None:
         """Rotate the keys of tasks that a former member can read, as soon as no former member audits them."""
@@ -155,6 +223,15 @@ class KeyWatch:
             if not is_audited_by(self._client, task_id, leavers):
                 self._rotate_or_warn(task_id, leavers)
                 del self._exposed[task_id]
+        if self._is_rescue_due:
+            self._rescue_all()
+            self._is_rescue_due = False
+
+    def _rescue_all(self) -> None:
+        private_tasks = self._client.items(groups.READERS)
+        untagged = [task_id for task_id, readers in private_tasks if _lacks_tag(readers, self._secret_key)]
+        for task_id in untagged:
+            rescue_task(self._client, self._secret_key, task_id, self._sender)
 
     def _rotate_or_warn(self, task_id: bytes, leavers: set[bytes]) -> None:
         if not _is_open(self._client, task_id):

@@ -17,6 +17,7 @@ from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.admission.demand_costs import Unaffordable, require_affordable
 from solvent.ml.workers.admission.dispute_limits import TooSlow, require_no_backlog
+from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.resources.limits import NoRoom
 from solvent.ml.workers.service.session import Session, read_options
@@ -69,6 +70,8 @@ def prepare_or_decline(
     """
     try:
         _require_terms(session, decline.task)
+        # Retried, since the submitter may still tag its keys, and a worker that declines is not drawn again.
+        require_readable(session, decline.task)
         require_affordable(session)
         require_no_backlog(session)
         with downloading_before(session, deadline):

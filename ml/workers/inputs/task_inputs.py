@@ -9,6 +9,7 @@ what the spec says they hold before the first byte is read; `solvent.ml.workers.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -20,6 +21,7 @@ from solvent.connection.blobs import root_of_file
 from solvent.machine.resources import count_cores
 from solvent.ml.dispute.costs import Workload
 from solvent.ml.exact.executor import Executor
+from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.partial_checkpoints import (
     Elsewhere,
     PartialCheckpointStore,
@@ -35,7 +37,7 @@ from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.own_start import find_own_start
-from solvent.ml.workers.inputs.private_tasks import blobs_of
+from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.compute import Allocation
@@ -174,10 +176,29 @@ def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
     return path
 
 
+def _fetch_decrypted(blobs: SealedBlobs, root: bytes, limit: int, cache: Path, path: Path) -> Path:
+    """Make ``path`` the plain content of an encrypted blob, and return it. A file on disk is used only if the task's
+    keys could have decrypted it."""
+    for candidate in (path, cache / root.hex()):  # releases up to 0.6.0 decrypted into the shared cache
+        with suppress(FileNotFoundError):
+            if candidate.stat().st_size <= limit and blobs.is_content_of(candidate, root):
+                return candidate.replace(path)
+    blobs.save_blob(root, path, limit)
+    return path
+
+
 def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
-    """Fetch the task's samples and step scalars, and check them against its spec. Raises `ArtifactError`."""
+    """Fetch the task's samples and step scalars, and check them against its spec. Raises `ArtifactError`.
+
+    Private samples go into the task's own folder, next to the ``cache``, where no other task can name them.
+    """
     layout: Layout = data_layout(spec)
-    fields = map_tensors(fetch_file(blobs, spec.data_blob, file_limit(layout), cache), layout)
+    if isinstance(blobs, SealedBlobs):
+        own_file = cache.with_name(tasks.compute_task_id(spec).hex()) / SAMPLES_FILE
+        data_file = _fetch_decrypted(blobs, spec.data_blob, file_limit(layout), cache, own_file)
+    else:
+        data_file = fetch_file(blobs, spec.data_blob, file_limit(layout), cache)
+    fields = map_tensors(data_file, layout)
     data_top = build_data_top(fields, spec.data.fields)
     if data_top.root != spec.data.root:
         raise ArtifactError(f"the data blob does not hold the samples of root {spec.data.root.hex()}")

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
+from solvent.connection.blobs import root_of_file
 from solvent.formats.state_files import StoredState
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.full_checkpoints import put_whole
@@ -25,7 +26,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers
+from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.service.session import Session
@@ -141,12 +142,14 @@ class LazyUploader:
         readers = find_readers(self._session, task_id)
         spec = chain.read(tasks.TASKS, task_id).spec
         start = readers.start if readers is not None else chain.read(tasks.STARTS, task_id) or ()
-        verbatim = {spec.data_blob: False, spec.scalars_blob: True} | {item.root: True for item in start}
+        verbatim = {item.root: True for item in start} | {spec.scalars_blob: True, spec.data_blob: False}
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
+        if readers is not None:
+            paths[spec.data_blob] = self._session.folder / task_id.hex() / SAMPLES_FILE
         return {
             root: LocalFile(task_id, path, False, verbatim[root], is_input=True)
             for root, path in paths.items()
-            if path.exists()
+            if path.exists() or root == spec.data_blob  # after a restart, the samples may still be on their way
         }
 
     def _path(self, task_id: bytes, state: StoredState) -> Path:
@@ -169,6 +172,9 @@ class LazyUploader:
             return put_whole(blobs, secret_key, file.path, partial(self._find_frozen, file.task), root)
         if isinstance(blobs, SealedBlobs):
             blobs.bring(file.path, secret_key, root)
+        elif file.is_input and root_of_file(file.path) != root:
+            # A task can name any root, and releases up to 0.6.0 kept private samples under that of their encryption.
+            raise ArtifactError(f"it is not blob {root.hex()}")
         else:
             blobs.put_blob(file.path, secret_key, root)
         return file.path.stat().st_size
