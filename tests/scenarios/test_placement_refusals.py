@@ -1,22 +1,24 @@
 """A task whose data holders could not store is refused before it is paid."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import ChainRefused
 from solvent.ml.submitter.inputs.private_tasks import Allowlist
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import balances, blobs
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_private_tasks import CHOSEN, bundle_of
-from tests.scenarios.tiny import tiny_task
+from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import account, secret_key_of
 
 
 @pytest.fixture(params=["public", "private"])
 def allowlist(request, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    return Allowlist("", tuple(map(account, CHOSEN))) if request.param == "private" else None
+    return Allowlist("", (account("//Solver1"), account("//Verifier1"))) if request.param == "private" else None
 
 
 def build_market(folder, holders, **limits):
@@ -28,7 +30,12 @@ def build_market(folder, holders, **limits):
 
 def submit(market, allowlist):
     tiny = tiny_task()
-    bundle = bundle_of(market, tiny)
+    file = market.folder / "data.safetensors"
+    write_atomically(file, tiny.data_blob)
+    record = SimpleNamespace(train=program_bytes(tiny.program), init=program_bytes(tiny.init_program))
+    bundle = SimpleNamespace(
+        data_file=file, scalars=tiny.scalars_blob, record=record, start_layout={}, start_roots={}, start_task=b""
+    )
     return submit_bundle(market.chain, secret_key_of(SUBMITTER), bundle, tiny.spec, allowlist=allowlist)
 
 
