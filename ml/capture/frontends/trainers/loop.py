@@ -379,6 +379,8 @@ class LibraryLoop(ABC):
         self._warned_hooks = set()
         self._after_update = after_update
         with ExitStack() as stack:
+            # A GPU's backward pass would run on a thread without the frames and context that the guards read.
+            stack.enter_context(torch.autograd.set_multithreading_enabled(False))
             if is_quiet:
                 stack.enter_context(_keeping_modes(self.model))
                 stack.enter_context(keeping_parameter_hooks(self.model))
