@@ -11,15 +11,14 @@ from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 
-import numpy as np
-
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
-from solvent.ml.training.replay import Inputs, State, StepRunner, replay
+from solvent.ml.training.replay import State, StepRunner, replay
 from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
+from solvent.ml.workers.inputs.task_inputs import NO_INPUTS
 from solvent.ml.workers.service.session import CallFailed
 from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.pallets import proofs, reports
@@ -30,9 +29,6 @@ from solvent.runtime.pallets.reports import Report
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job, state_root_of
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.tolerance import PARTS, figures_root, judge_figures
-
-NO_INPUTS = Inputs({}, np.zeros((0, 0), "<f4"))
-"""A comparison reads nothing but states."""
 
 
 class Noted(Record):
@@ -208,7 +204,7 @@ def runner_of(meter: Meter, job: Job, executor: Executor | None = None) -> StepR
         inputs = meter.exact.inputs
     else:
         checked = meter.comparison
-        inputs = NO_INPUTS
+        inputs = NO_INPUTS  # a comparison reads nothing but states
     executor = executor or Executor(checked, backend=meter.exact.executor.backend, recompute=False)
     return StepRunner(checked, job, inputs, executor=executor)
 

@@ -60,6 +60,8 @@ from solvent.runtime.vm.schedule import Schedule
 MIN_OMITTED_SHARE = 1 / 16
 """Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
 (`solvent.ml.training.checkpoints.full_checkpoints`)."""
+NO_INPUTS = Inputs({}, np.zeros((0, 0), "<f4"))
+"""No samples and no step scalars."""
 
 
 @dataclass(frozen=True)
@@ -144,18 +146,23 @@ class TaskInputs:
 
     def reserve(self) -> None:
         """Set GPU memory aside for training or replaying, before the job is accepted. Raises `NoGpuMemory`."""
-        segments = (1, 0) if self.init_program else (1,)
-        self.allocation.reserve(lambda: [self.runner(segment).executor for segment in segments])
+        programs = [(self.program, 1)]
+        if self.init_program is not None:
+            programs.append((self.init_program, 0))
+        self.allocation.reserve(lambda: [self._executor(program, segment, 1) for program, segment in programs])
 
     def runner(self, segment: int) -> StepRunner:
         return self.trainer if segment else self.initializer
 
     def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
+        executor = self._executor(program, segment, threads)
+        return StepRunner(program, self._job(segment), self.inputs, executor=executor)
+
+    def _executor(self, program: CheckedProgram, segment: int, threads: int) -> Executor:
         recompute: Schedule | bool = self.schedule is not None
         if segment and self.schedule:  # it is the training program's; the init program's executor finds its own
             recompute = self.schedule
-        executor = Executor(program, backend=self.allocation.backend(threads), recompute=recompute)
-        return StepRunner(program, self._job(segment), self.inputs, executor=executor)
+        return Executor(program, backend=self.allocation.backend(threads), recompute=recompute)
 
     def _job(self, segment: int) -> Job:
         """A job with the task's seed, data and scalars; its start state does not matter to a runner."""
@@ -213,7 +220,19 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
 def fetch_task_inputs(
     session: Session, task_id: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
 ) -> TaskInputs:
-    """Fetch a task's programs, samples and scalars, reserving space before anything large is downloaded.
+    """Admit a task (`admit_task`), and fetch its samples and scalars."""
+    admitted = admit_task(session, task_id, spec, trains, is_taken)
+    hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id) or ())
+    inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
+    needs_start = find_own_start(session, task_id, spec) is None if trains else admitted.init_program is not None
+    if needs_start and not is_taken:
+        admitted.start()  # do not accept a task whose start state is unavailable
+    return replace(admitted, inputs=inputs)
+
+
+def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, is_taken: bool) -> TaskInputs:
+    """Read a task's programs, and reserve its memory and disk. Nothing is downloaded, so the result has `NO_INPUTS`:
+    it can read and write states, but not compute.
 
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
     ``is_taken``, or if it needs a newer runtime version than this release supports.
@@ -237,7 +256,6 @@ def fetch_task_inputs(
         distance_program = _read_program(session, audit_programs.distance)
         claims.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
-    hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id) or ())
     options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
 
     need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
@@ -258,12 +276,8 @@ def fetch_task_inputs(
     downloads = TaskDownloads(reusable=tuple(sorted(set(blobs) - single_use)), single_use=tuple(sorted(single_use)))
     open_task_folder(session.folder / task_id.hex(), downloads)
 
-    inputs = fetch_inputs(blobs_of(session, task_id, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, count_cores()))
     replays = 0 if distance_program is None else count_replays(program, distance_program)
-    needs_start = find_own_start(session, task_id, spec) is None if trains else init_program is not None
-    if start and needs_start and not is_taken:
-        start.read()  # do not accept a task whose start state is unavailable
     allocation = session.compute.allocation(task_id)
     allocation.memory = need.memory
     return TaskInputs(
@@ -271,7 +285,7 @@ def fetch_task_inputs(
         spec=spec,
         program=program,
         init_program=init_program,
-        inputs=inputs,
+        inputs=NO_INPUTS,
         folder=session.folder / task_id.hex(),
         threads=threads,
         allocation=allocation,
