@@ -178,7 +178,7 @@ _offer_options = combine(
         "1000",
         AMOUNT,
         "Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
-        "wrong or missing work. After any fine, the worker does not raise its bond unless all of it is gone.",
+        "wrong or missing work. Fines count towards it, unless they took the whole bond: raise it to replace them.",
     ),
     option_with_default(
         "--capacity",

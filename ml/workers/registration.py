@@ -151,17 +151,16 @@ def _renew(session: Session, record: Worker, offer: Offer, limits: Sequence[work
     if limits:
         session.call_all("workers", limits)
         session.log.event("limits_stated", memory=limits[0].memory, disk=limits[0].disk)
-    wants_more = record.bond < offer.bond and offer.capacity > 0
-    is_raised = wants_more and _can_raise(session, record, offer)
-    if is_raised:
-        session.call("workers", workers.BondMore(record.role, offer.bond - record.bond))
-        session.log.event("bonded", bond=offer.bond)
+    more = _choose_top_up(session, record, offer)
+    if more:
+        session.call("workers", workers.BondMore(record.role, more))
+        session.log.event("bonded", bond=record.bond + more)
     has_new_ask = record.price != offer.price or record.capacity != offer.capacity
     if has_new_ask:
         _require_capacity(session.chain, offer)
         session.call("workers", workers.SetAsk(record.role, offer.price, offer.capacity))
         session.log.event("ask_set", price=offer.price, capacity=offer.capacity)
-    return bool(limits) or is_raised or has_new_ask
+    return bool(limits or more) or has_new_ask
 
 
 def _is_ended_by_owner(session: Session, record: Worker | None) -> bool:
@@ -240,28 +239,33 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
     require_balance(session.chain, session.account, more, "the bond")
 
 
-def _require_never_fined(record: Worker, offer: Offer) -> None:
-    """Raise `BondNotPossible` if the worker was ever fined. Refilling its bond would expose more of the balance to a
-    fault that may persist, so that is left to the owner."""
-    if record.slashed:
+def _deduct_fines(session: Session, record: Worker, offer: Offer) -> int:
+    """Return the offer's bond less the worker's fines. Refilling those would expose more of the balance to a fault that
+    may persist, so it takes a higher ``--bond``. Raises `BondNotPossible` if the fines leave nothing to add."""
+    bond = offer.bond - record.slashed
+    least = session.chain.read(system.PARAMETERS).market.minimum_bond
+    if record.slashed and (bond <= record.bond or bond < least):
         raise BondNotPossible(
-            f"this worker has been fined {format_amount(record.slashed)} in all, so it does not top up to --bond "
-            f"{format_amount(offer.bond)}; the account's owner can bond more on the explorer's Send page"
+            f"fines of {format_amount(record.slashed)} count towards --bond {format_amount(offer.bond)}; to make up "
+            f"for them, restart with a --bond of {format_amount(offer.bond + record.slashed)}"
         )
+    return bond
 
 
-def _can_raise(session: Session, record: Worker, offer: Offer) -> bool:
-    """Return whether the bond can be raised to the offer's. If not, that is logged at the start and whenever the
-    bond changes. The worker continues with its current bond, since its tasks have deadlines."""
+def _choose_top_up(session: Session, record: Worker, offer: Offer) -> int:
+    """Return the units to add to the bond. If it stays below the offer's, that is logged at the start and whenever the
+    bond falls. The worker continues with its current bond, since its tasks have deadlines."""
+    if record.bond >= offer.bond or not offer.capacity:
+        return 0
     try:
-        _require_never_fined(record, offer)
-        _require_bond(session, offer.bond, offer.bond - record.bond)
+        bond = _deduct_fines(session, record, offer)
+        _require_bond(session, bond, bond - record.bond)
     except (InsufficientBalance, BondNotPossible) as error:
         last_seen = session.metrics.record
-        if last_seen is None or last_seen.bond != record.bond:
+        if last_seen is None or last_seen.bond > record.bond:
             session.log.warn("bond_not_raised", bond=record.bond, reason=str(error))
-        return False
-    return True
+        return 0
+    return bond - record.bond
 
 
 def _require_capacity(chain: Chain, offer: Offer) -> None:

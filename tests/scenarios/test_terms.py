@@ -103,19 +103,26 @@ def test_where_the_chain_does_not_know_its_terms_a_worker_declines(
 
 
 @pytest.mark.extended
-def test_a_fined_worker_logs_once_that_it_does_not_raise_its_bond(market: Market) -> None:
+def test_a_fined_worker_raises_its_bond_only_when_its_owner_offers_more(market: Market) -> None:
     join(market, Offer(10, BOND))
     miss_a_task(market)
     (before,) = list_eligibilities(market.chain.chain.state, account(WHO))
-    restarted = Solver(market.session(WHO, "solver"), Offer(10, 2 * BOND))
+    restarted = Solver(market.session(WHO, "solver"), Offer(10, BOND))
     for _ in range(3):
         restarted.turn()
     (after,) = list_eligibilities(market.chain.chain.state, account(WHO))
     assert after.worker.bond == before.worker.bond < BOND
     (warning,) = [fields for name, fields in restarted.session.log.recent if name == "bond_not_raised"]
     assert warning["bond"] == after.worker.bond
-    for words in (f"--bond {format_amount(2 * BOND)}", format_amount(after.worker.slashed), "Send page"):
-        assert words in str(warning["reason"])
+    advised = BOND + after.worker.slashed
+    assert f"restart with a --bond of {format_amount(advised)}" in str(warning["reason"])
+
+    raised = Solver(market.session(WHO, "solver"), Offer(10, advised))
+    for _ in range(3):
+        raised.turn()
+    (restored,) = list_eligibilities(market.chain.chain.state, account(WHO))
+    assert restored.worker.bond == BOND
+    assert "bond_not_raised" not in raised.session.log.names()
 
 
 def test_a_full_worker_is_told_whether_a_larger_task_can_exceed_its_capacity(market: Market) -> None:
