@@ -32,6 +32,7 @@ from solvent.node.pending import restore_pending, save_pending
 from solvent.node.session_keys import RotationRefused
 from solvent.node.signals import get_stop_signals
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
+from solvent.rpc.answers.node import OwnWorkerJson
 from solvent.rpc.index.follower import Indexes, follow
 from solvent.rpc.node_view import FoundBlob, PeerView
 from solvent.rpc.notifier import Notifier
@@ -116,6 +117,10 @@ class BaseNode:
     def submit(self, raw: bytes) -> bytes:
         """Submit an extrinsic to the pool."""
         raise NotImplementedError
+
+    def describe_workers(self) -> list[OwnWorkerJson]:
+        """Describe the workers that the node runs itself."""
+        return []
 
     def may_upload(self, account: bytes) -> bool:
         """Return whether an account may upload blobs. Any account or proxy key of the chain may, within its quota."""

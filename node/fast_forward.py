@@ -36,6 +36,11 @@ def awaits_only_blocks(state: State, is_finished: Callable[[bytes, tasks.Task], 
     )
 
 
+def is_draw_due(state: State) -> bool:
+    """Return whether the next block has a draw for any open task."""
+    return any(_awaits_draw(state, task_id) for task_id in tasks.list_open(state))
+
+
 def _is_window_unneeded(
     state: State, task_id: bytes, is_finished: Callable[[bytes, tasks.Task], bool], height: int
 ) -> bool:

@@ -4,14 +4,15 @@ One task, `_seal`, owns the chain: it alone executes blocks, a few milliseconds 
 in between and always see the last committed block. A block is made as soon as an extrinsic is ready, and every
 ``seal_seconds`` regardless, because deadlines count blocks; it is final at once. Challenge windows span many blocks, so
 their last blocks are produced faster, and the others without a pause once nobody needs the time. A block that
-all tasks wait for comes as soon as one with an extrinsic would.
+all tasks wait for comes as soon as one with an extrinsic would. Empty blocks come later while the node's own workers
+need the time (`own_workers`).
 """
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 import trio
@@ -22,7 +23,9 @@ from solvent.chain.storage.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
-from solvent.node.fast_forward import awaits_only_blocks, can_fast_forward
+from solvent.node.fast_forward import awaits_only_blocks, can_fast_forward, is_draw_due
+from solvent.node.own_workers import OwnWorker, Slowdown
+from solvent.rpc.answers.node import OwnWorkerJson
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED
@@ -38,6 +41,8 @@ WINDOW_SECONDS = 0.25
 """Between two blocks while a window for challenges is open."""
 HURRIED_SECONDS = 0.001
 """Between two blocks that only pass time; requests are answered meanwhile."""
+LOOK_SECONDS = 1.0
+"""Between two looks at the workers for which an empty block waits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +67,14 @@ class Node(BaseNode):
         config: NodeConfig,
         on_block: Callable[[BlockReport], None] = lambda report: None,
         is_finished: Callable[[bytes, tasks.Task], bool] | None = None,
+        own_workers: Sequence[OwnWorker] = (),
     ) -> None:
         """Open the node as `BaseNode` does. ``on_block`` is called for every block. ``is_finished`` reports whether the
-        chain's own workers have trained and checked a task, so that its challenge window can be hurried."""
+        chain's ``own_workers`` have trained and checked a task, so that its challenge window can be hurried."""
         super().__init__(config)
         self._on_block, self._is_finished = on_block, is_finished
+        self._own_workers = own_workers
+        self._slowdown = Slowdown(own_workers, is_finished) if is_finished else None
         self._earliest = 0.0
         """When the next block may be sealed for an extrinsic."""
         self._schedule_upgrade()
@@ -80,6 +88,9 @@ class Node(BaseNode):
 
     def session_keys(self) -> Collection[bytes]:
         return (self.config.author.public,)
+
+    def describe_workers(self) -> list[OwnWorkerJson]:
+        return [worker.describe(self.ledger.state()) for worker in self._own_workers]
 
     async def _start(self, nursery: trio.Nursery) -> None:
         nursery.start_soon(self._seal)
@@ -114,7 +125,24 @@ class Node(BaseNode):
             longest = WINDOW_SECONDS
         if self._is_finished and awaits_only_blocks(self.ledger.state(), self._is_finished):
             longest = min(longest, max(HURRIED_SECONDS, self._earliest - trio.current_time()))
-        with trio.move_on_after(longest):
+        began = trio.current_time()
+        while not self._stop.is_set():
+            await self._wait_for_extrinsic(longest, fruitless)
+            if self.pool.has_ready:
+                return
+            longest = min(began + self._choose_pause() - trio.current_time(), LOOK_SECONDS)
+            if longest <= 0:
+                return
+
+    def _choose_pause(self) -> float:
+        """Return the seconds that the node's workers need between two empty blocks."""
+        state = self.ledger.state()
+        if self._slowdown is None or is_draw_due(state):
+            return 0.0
+        return self._slowdown.choose_pause(state, trio.current_time())
+
+    async def _wait_for_extrinsic(self, seconds: float, fruitless: bool) -> None:
+        with trio.move_on_after(seconds):
             while fruitless or not self.pool.has_ready:
                 self._wake = trio.Event()
                 await self._wake.wait()

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from solvent.chain.ledger import Ledger
 from solvent.chain.pool import Pool
 from solvent.chain.sync.block_sync import SyncState
-from solvent.rpc.answers.node import RoundStateJson
+from solvent.rpc.answers.node import OwnWorkerJson, RoundStateJson
 from solvent.rpc.answers.tasks import ScoreJson
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.notifier import Notifier
@@ -139,6 +139,9 @@ class NodeView(Protocol):
 
     def may_upload(self, account: bytes) -> bool:
         """Return whether the account may store blobs here."""
+
+    def describe_workers(self) -> list[OwnWorkerJson]:
+        """Describe the workers that the node runs itself."""
 
     def peer_count(self) -> int:
         """Return how many peers are connected."""

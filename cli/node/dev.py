@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,6 +12,7 @@ import click
 
 from solvent.cli.chains import load_chain
 from solvent.cli.node.accounts import DEVELOPMENT_SECRETS
+from solvent.cli.node.dev_workers import DevWorker
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import SERVING_SECTIONS, Serving, serving_options
 from solvent.cli.node.temporary_chains import keep_chain, temporary_chain
@@ -116,7 +117,8 @@ def command(
     """Run a single-node development chain.
 
     The node makes a block when a transaction arrives, and otherwise every second (--block-time). Some blocks that
-    tasks wait for come sooner. Blocks are final immediately. The chain is not secure: its keys are publicly known.
+    tasks wait for come sooner, and others later while its --workers need the time. Blocks are final immediately.
+    The chain is not secure: its keys are publicly known.
 
     \b
     solvent dev --tmp --workers              run a temporary chain that can train models
@@ -131,11 +133,22 @@ def command(
     run_development(load_chain(chain), base_path, temporary, quiet, serving, options["block_time"], threads)
 
 
-def start_workers(children: ChildProcesses, folder: Path, url: str, log_format: str, threads: int) -> None:
-    """Start one worker of each role. They work one after another, so each may use all ``threads``."""
+def start_workers(
+    children: ChildProcesses,
+    folder: Path,
+    url: str,
+    log_format: str,
+    threads: int,
+    offers: Mapping[str, Sequence[str]] | None = None,
+) -> None:
+    """Start one worker of each role. They work one after another, so each may use all ``threads``.
+
+    :param offers: further options, by role.
+    """
     shared = ["--threads", str(threads), "--log-format", log_format]
     for role in WORKERS:
-        children.start(role, *worker_arguments(folder, role, url), *shared)
+        offer = offers[role] if offers else ()
+        children.start(role, *worker_arguments(folder, role, url), *shared, *offer)
 
 
 def run_development(
@@ -159,13 +172,15 @@ def run_development(
             validate_startable(genesis)
             config = replace(serving.configure(folder, genesis, index=True), seal_seconds=block_time)
             on_block = (lambda report: None) if quiet or workers else print_report
-            node = Node(config, on_block, watch_workers(folder) if workers else None)
+            own_workers = [DevWorker(role, folder, children) for role in WORKERS] if workers else []
+            node = Node(config, on_block, watch_workers(folder) if workers else None, own_workers)
 
             def start() -> None:
                 print_welcome(node, folder)
                 if workers:
                     url = local_url(serving.rpc_interface, node.rpc_port)
-                    start_workers(children, folder, url, serving.log_format, threads)
+                    offers = {worker.role: worker.choose_offer(node.ledger.state()) for worker in own_workers}
+                    start_workers(children, folder, url, serving.log_format, threads, offers)
 
             run_node(node, start, children.stop_all)
         except (SolventError, OSError) as error:

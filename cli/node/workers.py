@@ -27,7 +27,7 @@ def worker_arguments(folder: Path, role: str, url: str) -> list[str]:
 
     The workers share a disk, so the others read the solver's checkpoints in place instead of copying them.
     """
-    workers, states = (folder / "workers").resolve(), _folder_of(folder, "solver").as_uri()
+    workers, states = (folder / "workers").resolve(), find_folder(folder, "solver").as_uri()
     sharing = ["--states-url", states] if role == "solver" else ["--allow-url", f"{states}/"]
     return ["worker", role, "--from", secret_of(folder, role), "--url", url, "--work-dir", str(workers), *sharing]
 
@@ -36,13 +36,15 @@ def watch_workers(folder: Path) -> Callable[[bytes, Task], bool]:
     """Return a test of whether these workers have finished with a task: they trained it, and have rechecked it."""
     from solvent.ml.workers.audit.result_cache import ResultCache, finished_note
 
-    solver, notes = _account_of(folder, "solver"), ResultCache(_folder_of(folder, "whistleblower"))
+    solver, notes = find_account(folder, "solver"), ResultCache(find_folder(folder, "whistleblower"))
     return lambda name, task: task.solver == solver and notes.read(name, finished_note(task)) is not None
 
 
-def _account_of(folder: Path, role: str) -> bytes:
+def find_account(folder: Path, role: str) -> bytes:
+    """Return the account of the worker of this role."""
     return public_key(read_secret(secret_of(folder, role)))
 
 
-def _folder_of(folder: Path, role: str) -> Path:
-    return (folder / "workers").resolve() / role / to_ss58(_account_of(folder, role))
+def find_folder(folder: Path, role: str) -> Path:
+    """Return the work folder of the worker of this role."""
+    return (folder / "workers").resolve() / role / to_ss58(find_account(folder, role))

@@ -43,6 +43,16 @@ class HealthJson(TypedDict):
     shouldHavePeers: bool
 
 
+class OwnWorkerJson(TypedDict):
+    """A node's own worker. ``failedTasks`` has the reason for each task that it has declined or keeps failing at."""
+
+    role: str
+    account: AccountJson
+    isStarting: bool
+    failure: str | None
+    failedTasks: dict[str, str]
+
+
 class SyncStateJson(TypedDict):
     """Sync progress, with heights as JSON numbers, as in Substrate."""
 

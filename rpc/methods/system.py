@@ -5,7 +5,15 @@ from __future__ import annotations
 from typing import Literal
 
 from solvent.chain.runtime_upgrades.schedule import Upgrade, readiness, upgrades_to_come
-from solvent.rpc.answers.node import HealthJson, PeerJson, PropertiesJson, RulesJson, SyncStateJson, UpgradeJson
+from solvent.rpc.answers.node import (
+    HealthJson,
+    OwnWorkerJson,
+    PeerJson,
+    PropertiesJson,
+    RulesJson,
+    SyncStateJson,
+    UpgradeJson,
+)
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
@@ -106,6 +114,12 @@ def peers(node: NodeView) -> list[PeerJson]:
 def node_roles(node: NodeView) -> list[str]:
     """Return the node's role: ``Authority`` if it authors blocks or votes, otherwise ``Full``."""
     return ["Authority"] if node.session_keys() else ["Full"]
+
+
+@TABLE.method("system_workers")
+def own_workers(node: NodeView) -> list[OwnWorkerJson]:
+    """List the workers of ``solvent dev --workers``. Other nodes have none."""
+    return node.describe_workers()
 
 
 @TABLE.method("system_localPeerId")

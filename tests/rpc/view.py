@@ -48,6 +48,9 @@ class View:
     def may_upload(self, account: bytes) -> bool:
         return True
 
+    def describe_workers(self) -> list[Any]:
+        return []
+
     def peer_count(self) -> int:
         return 0
 

@@ -84,6 +84,11 @@ class ThreadedJobs:
         return sum(1 for _, is_heavy in list(self._running.values()) if is_heavy)
 
     @property
+    def is_busy(self) -> bool:
+        """Whether any job runs now."""
+        return bool(self._running)
+
+    @property
     def failures(self) -> dict[bytes, str]:
         """Why jobs that are still being retried have failed, by task."""
         now = time.monotonic()

@@ -246,6 +246,11 @@ class Monitor:
         ]
         return max(suspects, key=lambda obstacle: (bool(obstacle.task), obstacle.until or math.inf), default=None)
 
+    def _list_declined(self) -> dict[str, str]:
+        """Return why the worker has declined recent tasks."""
+        declines = [fields for name, fields in self._session.log.recent.copy() if name == "declined"]
+        return {str(fields["task"]): str(fields["reason"]) for fields in declines[-KEPT:]}
+
     def _write(self) -> None:
         with self._writing:
             status = {
@@ -256,6 +261,9 @@ class Monitor:
                 "fines": [asdict(fine) | {"cause": cause} for fine, cause in self._fines.copy()],
                 "block": self._block,
                 "slashed": self._slashed,
+                # A development node paces its blocks by the first, and shows the second to the submitter.
+                "busy": self._jobs.is_busy,
+                "declined": self._list_declined(),
             }
             if status != self._written or time.monotonic() >= self._written_at + WRITE_SECONDS:
                 with suppress(OSError):  # a full disk is an obstacle itself, which the log and the metrics show

@@ -38,6 +38,8 @@ def read_status(folder: Path) -> dict[str, Any] | None:
             "unusable": dict(status["unusable"]),
             "obstacles": [_read(Obstacle, entry) for entry in status["obstacles"]],
             "fines": [_read(Fine, entry) | {"cause": str(entry["cause"])} for entry in status["fines"]],
+            "busy": bool(status.get("busy")),
+            "declined": {str(task): str(reason) for task, reason in dict(status.get("declined", {})).items()},
         }
     except (OSError, ValueError, LookupError, TypeError, OverflowError):
         return None

@@ -270,6 +270,8 @@ export interface MethodTypes {
   "system_syncState": { params: []; result: SyncState };
   /** Return the node's version. */
   "system_version": { params: []; result: string };
+  /** List the workers of `solvent dev --workers`. Other nodes have none. */
+  "system_workers": { params: []; result: Array<OwnWorker> };
   /**
    * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow, and the
    * verifiers that could be drawn now to audit it. Takes the encoded spec and programs, the encoded `Options` of
@@ -1326,6 +1328,9 @@ export interface Operation { opcode: string; operands: Array<string>; result: st
  *   later releases may add values
  */
 export interface Origin { task: string; name: string | null; status: string; solver: string | null; steps: number; distance: number; footing: "proven" | "open" | "fallen"; madeOf: Array<MadeOf> }
+
+/** A node's own worker. `failedTasks` has the reason for each task that it has declined or keeps failing at. */
+export interface OwnWorker { role: string; account: string; isStarting: boolean; failure: string | null; failedTasks: { [name: string]: string } }
 
 /**
  * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block

@@ -9,6 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.node import dev
+from solvent.node.config import development_genesis
+from solvent.runtime.genesis import build_genesis
 
 
 @pytest.mark.parametrize(("given", "threads"), [(["--threads", "3"], "3"), ([], "5")])
@@ -17,7 +19,8 @@ def test_workers_get_the_given_threads_or_the_usable_cores(
 ) -> None:
     started: list[tuple[Any, ...]] = []
     monkeypatch.setattr(dev, "count_cores", lambda: 5)
-    monkeypatch.setattr(dev, "Node", lambda *_: SimpleNamespace(rpc_port=1))
+    ledger = SimpleNamespace(state=lambda: build_genesis(development_genesis()))
+    monkeypatch.setattr(dev, "Node", lambda *_: SimpleNamespace(rpc_port=1, ledger=ledger))
     monkeypatch.setattr(dev, "run_node", lambda node, start, stop: start())
     for quiet in ("print_welcome", "configure_logging"):
         monkeypatch.setattr(dev, quiet, lambda *_: None)

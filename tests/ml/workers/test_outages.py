@@ -319,7 +319,8 @@ def test_a_fine_in_the_status_file_of_release_0_5_is_read(tmp_path: Path) -> Non
     fine = {"task": "", "role": "solver", "amount": 1, "reason": "", "block": 1, "time": 1.0, "cause": ""}
     status = {"time": 1, "running": True, "node": "", "block": 1, "slashed": 0, "unusable": {}, "obstacles": []}
     (tmp_path / STATUS_FILE).write_text(json.dumps(status | {"fines": [fine]}))
-    assert read_status(tmp_path) == status | {"fines": [fine | {"refuted": False, "since": 0.0}]}
+    defaults = {"fines": [fine | {"refuted": False, "since": 0.0}], "busy": False, "declined": {}}
+    assert read_status(tmp_path) == status | defaults
 
 
 def test_a_damaged_status_file_is_ignored_or_read_with_the_right_types(tmp_path: Path) -> None:
