@@ -20,13 +20,14 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Self
+from typing import BinaryIO, NamedTuple, Self
 from urllib.parse import urlsplit
 
 from solvent.client import Client
-from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable
+from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable, RpcFailed
 from solvent.machine.directories import data_path, expand_home
-from solvent.runtime.pallets import system, workers
+from solvent.outcomes import METHOD_NOT_FOUND
+from solvent.runtime.crypto import from_ss58
 from solvent.terminal import print_line, printable_message
 
 URL_VARIABLE = "SOLVENT_URL"
@@ -53,6 +54,7 @@ def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
     It returns once the workers take tasks. The chain stops at the end of a ``with`` block, on `DevChain.stop`, or with
     this process, even if that is killed. It is kept in its folder, so a repeated script resumes and pays nothing again.
     If this process runs that chain already, as after repeating a notebook's cell, the call returns it.
+    If one of its workers has failed, the call restarts the chain.
 
     :param base_path: the chain's folder; by default that of ``solvent dev``, ``~/.local/share/solvent/dev``.
     :raises DevChainFailed: if another script or node uses the folder, or the chain does not start.
@@ -61,7 +63,7 @@ def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
     folder = _choose_folder(base_path)
     with _running_lock:
         chain = _running.get(folder)
-        if chain is None or not chain._is_alive():
+        if chain is None or not chain._is_intact():
             if chain is not None:
                 chain._close()
             chain = DevChain(folder)
@@ -136,6 +138,12 @@ class DevChain:
     def _is_alive(self) -> bool:
         return self._process.poll() is None
 
+    def _is_intact(self) -> bool:
+        """Return whether the node and all of its workers run."""
+        with suppress(NodeUnreachable), Client(self.url, patience=0.0) as client:
+            return self._is_alive() and not any(worker.failure for worker in list_own_workers(client))
+        return False
+
     def _use(self) -> None:
         """Make this the chain that ``SOLVENT_URL`` names."""
         self._users += 1
@@ -161,8 +169,19 @@ class DevChain:
         self._wait_for("node", self._read_url)
         self.url = self._read_url()
         with Client(self.url, patience=0.0) as client:
-            self._wait_for("workers", partial(_has_workers, client))
+            self._wait_for("workers", partial(self._has_workers, client))
             self.genesis_hash = client.genesis_hash()
+
+    def _has_workers(self, client: Client) -> bool:
+        try:
+            own_workers = list_own_workers(client)
+        except NodeUnreachable:  # the caller finds the reason in the log
+            return False
+        for worker in own_workers:
+            if worker.failure:
+                last_words = printable_message(self._read_log()[-1000:].strip())
+                raise DevChainFailed(f"the development chain's {worker.role} {worker.failure}:\n{last_words}")
+        return not any(worker.is_starting for worker in own_workers)
 
     def _wait_for(self, subject: str, is_ready: Callable[[], object]) -> None:
         deadline = time.monotonic() + START_SECONDS
@@ -186,6 +205,64 @@ class DevChain:
 
     def _read_log(self) -> str:
         return self._log.read_text("utf-8", errors="replace")
+
+
+class OwnWorker(NamedTuple):
+    """A worker that a development node runs itself, from ``system_workers``."""
+
+    role: str
+    account: bytes
+    is_starting: bool
+    failure: str | None
+    failed_tasks: dict[bytes, str]
+
+
+def list_own_workers(client: Client) -> list[OwnWorker]:
+    """Return the workers of ``solvent dev --workers``; none for any other node."""
+    if not isinstance(client, Client):  # a chain in this process has no node
+        return []
+    try:
+        entries = client.call("system_workers")
+    except RpcFailed as error:
+        if error.code != METHOD_NOT_FOUND:
+            raise
+        return []
+    own_workers = []
+    for entry in entries:
+        account = from_ss58(entry["account"])
+        failed_tasks = {bytes.fromhex(task[2:]): reason for task, reason in entry["failedTasks"].items()}
+        own_workers.append(OwnWorker(entry["role"], account, entry["isStarting"], entry["failure"], failed_tasks))
+    return own_workers
+
+
+def find_chain(url: str) -> DevChain | None:
+    """Return the chain that this process runs at a URL, if there is one."""
+    return next((chain for chain in list(_running.values()) if chain.url == url.rstrip("/")), None)
+
+
+def require_alive(url: str) -> None:
+    """Raise `DevChainFailed` if this process has started the node at a URL, and it has ended."""
+    chain = find_chain(url)
+    if chain is not None and not chain._is_alive():
+        raise DevChainFailed(f"the development chain's node has ended. {advise_restart(url)}")
+
+
+def advise_restart(url: str) -> str:
+    """Say where the development chain at a URL has logged a failure, and how to continue."""
+    chain = find_chain(url)
+    if chain is None:
+        return "See the output of `solvent dev`, and restart it. Without --tmp, it keeps what is paid"
+    return f"See {chain._log}. Repeat `solvent.dev()` and the call to resume"
+
+
+def describe_interruption(url: str, name: str, advice: str) -> str:
+    """Say what becomes of an interrupted run. The ``advice`` is for a node that outlives this process."""
+    if find_chain(url) is None:
+        return f"{name!r} continues on the network. {advice}"
+    return (
+        f"{name!r} pauses when its development chain stops, at the end of the `with` block or of this process. "
+        "Repeat the script or the call to resume"
+    )
 
 
 def _choose_folder(base_path: str | os.PathLike[str] | None) -> Path:
@@ -247,18 +324,6 @@ def _lock_log(log: BinaryIO, folder: Path) -> None:
     raise DevChainFailed(
         f"the processes of an earlier chain still write to {folder / LOG_FILE}: stop them, or choose another folder"
     )
-
-
-def _has_workers(client: Client) -> bool:
-    """Return whether a solver and a verifier take tasks. Declaring its runtime version is a new worker's last step."""
-    try:
-        asking = [key for key, worker in client.items(workers.WORKERS) if worker.capacity]
-        declared = dict(client.items(workers.KNOWLEDGE))
-        takes_declarations = client.read(system.RUNTIME_VERSION) > system.FIRST_RULES
-    except NodeUnreachable:  # the caller finds the reason in the log
-        return False
-    roles = {role for account, role in asking if (account, role) in declared or not takes_declarations}
-    return roles >= {workers.SOLVER, workers.VERIFIER}
 
 
 def _stop_process(process: subprocess.Popen[bytes]) -> None:

@@ -148,7 +148,7 @@ class SubscriptionEnded(ClientError):
 
 
 class DevChainFailed(ClientError):
-    """`solvent.dev` could not start its chain, for example because another script uses the folder."""
+    """`solvent.dev` could not start its chain, or a development chain's node or one of its own workers has failed."""
 
 
 class BlobFailed(ClientError):

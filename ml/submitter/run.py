@@ -36,6 +36,7 @@ from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.engine.builder import Compile, make_builder
 from solvent.ml.submitter.engine.compilation import make_compiler
 from solvent.ml.submitter.engine.context import RunContext
+from solvent.ml.submitter.engine.dev_admission import wait_for_own_workers
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.engine.journal import (
     BEFORE_THE_RUN,
@@ -174,6 +175,7 @@ class Run:
             raise InvalidRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
+        wait_for_own_workers(client)
         request = patiently(client, partial(with_price_limit, client, request))
         compile_for = make_compiler(client, request, source, steps, batch_size)
 
@@ -337,6 +339,7 @@ class Run:
 
     def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
         """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
+        context.check_workers()
         record_costs(context)
         interim = check_interim_proofs(context)
         if interim.refuted is not None:

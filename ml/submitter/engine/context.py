@@ -6,13 +6,16 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.engine.budget import Budget
 from solvent.ml.submitter.engine.builder import Builder
+from solvent.ml.submitter.engine.dev_failures import WorkerWatch
 from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.engine.snapshots import Watcher
 from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.ml.submitter.plan import Job
 from solvent.runtime.crypto import public_key
+from solvent.runtime.pallets import tasks
 
 
 class RunContext:
@@ -33,6 +36,7 @@ class RunContext:
         self.key_watch = KeyWatch.of_readers(client, secret_key, builder.request.readers, self.budget)
         self.delivery = Delivery(client, secret_key, self.budget, builder.fetch)
         self.watcher = Watcher(client)
+        self._worker_watch = WorkerWatch(client, self._cancel)
         self.seen_running: set[bytes] = set()
         """The tasks that a poll has found running since the costs were last recorded."""
 
@@ -43,3 +47,11 @@ class RunContext:
     def list_jobs(self) -> Sequence[Job]:
         """Return the jobs of the current round; none if the plan has ended."""
         return self.builder.plan.next(self.builder.schedules, self.journal.rounds)
+
+    def check_workers(self) -> None:
+        """Raise `DevChainFailed` if a development chain's workers will not finish one of the run's open tasks."""
+        open_tasks = [entry.task for entry in self.journal.entries if entry.paid is None and not entry.is_dropped]
+        self._worker_watch.check(open_tasks)
+
+    def _cancel(self, task_id: bytes) -> bool:
+        return send_and_wait(self.budget, self.secret_key, "tasks", tasks.Cancel(task_id)).ok

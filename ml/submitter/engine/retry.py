@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from solvent import errors
 from solvent.client import Client
+from solvent.development import require_alive
 from solvent.ml.submitter.errors import MarketBusy
 from solvent.runtime.errors import SolventError
 from solvent.terminal import get_logger
@@ -100,6 +101,8 @@ def repeat(
                     raise
                 now = time.monotonic()
                 is_unreachable = isinstance(error, errors.NodeUnreachable)
+                if is_unreachable and isinstance(client, Client):
+                    require_alive(client.url)
                 is_same_outage = is_unreachable and bool(reported_obstacle)
                 if not is_same_outage:
                     outage_began = now

@@ -13,6 +13,7 @@ from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.formats.evaluation_format import is_evaluation
+from solvent.ml.submitter.engine.dev_failures import WorkerWatch
 from solvent.ml.submitter.engine.missing_workers import describe_shortage, do_all_workers_support, find_shortage
 from solvent.ml.submitter.engine.retry import Waiting, log, repeat
 from solvent.ml.submitter.errors import InvalidRequest
@@ -367,12 +368,14 @@ def follow(
     :param secure: downloads or demands the task's model, as `Delivery.secure` does. Its notices are logged.
     """
     watcher = Watcher(client)
+    worker_watch = WorkerWatch(client)
     last_snapshot = None
 
     def poll() -> Generator[Snapshot | Waiting, None, bool]:
         nonlocal last_snapshot
         if keys is not None:
             keys.rotate_exposed()
+        worker_watch.check([task_id])
         yield from secure(task_id)
         snapshot = watcher.poll([task_id])[task_id]
         if snapshot is None:

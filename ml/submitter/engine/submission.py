@@ -13,6 +13,7 @@ from solvent.formats.model_format import read_format
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
+from solvent.ml.submitter.engine.dev_admission import wait_for_admission
 from solvent.ml.submitter.engine.placement import require_placeable
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
@@ -118,6 +119,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             continue
 
         require_balance(client, account, price(client, bundle, spec, options).escrow, "the task's escrow")
+        wait_for_admission(client, bundle, spec, options, allowlist)
         # Holders fetch a task's data from the node, so for them even hosted files are uploaded.
         hosted_roots = set() if has_holders else {location.root for location in locations}
         if options.base_url:

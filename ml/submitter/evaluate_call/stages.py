@@ -18,6 +18,7 @@ from solvent.certificates.evidence import count
 from solvent.certificates.metrics import show_metrics
 from solvent.certificates.scores import DATASET_NAME, UNNAMED, name_statement
 from solvent.client import Client
+from solvent.development import describe_interruption
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
@@ -206,7 +207,7 @@ def follow_evaluation(run: Run) -> Trained:
     except PartFailed as error:
         raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
-        raise KeyboardInterrupt(f"{run.name!r} continues on the network. Repeat the call to resume") from None
+        raise KeyboardInterrupt(describe_interruption(run.client.url, run.name, "Repeat the call to resume")) from None
     return run.result()
 
 

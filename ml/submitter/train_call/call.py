@@ -16,6 +16,7 @@ from torch.optim import Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.client import Client
+from solvent.development import describe_interruption
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.evaluation.modes import with_training_weights
 from solvent.ml.capture.optim.initial_state import ParameterState
@@ -205,7 +206,7 @@ def explaining_interruption(run: Run) -> Iterator[None]:
                 f"Repeat the call, or run `solvent task resume {quote(run.name)}`, before it settles: after that, the "
                 "trainer's checkpoints have to be computed on this machine"
             )
-        raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
+        raise KeyboardInterrupt(describe_interruption(run.client.url, run.name, advice)) from None
 
 
 def _run_until_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None]) -> None:

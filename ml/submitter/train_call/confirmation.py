@@ -7,6 +7,7 @@ from typing import Literal
 from solvent.amounts import format_amount, show_amount
 from solvent.ml.submitter.compat.max_fee import limit_of
 from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local
 from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantees
@@ -24,10 +25,11 @@ def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | N
 
     :returns: The limit for `Run.start`, and whether it covers fees.
     :raises BudgetExceeded: if the price is above the cap, or the user declines it.
-    :raises InvalidRequest: if there is no cap, and nobody can be asked.
+    :raises InvalidRequest: if there is no cap, and nobody can be asked; or a development chain cannot take the run.
     """
     maximum = quote_maximum(run, public_name)
     limit, covers_fees = choose_limit(run, cap, maximum)
+    require_possible(run.client, run.quote, run.journal.account)
 
     offer = run.quote.rounds[0][0].offer
     print_line(

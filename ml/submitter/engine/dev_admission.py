@@ -1,0 +1,103 @@
+"""Paying only for tasks that a development chain's own workers can take.
+
+On a network, a task may wait for other workers. Here none will come. Nodes without their own workers are not affected.
+"""
+
+from __future__ import annotations
+
+from heapq import nlargest
+from typing import TYPE_CHECKING
+
+from solvent.client import Client
+from solvent.development import OwnWorker, list_own_workers
+from solvent.extrinsics.balance_checks import require_balance
+from solvent.ml.submitter.engine.dev_failures import WorkerWatch, is_alone, require_running
+from solvent.ml.submitter.engine.retry import log, patiently, wait_until
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.ml.submitter.pricing.costs import price
+from solvent.ml.submitter.pricing.market import find_obstacle, measure_footprint, reserves_for
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
+from solvent.runtime.pallets.tasks.storage import LIVE
+
+if TYPE_CHECKING:
+    from solvent.ml.submitter.engine.quote import Quote
+    from solvent.ml.training.bundle import Bundle
+
+DRAW_BLOCKS = 4
+"""A task that the workers can take is drawn within so many blocks."""
+
+
+def wait_for_own_workers(client: Client) -> list[OwnWorker]:
+    """Return the node's own workers, once their offers are on chain. Until then a price would be for other bonds."""
+    own_workers = patiently(client, lambda: list_own_workers(client))
+    if not any(worker.is_starting for worker in own_workers):
+        return own_workers
+    wait_until(client, lambda: not any(worker.is_starting for worker in list_own_workers(client)))
+    return list_own_workers(client)
+
+
+def require_possible(client: Client, quote: Quote, account: bytes) -> None:
+    """Refuse a run if the node's own workers could not take one of its tasks, or the ``account`` not pay for all.
+
+    :raises DevChainFailed: if one of those workers has failed.
+    :raises InvalidRequest: if a task would wait for other workers.
+    :raises InsufficientBalance: if the account has too little.
+    """
+    own_workers = wait_for_own_workers(client)
+    if not own_workers:
+        return
+    require_running(client, own_workers)
+    for task_price in quote.prices:
+        _refuse_for(task_price.offer.needs.obstacle)
+    require_balance(client, account, quote.tasks, "the whole training")
+
+
+def wait_for_admission(
+    client: Client, bundle: Bundle, spec: tasks.TaskSpec, options: tasks.Options, allowlist: Allowlist | None
+) -> None:
+    """Return once the node's own workers can take a task that is about to be paid. Raises as `require_possible`."""
+    own_workers = wait_for_own_workers(client)
+    if not own_workers:
+        return
+    require_running(client, own_workers)
+    estimate = price(client, bundle, spec, options)
+    footprint = measure_footprint(client, bundle, spec, options)
+    _refuse_for(find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint))
+    _refuse_for(explain_allowlist_shortage(client, allowlist, spec.verifiers))
+    for worker in own_workers:
+        if worker.role == workers.SOLVER and is_alone(client, worker):
+            _wait_for_room(client, worker, footprint)
+
+
+def _refuse_for(obstacle: str) -> None:
+    if obstacle:
+        raise InvalidRequest(f"this development chain's workers cannot take the task, so it is not paid. {obstacle}")
+
+
+def _wait_for_room(client: Client, solver: OwnWorker, footprint: tasks.Footprint) -> None:
+    """Wait until a task fits beside the solver's others. It would decline it otherwise, and never be drawn again."""
+    limits: workers.Limits | None = client.read(workers.LIMITS, (solver.account, solver.role))
+    watch = WorkerWatch(client)
+
+    def has_room() -> bool:
+        record: workers.Worker = client.read(workers.WORKERS, (solver.account, solver.role))
+        # With all of its capacity in use, the solver is drawn for the waiting tasks later.
+        pooled_since = 0 if len(record.jobs) >= record.capacity else client.head().number - DRAW_BLOCKS
+        task_ids = [
+            task_id
+            for task_id, task in client.items(tasks.TASKS)
+            if task.status in LIVE and (task.solver == solver.account or task.pooled >= pooled_since)
+        ]
+        watch.check(record.jobs)
+        footprints = filter(None, (client.read(FOOTPRINTS, task_id) for task_id in task_ids))
+        others = [other.of(solver.role) for other in footprints]
+        own = footprint.of(solver.role)
+        memory = own.memory + sum(nlargest(record.capacity - 1, (other.memory for other in others)))
+        disk = own.disk + sum(nlargest(record.capacity - 1, (other.disk for other in others)))
+        return limits is None or not others or limits.covers(workers.Limits(memory, disk))
+
+    if not has_room():
+        log("The next task waits for an earlier one to settle: this machine lacks the memory or disk for both.")
+        wait_until(client, has_room)
