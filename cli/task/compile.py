@@ -16,8 +16,10 @@ from solvent.cli.task.local import capture_options, describe_seconds
 from solvent.cli.task.options import JSON, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.ml import training
+from solvent.ml.submitter.inputs.private_tasks import keeps_samples_local
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.block_space import ADVICE, describe_refusals, load_of
+from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit
 
@@ -37,6 +39,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
     batch_size = options.pop("batch_size")
     with tempfile.TemporaryDirectory() as folder:
         bundle = capture(file, out or Path(folder), steps, batch_size, options)
+        secret_file = move_local_tensors_out(out) if out else None
         outline = training.local.outline(bundle)
         submission = Submit(b"", bundle.record.train, bundle.record.init, ())
         too_large = describe_refusals(load_of(submission, outline.distinct_nodes))
@@ -62,6 +65,8 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
     )
     if too_large:
         say(f"It is too large for some networks ({too_large}): {ADVICE}.")
+    if secret_file and keeps_samples_local(bundle):
+        say(f"The layers that stay local are in {secret_file}. Keep it secret, and back it up: the result needs it.")
     if out:
         say(f"Run it locally: solvent task run {out}")
 

@@ -210,7 +210,7 @@ def show_estimate(
     for line in summarize_guarantees(guarantees, FULL_ASSURANCE) if is_brief else describe_guarantees(guarantees):
         say(line)
     if not offer.bundle.is_whole:
-        say("Part of the model stayed local. Give `task result --bundle` the folder in which the task was compiled.")
+        say("Part of the model stayed local. Run `task result --bundle FOLDER` on the machine that compiled it.")
 
 
 def _show_start(offer: Offer) -> None:

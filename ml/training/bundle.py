@@ -30,6 +30,7 @@ from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, find_local_tensors, local_tensors_folder
 from solvent.ml.training.precision.half_programs import Formats, narrow_init, narrow_program, widen_program
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import (
@@ -52,7 +53,7 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
-LOCAL_TENSORS_FILE, FORMAT_FILE = "home.safetensors", "format.txt"
+FORMAT_FILE = "format.txt"
 MAP = "map of "
 """In `LOCAL_TENSORS_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
@@ -411,8 +412,8 @@ class Bundle:
     @property
     def home(self) -> Tensors:
         """Return the tensors that stay local: the weights of ``FEATURES``, or the matrix of ``MAPPED``."""
-        path = self.folder / LOCAL_TENSORS_FILE
-        return parse_tensors(path.read_bytes()) if path.is_file() else {}
+        path = find_local_tensors(self.folder) if describe_local_layers(self.record.fields) else None
+        return parse_tensors(path.read_bytes()) if path else {}
 
     def complete(self, trained: Mapping[str, np.ndarray]) -> Tensors:
         """Combine the ``trained`` weights with the local tensors into a model that reads plain samples.
@@ -427,8 +428,8 @@ class Bundle:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the local tensors, if any, are present. A folder that was read from a URL lacks them."""
-        return not describe_local_layers(self.record.fields) or (self.folder / LOCAL_TENSORS_FILE).is_file()
+        """Whether the local tensors, if any, are on this machine."""
+        return not describe_local_layers(self.record.fields) or find_local_tensors(self.folder) is not None
 
     def require_whole(self) -> None:
         """Raise `ArtifactError` if the local tensors are missing."""
@@ -591,8 +592,9 @@ def require_no_local_layers(fields: Iterable[Field]) -> None:
     """Raise `ArtifactError` if a model needs local tensors to be complete."""
     if missing := describe_local_layers(fields):
         raise ArtifactError(
-            f"this model {missing} in {LOCAL_TENSORS_FILE} in the compiled task's folder on the submitter's machine: "
-            "run the command there, and pass that folder with --bundle"
+            f"this model {missing} in {LOCAL_TENSORS_FILE} in the compiled task's folder, or in Solvent's "
+            f"{local_tensors_folder().name} directory, on the machine that compiled it: run the command there, and "
+            "pass the compiled folder with --bundle"
         )
 
 

@@ -16,7 +16,6 @@ from solvent.ml.submitter.outputs.results import Base
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import (
     DATA_FILE,
-    LOCAL_TENSORS_FILE,
     RECORD_FILE,
     SCALARS_FILE,
     START_FILE,
@@ -28,6 +27,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import epoch_order
+from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE
 from solvent.ml.training.tensor_files import map_tensors, parse_tensors, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime.codec import encode, replace
@@ -112,7 +112,7 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Progr
 
 def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
     """Link into a folder the files that score and complete a task's model, and ``others``."""
-    at_home = [LOCAL_TENSORS_FILE] if (bundle.folder / LOCAL_TENSORS_FILE).exists() else []
+    at_home = [name for name in (LOCAL_TENSORS_FILE, REFERENCE_FILE) if (bundle.folder / name).exists()]
     for name in (TEST_FILE, *at_home, *others):
         link(bundle.folder / name, folder / name)
 

@@ -23,6 +23,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, InvalidRequest
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.local_tensors import REFERENCE_FILE, REFERENCE_LENGTH
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.tasks import Location, TaskSpec
 from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
@@ -79,6 +80,9 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     bundle = open_compiled(folder)
     if bundle.start_layout:
         fetch(files.START_FILE, file_limit(bundle.start_layout))
+    if not bundle.is_whole:
+        with contextlib.suppress(FetchFailed):  # releases up to 0.6.0 wrote none
+            fetch(REFERENCE_FILE, REFERENCE_LENGTH)
     for path in bundle.model_format.companions:
         with contextlib.suppress(FetchFailed):  # training does not need them; the result's folder says what it lacks
             fetch(f"{files.COMPANIONS}/{path}", MAX_COMPANION_BYTES)

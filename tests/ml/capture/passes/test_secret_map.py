@@ -7,16 +7,20 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from click.testing import CliRunner
 from torch import nn
 
+from solvent.cli.task.compile import compile_file
+from solvent.downloads.url_policy import Reach
 from solvent.ml.capture.file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import require_same_map
-from solvent.ml.submitter.inputs.task_files import keep_bundle
+from solvent.ml.submitter.inputs.task_files import fetch_bundle, keep_bundle
 from solvent.ml.submitter.outputs.results import Trained
-from solvent.ml.training.bundle import LOCAL_TENSORS_FILE, Bundle, Terms
+from solvent.ml.training.bundle import Bundle, Terms, save_local_tensors
 from solvent.ml.training.local import run_locally
+from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE, local_tensors_folder
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
@@ -93,6 +97,33 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
     assert (found == y[::2]).mean() > 0.85
     exported = bundle.export(state)
     assert np.allclose(exported["1.weight"], model[1].weight.detach().numpy())
+
+
+@pytest.mark.extended
+def test_a_folder_that_is_compiled_for_hosting_holds_no_map_and_is_whole_only_on_its_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "own"))
+    site = tmp_path / "site"
+    bundle = compile_mapped(site, nn.Sequential(*head()))
+    ((name, matrix),) = bundle.home.items()
+    monkeypatch.setattr("solvent.cli.task.compile.capture", lambda *_: bundle)  # which starts a process
+    for _ in range(2):
+        save_local_tensors(site, {name: matrix})
+        output = CliRunner().invoke(compile_file, [__file__, "--out", str(site)], catch_exceptions=False).output
+
+    (secret_file,) = local_tensors_folder().iterdir()
+    assert secret_file.name in "".join(output.split())
+    assert secret_file.stat().st_mode & 0o077 == 0
+    assert not any(matrix[0].tobytes() in path.read_bytes() for path in site.rglob("*") if path.is_file())
+    hosted = fetch_bundle(site.as_uri(), tmp_path / "fetched", Reach(allowed=(f"{site.as_uri()}/",)))
+    for copy in (bundle, hosted):
+        assert np.array_equal(copy.home[name], matrix)
+
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "another"))
+    (hosted.folder / REFERENCE_FILE).write_text(str(secret_file.with_suffix("")))
+    assert not bundle.is_whole
+    assert not hosted.is_whole, "a folder cannot name a path"
 
 
 def test_without_the_map_no_unusable_model_is_returned(tmp_path: Path) -> None:
