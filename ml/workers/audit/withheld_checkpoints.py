@@ -30,6 +30,7 @@ from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_c
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.session import CallFailed, Session
@@ -156,6 +157,8 @@ def _fetch_served(session: Session, url: str, stored: StoredState, task_inputs: 
     if not url or session.reach is None:
         return None
     file_url = f"{url}/{checkpoint_name(stored.step, stored.root)}"
+    if is_private_file(file_url, session.reach):
+        return None
 
     def check(data: memoryview) -> Tensors:
         return read_state(data, stored.root, task_inputs.find, task_inputs.layout)

@@ -12,13 +12,28 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
-from solvent.downloads.url_policy import PUBLIC_ONLY
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach, admit_url
+from solvent.errors import UrlRefused
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state, view_content
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import Layout
+from solvent.ml.workers.resources.task_folders import KEY_FILE, list_task_folders
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets.tasks import Location
+
+
+def is_private_file(url: str, reach: Reach) -> bool:
+    """Return whether a URL leads into a worker's folder of a private task, where files are decrypted.
+
+    An operator may let a verifier read its solver's directory, as a development chain does. Any task can name that.
+    """
+    try:
+        target = admit_url(url, reach)
+        folder = Path(target.url).parent
+        return target.scheme == "file" and (folder / KEY_FILE).is_file() and folder in list_task_folders(folder.parent)
+    except (UrlRefused, OSError):  # the download reports it
+        return False
 
 
 @dataclass(frozen=True)
@@ -77,7 +92,8 @@ class HostedBlobs:
         """Return the URLs of a blob or state; none for a worker that follows no URLs."""
         if self.session.reach is None:
             return []
-        return [location.url for location in self.locations if location.root == root]
+        urls = (location.url for location in self.locations if location.root == root)
+        return [url for url in urls if not is_private_file(url, self.session.reach)]
 
     def _share(self, root: bytes, blobs: Sequence[bytes | Path]) -> None:
         """Upload to the node what came from a URL."""
