@@ -182,6 +182,14 @@ def restore_keys(client: Client, secret_key: bytes, task_id: bytes) -> Keys:
     return keys
 
 
+def lacks_newest_key(client: Client, task_id: bytes) -> bool:
+    """Return whether a task's key was rotated from another machine. Raises `NoResult` if this one has no key at all."""
+    from solvent.ml.privacy.keys import public_keys
+
+    readers: groups.Readers | None = client.read(groups.READERS, task_id)
+    return readers is not None and readers.publics[-1] not in public_keys(kept_keys(task_id))
+
+
 def require_readers(client: Client, task_id: bytes) -> groups.Readers:
     """Return a task's readers and their encrypted keys. Raises `InvalidRequest` if the task is public."""
     readers: groups.Readers | None = client.read(groups.READERS, task_id)

@@ -27,13 +27,13 @@ from solvent.ml.submitter.engine.budget import price_demand
 from solvent.ml.submitter.engine.retry import Waiting, is_transient
 from solvent.ml.submitter.engine.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.private_tasks import restore_keys
+from solvent.ml.submitter.inputs.private_tasks import lacks_newest_key, restore_keys
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import End, fetch_end, keep_end, kept_folder, read_layout
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import get_root, tensor_content
-from solvent.ml.training.tensors import Layout
+from solvent.ml.training.tensors import ArtifactError, Layout
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.service.jobs import ThreadedJobs
@@ -222,8 +222,9 @@ class Delivery:
     def _fetch_with_keys(self, task_id: bytes, end: End) -> None:
         try:
             self._fetch(task_id, end)
-        except NoResult:  # its keys are not on this machine
-            if not self._session.secret_key:
+        except (NoResult, ArtifactError) as error:
+            lacks_keys = isinstance(error, NoResult) or lacks_newest_key(self._client, task_id)
+            if not lacks_keys or not self._session.secret_key:
                 raise
             restore_keys(self._client, self._session.secret_key, task_id)
             self._fetch(task_id, end)
