@@ -7,6 +7,7 @@ from functools import cached_property
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -17,21 +18,23 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import find_holders_secret, open_keys, public_keys
 from solvent.ml.submitter.engine.snapshots import follow
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
-from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch, change_keys
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, kept_keys, keys_folder, restore_keys
+from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, NoResult
+from solvent.ml.submitter.inputs.key_rotation import KeyWatch, change_keys, rescue_task
+from solvent.ml.submitter.inputs.private_tasks import Allowlist, keep_keys, kept_keys, keys_folder, restore_keys
+from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.ml.workers.inputs.private_tasks import can_read
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed
-from solvent.runtime.pallets import disputes, groups
+from solvent.runtime.pallets import disputes, groups, tasks
 from tests.scenarios.market import BOND, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_continued_tasks import first_part, last_part
 from tests.scenarios.test_withholding import BLOBS
@@ -226,6 +229,72 @@ def test_keys_change_while_the_submitter_follows_and_a_verifier_that_leaves_ends
     assert not market.task(name).slashes
     assert account("//Verifier1") in {one.account for one in market.task(name).payments}
     assert fetch_final_state(client, name)
+
+
+def submit_untagged(market: Market, allowlist: Allowlist) -> bytes:
+    """Submit a private task as releases up to 0.6.0 did."""
+    tiny = tiny_task()
+    with patch("solvent.ml.privacy.keys.tag_key", lambda key, _: key):
+        client = cast(Client, market.chain)
+        return submit_bundle(client, secret_key_of(SUBMITTER), bundle_of(market, tiny), tiny.spec, allowlist=allowlist)
+
+
+def test_following_one_task_tags_the_keys_of_all_open_ones_once_and_only_for_their_submitter(market: Market) -> None:
+    client = cast(Client, market.chain)
+    group = form_group(market)
+    followed = submit_untagged(market, group._replace(group=""))
+    other, cancelled = (submit_untagged(market, group) for _ in range(2))
+    market.chain.chain.submit(SUBMITTER, tasks.Cancel(cancelled))
+    leave_group(market, "//Mallory")
+
+    height = market.number
+    rescue_task(client, secret_key_of("//Solver1"), followed)
+    with pytest.raises(ChainRefused, match="only its submitter"):
+        change_keys(client, secret_key_of("//Solver1"), followed, ())
+    assert market.number == height, "even a failed call would publish its boxes"
+
+    for _ in range(2):
+        KeyWatch.of_task(client, followed, secret_key_of(SUBMITTER)).rotate_exposed()
+    assert [len(kept_keys(name)) for name in (followed, other, cancelled)] == [2, 2, 1]
+    assert all(can_read(market.session("//Solver1", "solver"), name) for name in (followed, other))
+    assert readers_of(market, followed) - readers_of(market, other) == {"//Mallory"}
+
+
+def test_a_key_that_an_older_release_journaled_is_tagged_with_the_submission(market: Market) -> None:
+    client = cast(Client, market.chain)
+    tiny = tiny_task()
+    bundle = bundle_of(market, tiny)
+    with patch("solvent.ml.privacy.keys.tag_key", lambda key, _: key):
+        spec, allowlist = seal_samples(client, secret_key_of(SUBMITTER), bundle, tiny.spec, form_group(market))
+    name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, spec, allowlist=allowlist)
+    assert can_read(market.session("//Solver1", "solver"), name)
+
+
+def test_a_rescue_after_a_solver_has_declined_says_how_to_start_again(
+    market: Market, caplog: pytest.LogCaptureFixture
+) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    name = submit_untagged(market, form_group(market))
+    market.run_until(name, "assigned")
+    market.chain.chain.submit("//Solver1", tasks.Decline(name))
+    rescue_task(cast(Client, market.chain), secret_key_of(SUBMITTER), name)
+    assert f"solvent task cancel 0x{name.hex()}" in caplog.text
+
+
+@pytest.mark.extended
+def test_a_task_that_was_rescued_from_another_machine_is_delivered_to_this_one(market: Market) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    client = cast(Client, market.chain)
+    name = submit_untagged(market, form_group(market))
+    old_keys = kept_keys(name)
+    rescue_task(client, secret_key_of(SUBMITTER), name)
+    keep_keys(name, old_keys)
+    task = market.run_until(name, "auditing")
+    delivery = Delivery(client, secret_key_of(SUBMITTER))
+    assert list(delivery.secure(name)) == []
+    assert delivery.has_downloaded(name, task)
 
 
 def test_a_solver_whose_folder_everybody_can_read_trains_no_private_task(market: Market) -> None:

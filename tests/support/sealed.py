@@ -16,13 +16,16 @@ from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409", "0.5.0": "a011290"}
+"""The releases whose runtime is older than this build's."""
+ALL_COMMITS = COMMITS | {"0.6.0": "d5a0c8d"}
 
 
 def unpack_release(name: str, folder: Path, *paths: str) -> Path:
     """Write the sources of a release, or some paths of it, into a new folder."""
-    packed = subprocess.run(["git", "archive", COMMITS[name], *paths], cwd=ROOT, capture_output=True, check=False)
+    commit = ALL_COMMITS[name]
+    packed = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode != 0:
-        pytest.skip(f"this copy of the repository lacks commit {COMMITS[name]}, the release {name}")
+        pytest.skip(f"this copy of the repository lacks commit {commit}, the release {name}")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", str(folder)], input=packed.stdout, check=True)
     return folder
