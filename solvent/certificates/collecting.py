@@ -29,6 +29,7 @@ from solvent.certificates.records import (
     list_programs,
     read_lineage,
 )
+from solvent.certificates.saved_evidence import read_saved_program, read_saved_settlement
 from solvent.client import Client
 from solvent.errors import BadAnswer, RpcFailed, WaitTimedOut
 from solvent.light import MAX_ROUNDS
@@ -48,6 +49,8 @@ KEYS_PER_PROOF = 1000
 
 def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = (), timeout: float = 120.0) -> Evidence:
     """Collect the evidence for a settled task, once its settlement is final.
+
+    What the chain has pruned is taken from the copies that this machine saved when its tasks settled.
 
     :param client: The connection to a node. An archive node also has the records that others have pruned.
     :param name: The task's id.
@@ -71,14 +74,10 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
             break
         except NotSettled as error:
             _wait_for_finality(client, error.task, deadline)
-    pruned = [settled.id for settled in lineage.values() if settled.record and settled.replays is None]
-    archived = tuple(filter(None, (_read_archived(client, state, task) for task in pruned)))
+    archived = tuple(filter(None, (_find_archived(client, state, settled) for settled in lineage.values())))
     known = {hash_program(data): data for data in programs}
     named = {root: settled.id for settled in lineage.values() for root in list_programs(settled.spec)}
-    fetched = (
-        known.get(root) or client.read(tasks.PROGRAMS, root) or _read_pruned(client, state, task, tasks.PROGRAMS, root)
-        for root, task in named.items()
-    )
+    fetched = (known.get(root) or _find_program(client, state, task, root) for root, task in named.items())
     genesis = genesis_header(tree.root)
     canonical = tuple(filter(None, fetched))
     milestones = prove_milestones(client, head)
@@ -191,6 +190,18 @@ def _wait_for_finality(client: Client, name: bytes, deadline: float) -> None:
     if time.monotonic() >= deadline:
         raise WaitTimedOut(f"the settlement of task {show_hash(name)} is not final yet; try again later") from None
     time.sleep(POLL_SECONDS)
+
+
+def _find_archived(client: Client, state: State, settled: SettledTask) -> Archived | None:
+    """Return a copy of a task's settlement record and proof, if the chain has pruned them and there is one."""
+    if settled.record is None or settled.replays is not None:
+        return None
+    return read_saved_settlement(settled.record) or _read_archived(client, state, settled.id)
+
+
+def _find_program(client: Client, state: State, name: bytes, root: bytes) -> bytes | None:
+    program: bytes | None = client.read(tasks.PROGRAMS, root)
+    return program or read_saved_program(root) or _read_pruned(client, state, name, tasks.PROGRAMS, root)
 
 
 def _read_archived(client: Client, state: State, name: bytes) -> Archived | None:

@@ -79,6 +79,8 @@ class Entry:
     """The chain's clock when its paying call was last sent, or it was adopted. None if no call can have paid."""
     paying_call: PayingCall | None = None
     """That call, if this run sent it."""
+    is_archived: bool = False
+    """Whether it has ended, and any evidence that the chain had of it is saved. Releases up to 0.6.0 saved none."""
 
     @property
     def state(self) -> EntryState:

@@ -1,4 +1,4 @@
-"""What becomes of a run's tasks after their round: their final cost, and whether their proofs stand.
+"""What becomes of a run's tasks after their round: their final cost, their evidence, and whether their proofs stand.
 
 A round may start from the proofs of interim tasks before these settle. If such a proof is refuted, the run is rolled
 back to that task's round.
@@ -11,13 +11,20 @@ from typing import NamedTuple
 
 from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.engine.context import RunContext
+from solvent.ml.submitter.engine.evidence import save_evidence, save_losses
 from solvent.ml.submitter.engine.journal import Entry, EntryState
 from solvent.ml.submitter.engine.payment_record import may_be_pruned
+from solvent.ml.submitter.engine.retry import log
 from solvent.ml.submitter.engine.snapshots import poll_task, take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.runtime.pallets import tasks
+
+UNSAVED = (
+    "The evidence of {name} could not be saved ({error}). Write its certificate before the chain prunes the task, or "
+    "later from an archive node."
+)
 
 
 class RefutedProof(NamedTuple):
@@ -37,21 +44,35 @@ class InterimProofs(NamedTuple):
 def record_costs(context: RunContext) -> None:
     """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget.
 
-    A task that a poll has just found running is not read this time.
+    Their evidence is saved first. A task that a poll has just found running is not read this time.
     """
     running, context.seen_running = context.seen_running, set()
     for entry in context.journal.entries:
-        if entry.paid is not None or entry.task in running:
+        if entry.is_archived or entry.task in running:
             continue
         if entry.state is EntryState.SENDING and not entry.is_dropped:  # its submission is completed first
             continue
         task = context.client.read(tasks.TASKS, entry.task)
-        if task is None or task.status not in tasks.OVER:
-            continue
-        is_final = poll_task(context.client, entry.task) is not None
-        if is_final:
+        if entry.paid is None:
+            has_ended = task is not None and task.status in tasks.OVER
+            if not has_ended or poll_task(context.client, entry.task) is None:  # the ending must be final
+                continue
+        if task is not None and task.status == tasks.TaskStatus.SETTLED:
+            _archive(context, entry, task.spec)
+        if entry.paid is None:
             entry.paid = paid_for(task)
-            context.save()
+        entry.is_archived = True
+        context.save()
+
+
+def _archive(context: RunContext, entry: Entry, spec: tasks.TaskSpec) -> None:
+    """Save what the chain will prune of a settled task. A failure to write must not keep a paid model from its user."""
+    try:
+        save_evidence(context.client, entry.task, spec)
+        if context.journal.training_digest:  # a repeated `solvent.train` logs the losses again
+            save_losses(context.client, entry.task, spec)
+    except OSError as error:
+        log(UNSAVED.format(name=entry.name, error=error))
 
 
 def check_interim_proofs(context: RunContext) -> InterimProofs:

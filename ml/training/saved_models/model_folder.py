@@ -169,7 +169,7 @@ def _collect(
     programs.append(encode(build_copy_program(layout_of(state))))  # no bundle keeps the init program of a cut part
     evidence = collect_evidence(client, task_id, [*programs, *(earlier.programs if earlier else ())])
     certified = verify_evidence(evidence)
-    if earlier is not None and _count_lacking(certified):
+    if earlier is not None and any(_count_lacking(certified)):
         with suppress(SolventError):  # the folder's certificate may be damaged
             before = verify_evidence(earlier)
             is_same_root = before.last.task.final_root == certified.last.task.final_root
@@ -179,8 +179,12 @@ def _collect(
     return evidence, certified
 
 
-def _count_lacking(certified: Certified) -> int:
-    return sum(len(certified.list_lacking(task)) for task in certified.lineage.values())
+def _count_lacking(certified: Certified) -> tuple[int, int]:
+    """Return how many records a certificate lacks, and how many pools, which saved evidence cannot restore."""
+    lineage = certified.lineage.values()
+    records = sum(len(certified.list_lacking(task)) for task in lineage)
+    pools = sum(task.drawn is None for task in lineage)
+    return records, pools
 
 
 def _write_weights(

@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import pytest
+
 from solvent.bench.market.harness import tasks as harness
 from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
@@ -39,7 +41,7 @@ from solvent.runtime.block import Seal, header_hash, seal_message
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system
-from solvent.runtime.releases.versions import draft_version
+from solvent.runtime.releases.versions import draft_version, import_runtime
 from solvent.runtime.vm.check import decode_program
 from tests.solvent.test_light import Node, client_of
 from tests.support.chain import account
@@ -47,6 +49,7 @@ from tests.support.chain import account
 SOLVER, VERIFIER = "//Worker1", "//Worker2"
 PEOPLE = (SUBMITTER, SOLVER, VERIFIER)
 PLAN = TaskTerms(segments=4, interval=2, audits=2, price_limit=10)
+RETENTION = 100
 
 
 class Site:
@@ -114,6 +117,19 @@ def start_development(folder: Path, version: int = 0, false_step: int | None = N
     genesis["balances"] |= {to_ss58(account(name)): str(BALANCE) for name in PEOPLE}
     chain.skip(2)
     return Site(InProcessMarket(folder, chain), chain.ledger, genesis, false_step)
+
+
+def shorten_retention(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the draft runtime keep the tasks that end from now on only for `RETENTION` blocks."""
+    monkeypatch.setattr(import_runtime(draft_version(), "pallets.tasks.storage"), "RETENTION", RETENTION)
+
+
+def prune_settled(site: Site) -> None:
+    """Run a chain with a short retention until it has pruned its settled tasks, and its node every state with them."""
+    site.market.chain.skip(RETENTION + 1)
+    pruned = site.ledger.head_number
+    site.ledger.store.window = 1
+    site.market.run(lambda: site.ledger.oldest_state() > pruned, 2 * RETENTION)
 
 
 @contextmanager
