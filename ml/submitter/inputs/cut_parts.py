@@ -7,7 +7,7 @@ and scalars, and its init program copies the state that it is given. Its lineage
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import Path
 
 import numpy as np
@@ -73,6 +73,7 @@ def cut_inputs(whole: Inputs, batch_size: int, steps: range) -> Inputs:
     return Inputs(fields, whole.scalars[steps.start : steps.stop])
 
 
+@lru_cache(maxsize=4)  # each part needs the order of the whole recording
 def _list_recorded_rows(sample_count: int) -> np.ndarray:
     """Return the rows of a recording in the order in which its task reads them."""
     return epoch_order(DataSource(RECORDED_ORDER, sample_count, (), RECORDED_ORDER, 1), 0)
