@@ -68,6 +68,11 @@ class Adapter(ABC):
         """The updates after which the user's code reads the weights. The last update may be left out."""
         return ()
 
+    @property
+    def optional_stops(self) -> Sequence[int]:
+        """The updates after which the user's code saves the weights only if a part ends there anyway."""
+        return ()
+
     def adopt(self, requested: RequestedTraining) -> None:  # noqa: B027 - a plain model needs no preparation
         """Prepare `run_and_load` for the training as it was compiled. This may refuse it."""
 

@@ -49,6 +49,7 @@ def identify_training(
     fingerprint = take_fingerprint(objects, account, payer.request, compiled.bundle, initial, call.origin.weights)
     if call.continues_training:  # only the state that they start from tells the calls of a loop apart
         fingerprint = replace(fingerprint, origin=f"{call.start_digest} {compiled.optimizer_digest}")
+    fingerprint = replace(fingerprint, is_loop=bool(stops))
     plan: Single | Stops = Single()
     if len(end_steps) > 1:
         plan = Stops(end_steps)
@@ -87,6 +88,8 @@ class RequestedTraining:
     """Whether the user gave the name; otherwise it is a suggestion."""
     may_intervene: bool = False
     """Whether a trainer may stop or change the training where it reads the weights."""
+    optional_stops: Sequence[int] = ()
+    """The updates after which a trainer saves the weights only if a part ends there anyway."""
 
     @cached_property
     def earlier_task(self) -> EarlierTask | None:
@@ -186,6 +189,7 @@ def _name_after_run(task_id: bytes, note: Note) -> Note:
     if not note.training or not note.name.endswith(".1"):
         return note
     fingerprint = read_fingerprint(task_id)
-    if fingerprint is None or fingerprint.stops == SINGLE_TASK or not is_first_part(note):
+    is_loop = fingerprint is not None and (fingerprint.is_loop or fingerprint.stops != SINGLE_TASK)
+    if not is_loop or not is_first_part(note):
         return note
     return replace(note, name=note.name.removesuffix(".1"))

@@ -83,6 +83,8 @@ class Fingerprint:
     """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.compat.shuffled_calls`)."""
     is_after_0_5: bool = False
     """Whether the call was not compiled as releases up to 0.5.0 did (`solvent.ml.submitter.compat.earlier_calls`)."""
+    is_loop: bool = False
+    """Whether it is a trainer's loop, which may have more parts than `stops`. Releases up to 0.6.0 did not store it."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint | None:

@@ -80,10 +80,11 @@ class TrainingIdentity:
         """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
         start = self.request.start
         schedule_steps = self.bundle.record.steps
-        end_steps = {start.until or schedule_steps}
-        if isinstance(self.plan, Stops):
-            end_steps = {self.plan.steps[0], self.plan.steps[-1]}
-        if spec.scalar_rows != schedule_steps or spec.first_step + spec.steps not in end_steps:
+        if spec.scalar_rows != schedule_steps:
+            return False
+        if self.fingerprint.is_loop:  # where its first part ends depends on the release, the compiler and the budget
+            return spec.first_step == 0
+        if spec.first_step + spec.steps != (start.until or schedule_steps):
             return False
         if start.before is None:
             return True

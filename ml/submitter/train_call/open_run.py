@@ -41,13 +41,12 @@ from solvent.ml.submitter.train_call.deduplication import (
     read_live_task,
 )
 from solvent.ml.submitter.train_call.fingerprint import (
-    SINGLE_TASK,
     UNKNOWN_WEIGHTS,
     read_fingerprint,
     write_fingerprint,
 )
 from solvent.ml.submitter.train_call.identity import decode_spec
-from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_same_stops
+from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
@@ -124,7 +123,7 @@ def _open_paid_run(
     plan = requested.identity.plan
     _reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
-    if folder and has_same_stops(read_plan(Journal.read(folder)), plan):
+    if folder and has_stops_of(read_plan(Journal.read(folder)), plan):
         return reopen(Run.open(folder, payer.secret_key, payer.client), payer.cap)
 
     # A release without runs submitted the task, or its journal was deleted.
@@ -156,7 +155,7 @@ def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str)
             "result, or a new `name` to train again from the current weights"
         )
     fingerprint = requested.identity.fingerprint
-    has_parts = fingerprint.stops != SINGLE_TASK and is_first_part(earlier.note)
+    has_parts = fingerprint.is_loop and is_first_part(earlier.note)
     subject = "its first part " if has_parts else ""
     print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
     print_line("What it has paid for is not paid again. The cost at the end includes that of the earlier calls.")
@@ -179,9 +178,9 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     identity = requested.identity
     source = as_compiled(keep_first_format(requested))
     run = Run.create(payer.secret_key, payer.client, source, identity.plan, requested.request, requested.name)
-    if isinstance(identity.plan, Stops):
+    if identity.fingerprint.is_loop:
         sent_spec = decode_spec(sent.note) if sent else None
-        divide_loop(run, sent_spec, requested.may_intervene, payer.cap, requested.name if requested.is_named else "")
+        divide_loop(run, requested, sent_spec, payer.cap)
     # `Run.create` adds a number to a name that is taken, but a later call looks for this very name.
     if requested.earlier_task is not None:
         run.journal.name = requested.earlier_task.note.name

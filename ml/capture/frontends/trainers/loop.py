@@ -130,7 +130,9 @@ class LibraryLoop(ABC):
         self._updates = 0
         """The number of updates that the running loop has made."""
         self._reads: set[int] = set()
-        """The updates after which the loop reads the weights."""
+        """The updates after which the loop reads the weights, or gets them anyway."""
+        self.optional_stops: set[int] = set()
+        """The updates after which the loop saves a checkpoint only if a part ends there anyway."""
         self._epoch_starts: set[int] = set()
         """The updates after which an epoch begins with a hook of the user's."""
         self._last_update = 0
@@ -150,6 +152,10 @@ class LibraryLoop(ABC):
     def stops(self) -> tuple[int, ...]:
         """The updates that end a part: the last, and those after which the loop may read or change the weights."""
         return self._list_stops(self._last_update)
+
+    def end_parts_at(self, updates: Iterable[int]) -> None:
+        """Add to the `stops` of the latest recording, for a run that has more parts than the loop needs."""
+        self._reads.update(updates)
 
     # -- What each library supplies -----------------------------------------------------------------------------------
 
@@ -293,6 +299,11 @@ class LibraryLoop(ABC):
         if not self._last_update:
             self._reads.add(self._updates)
 
+    def _note_optional_stop(self) -> None:
+        """Note that the running loop would save the weights now, if it had them."""
+        if not self._last_update:
+            self.optional_stops.add(self._updates)
+
     def _note_epoch_start(self) -> None:
         """Note that the running loop begins an epoch with a hook of the user's."""
         if not self._last_update:
@@ -432,6 +443,7 @@ class LibraryLoop(ABC):
             self.seed = seed
         self._observed = _Observations()
         self._reads = set()
+        self.optional_stops = set()
         self._epoch_starts = set()
         self._last_update = 0
         self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)

@@ -3,63 +3,147 @@
 The loop reads the weights at its *stops*, to evaluate or save them. If nothing there can change the training, all of it
 is one task, with a checkpoint at each stop. That task must be as good as a task for each part: it deters as much, costs
 no more, and finds its workers. Otherwise each part is a task, which starts from the proof of the one before.
+
+The trainer sees nothing of a task until that ends. So a *long* loop has a task for each part, and further stops within
+long parts. Length is measured in gas, which is the same on every machine. A run's journal keeps its division, and the
+added stops are no part of the training's identity.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
+from itertools import pairwise
 
 from solvent.amounts import show_amount
 from solvent.ml.submitter.engine.cost_cap import Cap, quote_maximum
 from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
-from solvent.ml.submitter.plan import CheckpointStops, Plan, Stops
+from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
 from solvent.ml.submitter.pricing.costs import market_of
 from solvent.ml.submitter.pricing.detection_guarantee import find_weakest
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.train_call.deduplication import RequestedTraining
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.vm.gas import gas_units
 from solvent.terminal import print_line
 
+PART_GAS = 200_000_000_000
+"""The gas to aim for between added stops: an hour at 55 GFLOP/s. A loop or a part with twice as much is long."""
+MIN_PART_STEPS = 20
+"""The fewest steps to aim for between added stops, which give the ten segments of a default audit."""
+MAX_ADDED_STOPS = 100
+"""Each task has fees and a deposit of its own, so a very long loop gets longer parts instead of more."""
+MAX_PARTS = 500
+"""The most tasks into which length alone divides a loop. Their certificate must stay within its readers' limits."""
 
-def has_same_stops(first: Plan, second: Plan) -> bool:
-    """Return whether two plans give their caller the weights after the same steps, in however many tasks."""
-    if isinstance(first, Stops) and isinstance(second, Stops):
-        return first.steps == second.steps
-    return first == second
+
+def has_stops_of(plan: Plan, wanted: Plan) -> bool:
+    """Return whether a plan gives its caller the weights wherever the ``wanted`` one of the same training does."""
+    if not isinstance(plan, Stops):
+        return plan == wanted
+    if isinstance(wanted, Stops):
+        return set(wanted.steps).issubset(plan.steps)
+    return isinstance(wanted, Single)
 
 
-def divide_loop(run: Run, sent: TaskSpec | None, may_intervene: bool, cap: Cap, name: str) -> None:
-    """Choose the tasks of a run that has not started, and whose plan is a task for each of its `Stops`.
+def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, cap: Cap) -> None:
+    """Choose the tasks of a run that has not started, and whose plan is `Single` or the loop's own `Stops`.
 
     :param sent: the first task of an earlier call. It may be paid, so the run keeps its division.
-    :param may_intervene: whether the trainer may stop or change the training at a stop.
-    :param name: the user's name for the training, whose publication costs a fee; empty without one.
     """
-    parts = run.plan
+    name = requested.name if requested.is_named else ""  # its publication costs a fee
     request = run.request
-    assert isinstance(parts, Stops)
+    is_divided_by_gas = False
+    if sent is None:
+        is_divided_by_gas = _try_short_parts(run, requested.optional_stops, cap, name)
+    elif sent.steps not in _get_stops(run):  # the earlier call added that stop
+        later_stops = [stop for stop in _add_stops(run, requested.optional_stops) if stop > sent.steps]
+        run.replan(Stops((sent.steps, *later_stops)), request)
+    parts = run.plan
+    if not isinstance(parts, Stops):
+        return
+
     if sent is not None and sent.steps == parts.steps[-1]:
         if not _try_one_task(run, parts.steps):
             run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
         return
 
     # Only an exact checkpoint can be computed again, if its solver does not serve it.
-    if sent is None and not may_intervene and request.mode == tasks.EXACT and _try_one_task(run, parts.steps):
+    may_merge = sent is None and not requested.may_intervene and not is_divided_by_gas and request.mode == tasks.EXACT
+    if may_merge and _try_one_task(run, parts.steps):
         return
     run.replan(InterimStops(parts.steps), request)
     if not _can_start_unsettled(run, sent, cap, name):
         run.replan(parts, request)
+
+
+def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: str) -> bool:
+    """Plan a long loop in short parts, and return whether it was. This refuses nothing that fewer tasks would train."""
+    # Each tolerant task has a profile of its own, which could find a later part unfit.
+    if run.request.mode != tasks.EXACT or _measure_step_gas(run) * run.builder.bundle.record.steps < 2 * PART_GAS:
+        return False
+    stops = _add_stops(run, optional_stops)
+    if not 1 < len(stops) <= MAX_PARTS:
+        return False
+
+    own_plan = run.plan
+    run.replan(Stops(stops), run.request)
+    with suppress(InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
+        maximum = quote_maximum(run, name)
+        if _is_within(cap, maximum):
+            return True
+        budget = show_amount(maximum, "up")
+        print_line(f"To see logs and checkpoints along the way, in {len(stops):,} tasks, allow a budget of {budget}.")
+    run.replan(own_plan, run.request)
+    return False
+
+
+def _get_stops(run: Run) -> tuple[int, ...]:
+    return run.plan.steps if isinstance(run.plan, Stops) else (run.builder.bundle.record.steps,)
+
+
+def _measure_step_gas(run: Run) -> int:
+    return gas_units(check_bytes(run.builder.bundle.record.train).gas)
+
+
+def _add_stops(run: Run, optional_stops: Sequence[int]) -> tuple[int, ...]:
+    """Split a run's long parts at the updates where the trainer would save, and those that stay long at any update."""
+    update_ends = run.builder.bundle.update_ends
+    step_gas = _measure_step_gas(run)
+    own_stops = _get_stops(run)
+    saving_ends = sorted({*own_stops, *(update_ends[update - 1] for update in optional_stops)})
+    stops = split_long_parts(own_stops, saving_ends, step_gas)
+    return split_long_parts(stops, update_ends, step_gas)
+
+
+def split_long_parts(stops: Sequence[int], update_ends: Sequence[int], step_gas: int) -> tuple[int, ...]:
+    """Return the ``stops``, and further ``update_ends`` that split each long part about evenly. Both are in steps."""
+    part_steps = max(math.ceil(PART_GAS / step_gas), math.ceil(stops[-1] / MAX_ADDED_STOPS), MIN_PART_STEPS)
+    all_stops = set(stops)
+    for first_step, last_step in pairwise((0, *stops)):
+        steps = last_step - first_step
+        pieces = steps // part_steps
+        for piece in range(1, pieces):
+            even_stop = first_step + piece * steps // pieces
+            all_stops.add(update_ends[bisect_left(update_ends, even_stop)])
+    return tuple(sorted(all_stops))
+
+
+def _is_within(cap: Cap, maximum: int) -> bool:
+    limit = cap.max_fee if cap.budget is None else cap.budget
+    return limit is None or maximum <= limit
 
 
 def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -> bool:
@@ -85,8 +169,7 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
     if _has_workers(first.offer) and not all(_has_workers(price.offer) for price in later):
         return False
     # All parts may hold their deposits at once, so a cap that suffices for settled parts may not suffice for these.
-    limit = cap.max_fee if cap.budget is None else cap.budget
-    if limit is not None and maximum > limit:
+    if not _is_within(cap, maximum):
         print_line(f"With a budget below {show_amount(maximum, 'up')}, each part waits for the one before to settle.")
         return False
     return True

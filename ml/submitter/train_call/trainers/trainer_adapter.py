@@ -21,6 +21,7 @@ from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedT
 from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release
+from solvent.ml.submitter.engine.evidence import read_saved_losses
 from solvent.ml.submitter.engine.journal import EntryState
 from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -141,6 +142,10 @@ class TrainerAdapter(Adapter):
     def stops(self) -> Sequence[int]:
         return self._loop.stops
 
+    @property
+    def optional_stops(self) -> Sequence[int]:
+        return sorted(self._loop.optional_stops - {0})
+
     def adopt(self, requested: RequestedTraining) -> None:
         self._loop.adopt(requested.objects.config)
         if not self._loop.may_alter_model():
@@ -208,6 +213,7 @@ class _PartTrainer:
         self._call = call
         self._loop = loop
         self._start = start
+        loop.end_parts_at(start.list_stops())
         self._bar = TrainingBar(start.run.name, start.run.builder.bundle.update_ends)
         self._has_reported_sparse_losses = False
         self._has_reported_replay = False
@@ -293,7 +299,7 @@ def read_losses(client: Client, task_id: bytes, steps: Sequence[int]) -> tuple[l
     """
     reported: dict[int, float] = {}
     with suppress(RpcFailed):  # a node without an index
-        reported = patiently(client, lambda: fetch_losses(client, task_id))
+        reported = read_saved_losses(task_id) or patiently(client, lambda: fetch_losses(client, task_id))
     reported_steps = sorted(reported)
 
     def find_nearest_loss(step: int) -> float:

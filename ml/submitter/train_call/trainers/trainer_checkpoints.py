@@ -8,6 +8,7 @@ there cannot serve: a resumed loop shuffles and masks with other random numbers 
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
@@ -60,6 +61,18 @@ class Position:
     earlier_faults: Sequence[str] | None = None
     """What is wrong with a resumed run that a release up to 0.5.0 compiled; None for any other run."""
 
+    def list_stops(self) -> list[int]:
+        """Return the updates that end the run's remaining parts, counted from here."""
+        return [stop - self.updates for stop in _list_stops(self.run)[self.parts :]]
+
+
+def _list_stops(run: Run) -> list[int]:
+    """Return the updates that end the parts of a run."""
+    update_ends = run.builder.bundle.update_ends
+    if not isinstance(run.plan, Stops):
+        return [len(update_ends)]
+    return [bisect_right(update_ends, step) for step in run.plan.steps]
+
 
 class _Script(NamedTuple):
     """The digests of what a loop trains without its checkpoint, and the faults of 0.5.0's way to compile that."""
@@ -109,7 +122,7 @@ class InterruptedRuns:
         self._seed = self._candidates[0].script_seed if self._candidates else call.seed.first
         readings = {(candidate.script_seed, candidate.is_from_earlier_release) for candidate in self._candidates}
         self._scripts = {
-            (seed, as_earlier): _identify_script(call, loop, seed, as_earlier, settings)
+            (seed, as_earlier): _identify_script(call, loop, seed, as_earlier, settings, bool(self._candidates))
             for seed, as_earlier in sorted({(self._seed, False), *readings})
         }
         """The script that is running now, by the seed of its recording and by whether it was compiled as 0.5.0 did."""
@@ -167,16 +180,19 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
 
 
 def _identify_script(
-    call: TrainingCall, loop: LibraryLoop, seed: int, as_earlier: bool, settings: Mapping[str, Any]
+    call: TrainingCall, loop: LibraryLoop, seed: int, as_earlier: bool, settings: Mapping[str, Any], has_parts: bool
 ) -> _Script:
-    """Identify what the loop trains without its checkpoint. It has no digests if it has one part or is refused."""
+    """Identify what the loop trains without its checkpoint. It has no digests if it has one part or is refused.
+
+    :param has_parts: whether a run in parts ended one in the checkpoint, as a long loop does without stops of its own.
+    """
     checkpoint = loop.checkpoint
     loop.checkpoint = None
     try:
         with without_state(loop.optimizer):
             with compiling_as_0_5() if as_earlier else nullcontext() as faults:
                 config = loop.record(seed, call.seed.first, **settings)
-                if len(loop.stops) <= 1:
+                if len(loop.stops) <= 1 and not has_parts:
                     return _Script(set())
                 objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
                 bundle = objects.compile_quietly(call.folder / f"script-{seed}")
@@ -201,13 +217,12 @@ def _digest_script(fingerprint: Fingerprint) -> set[str]:
 
 
 def _reopen_at_checkpoint(call: TrainingCall, candidate: _Candidate, stops: Sequence[int]) -> Position | None:
-    """Reopen a run, if its remaining parts end at the ``stops`` of the resumed loop."""
+    """Reopen a run, if it ends with the resumed loop, and one of its parts ends at each of that loop's ``stops``."""
     run = Run.open(candidate.folder, call.payer.secret_key, call.payer.client)
-    assert isinstance(run.plan, Stops)
-    run_stops = [run.builder.bundle.update_ends.index(step) + 1 for step in run.plan.steps]  # in updates
+    run_stops = _list_stops(run)
     updates_done = run_stops[candidate.parts - 1]
     remaining_stops = [stop - updates_done for stop in run_stops[candidate.parts :]]
-    if remaining_stops != list(stops):
+    if remaining_stops[-1] != stops[-1] or not set(stops).issubset(remaining_stops):
         return None
     call.certified.validate_owner([entry.task for entry in run.journal.entries], call.origin, call.advances)
     print_line(

@@ -475,6 +475,8 @@ class LightningLoop(LibraryLoop):
         has_reading_callback = any(reads_each_epoch(library, callback) for callback in callbacks)
         if has_reading_callback or list_overridden(self.module, library.LightningModule, "on_train_epoch_end"):
             watcher.on_train_epoch_end = lambda *_: self._note_read()
+        elif any(is_kind(library, callback, ["ModelCheckpoint"]) for callback in callbacks):
+            watcher.on_train_epoch_end = lambda *_: self._note_optional_stop()
         if any(is_users_hook(owner, "on_train_epoch_start") for owner in (*callbacks, self.module)):
             watcher.on_train_epoch_start = lambda *_: self._note_epoch_start()
         return watcher
