@@ -25,6 +25,7 @@ from solvent.node.blobs.bucket_store import BucketStore
 from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.pins import find_pinned, owes_states
+from solvent.node.blobs.retention import Retention
 from solvent.node.blobs.store import BlobStore
 from solvent.node.config import VERSION, NodeConfig
 from solvent.node.faucet import Faucet, require_test_network
@@ -103,7 +104,10 @@ class BaseNode:
             config.blob_account_capacity,
             lambda owners: find_pinned(self.ledger.state(), owners, holder),
             lambda owner: owes_states(self.ledger.state(), owner),
+            config.blobs_follow_disk and self.is_development,
         )
+        self._retention = Retention(self.blobs, self.ledger)
+        self.blobs.policy = self._retention
         self.scores = Scores(self)
         self.bell = Notifier()
         self.started_at = time.time()
@@ -213,6 +217,7 @@ class BaseNode:
                 self._start_metrics(nursery)
                 await self._start(nursery)
                 nursery.start_soon(self._run_until_stop, self.scores.run)
+                nursery.start_soon(self._run_until_stop, partial(self._retention.run, self.bell))
                 if self.config.holder is not None:
                     holder = BlobHolder(self, self.config.holder, self.config.holder_bond, self.config.base_command)
                     nursery.start_soon(self._run_until_stop, holder.run)

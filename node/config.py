@@ -127,6 +127,8 @@ class NodeConfig:
     blob_cache: int = BLOB_CACHE
     base_command: tuple[str, ...] = ()
     """The program with which the holder downloads base models; empty if it follows no URL."""
+    blobs_follow_disk: bool = False
+    """Whether the open tasks of a development chain may exceed both blob capacities, up to the free disk."""
 
     @property
     def database_path(self) -> Path:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine, option_with_default, renamed_option
 from solvent.cli.output import AMOUNT
@@ -57,6 +58,7 @@ class Serving:
     blob_cache: int = BLOB_CACHE
     allow_url: tuple[str, ...] = ()
     no_urls: bool = False
+    is_capacity_default: bool = False
 
     @property
     def rpc_interface(self) -> str:
@@ -76,6 +78,7 @@ class Serving:
             rpc_port=self.rpc_port,
             blob_capacity=self.blob_capacity,
             blob_account_capacity=self.blob_capacity // 2,
+            blobs_follow_disk=self.is_capacity_default and self.bucket is None,
             index=index if self.index is None else self.index,
             rpc=self._settings(),
             metrics_host=self.prometheus_host or self.interface(self.prometheus_external),
@@ -155,7 +158,11 @@ _OPTIONS = combine(
     click.option("--rpc-host", type=IP_ADDRESS, help="Serve RPC on the interface with this address only."),
     click.option("--ipv6", is_flag=True, help="Listen on IPv6 as well as IPv4 wherever all interfaces are used."),
     option_with_default(
-        "--blob-capacity", "20GiB", SizeType(), "Use at most this much space for blobs, on disk or in --blob-store."
+        "--blob-capacity",
+        "20GiB",
+        SizeType(),
+        "Use at most this much space for blobs, on disk or in --blob-store. Without this option, open tasks of a "
+        "development chain may use the free disk.",
     ),
     click.option(
         "--blob-store",
@@ -278,6 +285,8 @@ def serving_options(function: Callable[..., Any]) -> Callable[..., Any]:
             if options[f"{name}_host"] and options[f"{name}_external"]:
                 raise click.UsageError(f"--{name}-host names one interface, and --{name}-external all; use one of them")
         options["bucket"] = _open_bucket(options.pop("blob_store"), options.pop("s3_endpoint"))
+        capacity_source = click.get_current_context().get_parameter_source("blob_capacity")
+        options["is_capacity_default"] = capacity_source is ParameterSource.DEFAULT
         if options.pop("no_prometheus"):
             options["prometheus_port"] = None
         settings = {setting.name: options.pop(setting.name) for setting in fields(Serving) if setting.name in options}

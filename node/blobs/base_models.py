@@ -17,7 +17,8 @@ from tempfile import TemporaryFile
 import trio
 
 from solvent.node.blobs.errors import BlobError
-from solvent.node.blobs.store import CACHED, BlobStore
+from solvent.node.blobs.eviction import CACHED
+from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES
 from solvent.runtime.pallets import groups, system, tasks
 from solvent.runtime.pallets.blobs import Item, Placement

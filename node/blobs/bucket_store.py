@@ -20,7 +20,7 @@ import trio
 from solvent.node.blobs.bucket import Bucket
 from solvent.node.blobs.errors import BlobUnavailable
 from solvent.node.blobs.incomplete import UNITS_SUFFIX
-from solvent.node.blobs.store import BlobStore, Entry, read_owner
+from solvent.node.blobs.store import OWNER_SUFFIX, BlobStore
 from solvent.node.blobs.units import UNIT_BYTES
 
 T = TypeVar("T")
@@ -57,15 +57,15 @@ class BucketStore(BlobStore):
         self._next_warning = 0.0
         for path in self.folder.glob(f"??/*{SAVED_SUFFIX}"):
             with suppress(ValueError):  # torn by a crash: the survey finds the blob again
-                self._add_saved(bytes.fromhex(path.stem), int(path.read_text()), read_owner(path))
+                self._add_saved(bytes.fromhex(path.stem), int(path.read_text()))
         self._unsaved = dict.fromkeys(root for root in self._entries if root not in self._saved)
         for path in self._fetching.glob("*.copy"):
             path.unlink()
 
-    def _add_saved(self, root: bytes, size: int, owner: str) -> None:
+    def _add_saved(self, root: bytes, size: int) -> None:
         self._saved.add(root)
         if root not in self._entries:
-            self._entries[root] = Entry(size, owner, used=0)
+            self._entries[root] = self._load_entry(self.path(root), size, used=0)
             self._remote.add(root)
 
     # --- what a `BlobStore` does differently
@@ -76,9 +76,9 @@ class BucketStore(BlobStore):
         self._queue(root)
 
     def adopt(self, root: bytes, owner: str) -> None:
-        was_cached = self.is_cached(root)
+        previous_owner = self._entries[root].owner
         super().adopt(root, owner)
-        if was_cached:
+        if self._entries[root].owner != previous_owner:
             self._queue(root)
 
     def _queue(self, root: bytes) -> None:
@@ -105,9 +105,11 @@ class BucketStore(BlobStore):
                 async for piece in pieces:
                     yield piece
             return
-        self._entries[root].used = self._tick()
+        entry = self._entries[root]
+        self._mark_used(entry)
         for first in range(start, end, RANGE_BYTES):
             data = await self._ask(self._bucket.get(root, first, min(first + RANGE_BYTES, end)))
+            entry.was_served |= first + len(data) == entry.size
             for at in range(0, len(data), UNIT_BYTES):
                 yield data[at : at + UNIT_BYTES]
 
@@ -178,9 +180,10 @@ class BucketStore(BlobStore):
             owner, unit_roots = await self._bucket.get_meta(root)
             if root not in self._entries:
                 self.path(root).parent.mkdir(exist_ok=True)
-                self.path(root).with_suffix(".owner").write_text(owner)
+                self.path(root).with_suffix(OWNER_SUFFIX).write_text(owner)
                 self.path(root).with_suffix(UNITS_SUFFIX).write_bytes(unit_roots)
-                self._mark_saved(root, sizes[root], owner)
+                self._mark_saved(root, sizes[root])
+                self.release(root)  # it is no new upload
 
     async def _step(self) -> None:
         """Copy or delete one blob; if there is none, wait."""
@@ -211,12 +214,12 @@ class BucketStore(BlobStore):
         if self._entries.get(root) is entry:
             await self._bucket.put_meta(root, owner, b"".join(self.unit_roots(root) or ()))
         if self._entries.get(root) is entry and entry.owner == owner:
-            self._mark_saved(root, entry.size, owner)
+            self._mark_saved(root, entry.size)
             del self._unsaved[root]
 
-    def _mark_saved(self, root: bytes, size: int, owner: str) -> None:
+    def _mark_saved(self, root: bytes, size: int) -> None:
         self.path(root).with_suffix(SAVED_SUFFIX).write_text(str(size))
-        self._add_saved(root, size, owner)
+        self._add_saved(root, size)
 
     def _trim(self) -> None:
         """Delete the files of saved blobs, the least recently used first, until the rest fit into the cache."""

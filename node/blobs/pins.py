@@ -1,9 +1,10 @@
-"""Pinned blobs: those that open tasks need, which the store must not evict."""
+"""Pinned blobs: those that the chain names, which the store must not evict even if it has only fetched them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
+from solvent.node.blobs.eviction import CACHED
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs, proofs, tasks
 from solvent.runtime.pallets.proofs.demands import BACKLOG
@@ -13,30 +14,26 @@ from solvent.runtime.state import State
 def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") -> set[bytes]:
     """Return those of the stored blobs (root -> owner's address) that must not be evicted.
 
-    These are the blobs that an open task names, that the node's ``holder`` has a seat for, and that the submitter or
-    solver of an open task stored: the chain names a proof's manifest, and only the manifest names the checkpoints. Once
-    a demanded state is placed, the solver's copy may be evicted: else third parties could fill its node by demanding
-    every state. One that is lost that way can be demanded again.
+    These are the inputs and manifests of open tasks, the blobs that the node's ``holder`` has a seat for, and uploads
+    that a committee has yet to fetch. `solvent.node.blobs.retention` keeps the other uploads that open tasks need.
     """
     named: set[bytes] = set()
-    parties: set[str] = set()
     for task in tasks.list_open(state):
         record = tasks.require_task(state, task)
         named |= {record.spec.data_blob, record.spec.scalars_blob}
-        parties.add(to_ss58(record.submitter))
-        if record.solver:
-            parties.add(to_ss58(record.solver))
         proof = proofs.PROOFS.get(state, task)
         if proof is not None:
             named.add(proof.manifest)
-    for name, placement in blobs.PLACEMENTS.items(state) if holder else ():
+    awaited: set[bytes] = set()
+    for name, placement in blobs.PLACEMENTS.items(state):
         if any(seat.holder == holder for seat in placement.seats):
             named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
-    spare = _find_delivered(state)
-    return {root for root, owner in owners.items() if root in named or (owner in parties and root not in spare)}
+        elif placement.status in (blobs.PlacementStatus.DRAWING, blobs.PlacementStatus.PLACING):
+            awaited |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
+    return {root for root, owner in owners.items() if root in named or (owner != CACHED and root in awaited)}
 
 
-def _find_delivered(state: State) -> set[bytes]:
+def find_delivered(state: State) -> set[bytes]:
     """Return the tensors of demanded states that committees hold, and that no other placement waits for."""
     delivered, awaited = set[bytes](), set[bytes]()
     for name, placement in blobs.PLACEMENTS.items(state):

@@ -4,46 +4,39 @@ A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent
 *upload* writes into ``incoming/`` and may be resumed where it broke off; a *fetch* from peers writes into
 ``fetching/``. Only when all bytes are there and hash to the name does the file move to its place, so a file under its
 root is always complete and correct. The *owner* of a blob is the account whose quota it counts against; a *cached* one
-was fetched and has none. A *pinned* blob is named by the chain and stays; of the rest, cached ones go first when space
-is needed, the least recently used before others. A fetch evicts only cached blobs, so that third parties cannot evict
-what users stored. The exception is a *reserved* blob, which a validator owes to the chain: it stays, and its fetch
-evicts any blob that is not pinned.
+was fetched and has none. A *pinned* blob is named by the chain, and a *reserved* one is owed to it by a validator.
+Both stay. When space is needed, cached blobs go first, the least recently used before others. The store's
+`EvictionPolicy` says which uploads may follow, and which count against a quota.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
-from dataclasses import dataclass
+import shutil
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge, BlobUnavailable
+from solvent.node.blobs.eviction import CACHED, RELEASED, Entry, EvictionPolicy, Purpose
 from solvent.node.blobs.incomplete import UNITS_SUFFIX, PartialBlob, Upload, read_pieces
 from solvent.node.blobs.units import UnitHasher, unit_count
 from solvent.node.blobs.wanted import RequestedBlobs
 from solvent.node.keystore import sync_folder
 
-CACHED = ""
-"""Owner of a blob that was fetched from peers."""
-
-
-@dataclass(slots=True)
-class Entry:
-    """A stored blob: its bytes, its owner, and the store's clock when it was last used. Mutable."""
-
-    size: int
-    owner: str
-    used: int
-    copied: int = 0
-    """The bytes that `BlobStore.claim_copy` has granted since the node started."""
+OWNER_SUFFIX = ".owner"
+"""The suffix of the file with a blob's owner. Its modification time is `Entry.offered_at`."""
+FREE_DISK_SHARE = 0.9
+"""The part of the free disk that a store which follows its disk offers. The chain's database needs the rest."""
 
 
 class BlobStore:
     """The blobs of one node. Mutable. ``find_pinned`` asks the chain which of (root -> owner) must stay; ``is_owing``
-    whether an owner must deliver a demanded state, which its quota must not prevent."""
+    whether an owner must deliver a demanded state, which its quota must not prevent. If the store ``follows_disk``,
+    the free disk takes the place of both capacities as the limit of uploads."""
 
     def __init__(
         self,
@@ -52,6 +45,7 @@ class BlobStore:
         account_capacity: int,
         find_pinned: Callable[[dict[bytes, str]], set[bytes]] = lambda owners: set(),
         is_owing: Callable[[str], bool] = lambda owner: False,
+        follows_disk: bool = False,
     ) -> None:
         self.folder, self.capacity, self.account_capacity = folder, capacity, account_capacity
         self._find_pinned, self._is_owing = find_pinned, is_owing
@@ -63,10 +57,25 @@ class BlobStore:
         self._entries: dict[bytes, Entry] = {}
         self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
         self.wanted = RequestedBlobs()
+        self.follows_disk = follows_disk
+        self.policy = EvictionPolicy(self._entries)
+        self.now: Callable[[], float] = time.time
         self._clock = 0
         for path in sorted(folder.glob("??/*"), key=lambda path: path.stat().st_mtime_ns):
             if len(path.name) == 64:
-                self._entries[bytes.fromhex(path.name)] = Entry(path.stat().st_size, read_owner(path), self._tick())
+                self._entries[bytes.fromhex(path.name)] = self._load_entry(path, path.stat().st_size, self._tick())
+
+    def _load_entry(self, path: Path, size: int, used: int) -> Entry:
+        owner_path = path.with_suffix(OWNER_SUFFIX)
+        try:
+            return Entry(size, owner_path.read_text(), used, offered_at=owner_path.stat().st_mtime, used_at=self.now())
+        except OSError:
+            return Entry(size, CACHED, used)
+
+    @property
+    def entries(self) -> Mapping[bytes, Entry]:
+        """The stored blobs, by root."""
+        return self._entries
 
     def _tick(self) -> int:
         self._clock += 1
@@ -103,10 +112,38 @@ class BlobStore:
         fetched = sum(partial_blob.size for partial_blob in self._partial_blobs.values())
         return stored + arriving + fetched + sum(self._abandoned_blobs(self._incoming, self._fetching).values())
 
+    def limit(self) -> int:
+        """Return the most bytes that the store may hold now."""
+        if not self.follows_disk:
+            return self.capacity
+        unwritten = sum(upload.size - upload.offset for upload in self._uploads.values())
+        return self.used() - unwritten + int(FREE_DISK_SHARE * shutil.disk_usage(self.folder).free)
+
+    def quota(self) -> int:
+        """Return the most bytes that one account may be charged."""
+        return self.limit() if self.follows_disk else self.account_capacity
+
+    def charged(self, owner: str) -> int:
+        """Return the bytes that count against an account's quota."""
+        arriving = sum(upload.size for upload in self._uploads.values() if upload.owner == owner)
+        return self.policy.count_charged(owner) + arriving
+
+    def covered(self, roots: Collection[bytes]) -> int:
+        """Return the bytes of those of some blobs whose upload would take no further quota."""
+        return sum(self._entries[root].size for root in self._entries.keys() & roots if self.policy.is_claimed(root))
+
+    def room(self) -> int:
+        """Return the bytes that paid work can have, if all finished work is evicted."""
+        return max(self._measure_room(Purpose.PAID, self._held()), 0)
+
     def reservable(self) -> int:
-        """Return the bytes of the capacity that neither pinned blobs nor uploads take."""
-        pinned = sum(self._entries[root].size for root in self._pinned())
-        return self.capacity - pinned - sum(upload.size for upload in self._uploads.values())
+        """Return the bytes that reserved blobs can have, including those that they have already."""
+        return self._measure_room(Purpose.OWED, self._pinned())
+
+    def _measure_room(self, purpose: Purpose, held: set[bytes]) -> int:
+        staying = self._entries.keys() - self._list_evictable(purpose, CACHED, held)
+        arriving = sum(upload.size for upload in self._uploads.values())
+        return self.limit() - arriving - sum(self._entries[root].size for root in staying)
 
     def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]]) -> None:
         """Reserve room for these (root, size), instead of what was reserved for the session ``key`` before."""
@@ -117,6 +154,10 @@ class BlobStore:
 
     def _pinned(self) -> set[bytes]:
         return self._find_pinned({root: entry.owner for root, entry in self._entries.items()})
+
+    def _held(self) -> set[bytes]:
+        """Return the blobs that are pinned or reserved."""
+        return self._pinned() | {root for root, entry in self._entries.items() if self._is_reserved(root, entry.size)}
 
     def _abandoned_blobs(self, *folders: Path) -> dict[Path, int]:
         """Return the sizes of partial blobs that nobody is resuming."""
@@ -129,7 +170,7 @@ class BlobStore:
     def begin(self, root: bytes, size: int, owner: str, offset: int) -> Upload:
         """Start or continue an upload of ``size`` bytes at ``offset``; offset 0 starts over.
 
-        For the owner `CACHED` it counts as a fetch: it has no quota, and evicts only cached blobs.
+        For the owner `CACHED` it counts as a fetch: it has no quota, and evicts no model.
         Raises `BlobBusy`, `BlobQuotaExceeded` or `BlobOffsetMismatch`.
         """
         if root in self._uploads:
@@ -141,14 +182,25 @@ class BlobStore:
             self._check_account(owner, size)
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
-        self._make_room(size - offset, self.incoming_path(root), for_cache=owner == CACHED)
+        self._make_room(size - offset, self.incoming_path(root), self._find_purpose(owner), owner)
         upload = self._uploads[root] = Upload(self.incoming_path(root), root, size, owner, self._on_upload_end)
         return upload
 
+    def _find_purpose(self, owner: str) -> Purpose:
+        if owner == CACHED:
+            return Purpose.FETCH
+        if self._is_owing(owner):
+            return Purpose.OWED
+        return Purpose.PAID if self.policy.has_paid_work(owner) else Purpose.UNPAID
+
     def _check_account(self, owner: str, size: int) -> None:
-        if self.used(owner) + size > self.account_capacity and not self._is_owing(owner):
+        if self.follows_disk or self.used(owner) + size <= self.account_capacity:
+            return
+        charged = self.charged(owner)
+        if charged + size > self.account_capacity and not self._is_owing(owner):
             raise BlobQuotaExceeded(
-                f"{size} more bytes would exceed this node's quota of {self.account_capacity} per account"
+                f"{size} more bytes would exceed this node's quota of {self.account_capacity} per account, of which "
+                f"open tasks and recent uploads take {charged}; wait for those, or raise the node's --blob-capacity"
             )
 
     def begin_fetch(self, root: bytes, size: int) -> PartialBlob:
@@ -160,16 +212,16 @@ class BlobStore:
             raise BlobTooLarge(size, f"blob {root.hex()} has {size} bytes, and another size was reserved for it")
         kept = path.stat().st_size if path.exists() else 0
         try:
-            self._make_room(size - kept, path, for_cache=not is_reserved)
+            self._make_room(size - kept, path, Purpose.OWED if is_reserved else Purpose.FETCH, CACHED)
         except BlobQuotaExceeded as error:
             raise BlobTooLarge(size, str(error)) from None
         partial_blob = self._partial_blobs[root] = PartialBlob(path, root, size)
         return partial_blob
 
-    def _make_room(self, size: int, wanted: Path, for_cache: bool = False) -> None:
+    def _make_room(self, size: int, wanted: Path, purpose: Purpose, uploader: str) -> None:
         """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``wanted`` fit."""
-        missing = self.used() + size - self.capacity
-        folders = (self._fetching,) if for_cache else (self._fetching, self._incoming)
+        missing = self.used() + size - self.limit()
+        folders = (self._fetching,) if purpose is Purpose.FETCH else (self._fetching, self._incoming)
         for path, kept in self._abandoned_blobs(*folders).items() if missing > 0 else ():
             if path != wanted:
                 path.unlink(missing_ok=True)
@@ -177,32 +229,60 @@ class BlobStore:
                 missing -= kept
         if missing <= 0:
             return
-        pinned = self._pinned() | {root for root, entry in self._entries.items() if self._is_reserved(root, entry.size)}
-        idle = [root for root in self._entries if root not in pinned]
-        idle = sorted((root for root in idle if not for_cache or self.is_cached(root)), key=self._eviction_rank)
-        if sum(self._entries[root].size for root in idle) < missing:
-            raise BlobQuotaExceeded(f"no room for {size} bytes: the store keeps at most {self.capacity}")
+        idle = self._list_evictable(purpose, uploader, self._held())
+        lacking = missing - sum(self._entries[root].size for root in idle)
+        if lacking > 0:
+            remedy = "free space on the node's disk" if self.follows_disk else "raise the node's --blob-capacity"
+            raise BlobQuotaExceeded(
+                f"no room for {size} bytes: the store keeps at most {self.limit()}, which is {lacking} too few; "
+                f"wait for open tasks to end, or {remedy}"
+            )
         for root in idle:
             if missing <= 0:
                 return
             missing -= self._entries[root].size
             self.remove(root)
 
-    def _eviction_rank(self, root: bytes) -> tuple[bool, int]:
-        entry = self._entries[root]
-        return entry.owner != CACHED, entry.used
+    def _list_evictable(self, purpose: Purpose, uploader: str, held: set[bytes]) -> list[bytes]:
+        cached = sorted(filter(self.is_cached, self._entries), key=lambda root: self._entries[root].used)
+        return [root for root in (*cached, *self.policy.list_evictable(purpose, uploader)) if root not in held]
+
+    def evict(self, roots: Collection[bytes]) -> None:
+        """Delete those of some blobs that are neither pinned nor reserved."""
+        if roots:
+            for root in set(roots) - self._held():
+                self.remove(root)
 
     def is_cached(self, root: bytes) -> bool:
         """Return whether a stored blob was only fetched, and so may be evicted at any time."""
         return self._entries[root].owner == CACHED
 
     def adopt(self, root: bytes, owner: str) -> None:
-        """Charge a cached blob to an account, as if it had uploaded it. Raises `BlobQuotaExceeded`."""
+        """Treat a stored blob as an account's new upload, unless it is kept for another. Raises `BlobQuotaExceeded`."""
         entry = self._entries[root]
-        if entry.owner == CACHED:
+        if not self.policy.is_claimed(root):
             self._check_account(owner, entry.size)
-            self.path(root).with_suffix(".owner").write_text(owner)
+        elif entry.owner != owner:
+            return
+        if entry.owner != owner:
+            self.path(root).with_suffix(OWNER_SUFFIX).write_text(owner)
             entry.owner = owner
+        entry.was_requested = False
+        self._mark_used(entry)
+        self._set_offered(root, self.now())
+
+    def release(self, root: bytes) -> None:
+        """Note that an upload has served its purpose, so that it no longer counts as recent."""
+        self._set_offered(root, RELEASED)
+
+    def _set_offered(self, root: bytes, offered_at: float) -> None:
+        self._entries[root].offered_at = offered_at
+        with contextlib.suppress(OSError):  # a cached blob has no such file
+            os.utime(self.path(root).with_suffix(OWNER_SUFFIX), (offered_at, offered_at))
+
+    def _mark_used(self, entry: Entry) -> None:
+        entry.used = self._tick()
+        entry.used_at = self.now()
 
     def claim_copy(self, root: bytes, size: int) -> bool:
         """Return whether ``size`` more bytes may be copied out of a blob, and count them if so.
@@ -219,7 +299,7 @@ class BlobStore:
         self._uploads.pop(upload.root, None)
         if unit_roots is not None:
             self.path(upload.root).parent.mkdir(exist_ok=True)
-            self.path(upload.root).with_suffix(".owner").write_text(upload.owner)
+            self.path(upload.root).with_suffix(OWNER_SUFFIX).write_text(upload.owner)
             self._write_unit_roots(upload.root, unit_roots)
             self._accept(upload.path, upload.root, upload.size, upload.owner)
 
@@ -239,7 +319,9 @@ class BlobStore:
         path = self.path(root)
         arrived.replace(path)
         sync_folder(path.parent)
-        self._entries[root] = Entry(size, owner, self._tick())
+        was_requested = bool(self.wanted.among([root]))
+        self._entries[root] = Entry(size, owner, self._tick(), used_at=self.now(), was_requested=was_requested)
+        self._set_offered(root, self.now())
         self.wanted.forget(root)
 
     def _write_unit_roots(self, root: bytes, unit_roots: list[bytes]) -> None:
@@ -268,13 +350,12 @@ class BlobStore:
         """Delete a blob."""
         self._entries.pop(root, None)
         self.path(root).unlink(missing_ok=True)
-        for suffix in (".owner", UNITS_SUFFIX):
+        for suffix in (OWNER_SUFFIX, UNITS_SUFFIX):
             self.path(root).with_suffix(suffix).unlink(missing_ok=True)
 
     def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:
         """Yield bytes ``start`` to ``end`` (exclusive) of a blob's file in pieces, and mark it as recently used."""
-        entry = self._entries[root]
-        entry.used = self._tick()
+        self._mark_used(self._entries[root])
         with contextlib.suppress(OSError):
             os.utime(self.path(root))
         return read_pieces(self.path(root), start, end)
@@ -286,7 +367,10 @@ class BlobStore:
         """
         if root not in self._entries:
             raise BlobUnavailable(f"blob {root.hex()} has been dropped to make room")
+        entry = self._entries[root]
         for piece in self.read(root, start, end):
+            start += len(piece)
+            entry.was_served |= start == entry.size
             yield piece
             await trio.lowlevel.checkpoint()
 
@@ -297,11 +381,3 @@ class BlobStore:
     async def on_disk(self, root: bytes) -> AsyncIterator[Path]:
         """Provide a blob as a file for the length of the context. Raises as `pieces` does."""
         yield self.path(root)
-
-
-def read_owner(path: Path) -> str:
-    """Return the owner of the blob that a file belongs to."""
-    try:
-        return path.with_suffix(".owner").read_text()
-    except OSError:
-        return ""

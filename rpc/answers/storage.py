@@ -9,6 +9,19 @@ from solvent.rpc.answers.chain import EventJson, MomentJson
 from solvent.runtime.pallets.blobs import PlacementStatus
 
 
+class BlobQuotaJson(TypedDict):
+    """Limits of uploads, in bytes. Open tasks and recent uploads have ``used`` part of the account's ``quota``. Those
+    of all accounts leave ``room`` of the node's ``capacity``. Of the given blobs, ``covered`` bytes need no more of
+    either. With ``followsDisk``, the free disk sets both limits."""
+
+    quota: int
+    used: int
+    capacity: int
+    room: int
+    covered: int
+    followsDisk: bool
+
+
 class HolderJson(TypedDict):
     """A storage provider. The ``locked`` part of its bond backs its ``seats`` in committees. A holder that is
     ``leaving`` is no longer drawn. ``earned`` needs the index."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from solvent.rpc.answers.basic_types import HashJson, PageJson
 from solvent.rpc.answers.storage import (
+    BlobQuotaJson,
     HolderJson,
     HolderReceiptJson,
     PlacementDetailJson,
@@ -12,15 +13,18 @@ from solvent.rpc.answers.storage import (
 )
 from solvent.rpc.index.rows import place_of
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.param_types import ACCOUNT, HASH, MAX_PAGE, list_of
+from solvent.rpc.param_types import ACCOUNT, HASH, MAX_PAGE, list_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.blocks import moment
 from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index, require_whole_index, rows_page
 from solvent.rpc.views.placements import detail, render_holder, summarize
 from solvent.rpc.views.render import hex_of
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs
 
 TABLE = MethodTable()
+MAX_QUOTA_ROOTS = 8192
+"""Enough for all tensors of a state."""
 
 
 @TABLE.method("blobs_terms")
@@ -44,6 +48,20 @@ def list_wanted(node: NodeView, roots: list[bytes]) -> list[HashJson]:
     """Return those of the given blobs that clients or peers requested from this node and that it lacks. Anyone who has
     one may upload it, so solvers can keep checkpoints locally until they are needed."""
     return [hex_of(root) for root in node.blobs.wanted.among(roots)]
+
+
+@TABLE.method("blobs_quota", account=ACCOUNT, roots=optional(list_of(HASH, MAX_QUOTA_ROOTS)))
+def get_quota(node: NodeView, account: bytes, roots: list[bytes] | None) -> BlobQuotaJson:
+    """Return how much an account or proxy key may upload to this node. ``roots`` are blobs that it means to upload."""
+    store = node.blobs
+    return {
+        "quota": store.quota(),
+        "used": store.charged(to_ss58(account)),
+        "capacity": store.limit(),
+        "room": store.room(),
+        "covered": store.covered(roots or ()),
+        "followsDisk": store.follows_disk,
+    }
 
 
 @TABLE.method("blobs_holders", limit=LIMIT, cursor=CURSOR)

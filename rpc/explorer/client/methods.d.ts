@@ -56,6 +56,8 @@ export interface MethodTypes {
   "blobs_placement": { params: [placement: string] | { placement: string }; result: PlacementDetail | null };
   /** List current and past placements of task data and demanded checkpoints, newest first. */
   "blobs_placements": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfPlacement };
+  /** Return how much an account or proxy key may upload to this node. `roots` are blobs that it means to upload. */
+  "blobs_quota": { params: [account: string, roots?: Array<string> | null] | { account: string; roots?: Array<string> | null }; result: BlobQuota };
   /** List the receipts that a holder has signed, newest first, each with its placement's status. */
   "blobs_receipts": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHolderReceipt };
   /** Return this network's data-availability parameters: what holders must do, and what they are paid. */
@@ -974,6 +976,13 @@ export interface Audit { verifier: string; status: string; accepted: string; dea
 
 /** A blob: the Merkle root of its 4 KiB chunks, and its size in bytes. */
 export interface Blob { root: string; size: string }
+
+/**
+ * Limits of uploads, in bytes. Open tasks and recent uploads have `used` part of the account's `quota`. Those of all
+ * accounts leave `room` of the node's `capacity`. Of the given blobs, `covered` bytes need no more of either. With
+ * `followsDisk`, the free disk sets both limits.
+ */
+export interface BlobQuota { quota: number; used: number; capacity: number; room: number; covered: number; followsDisk: boolean }
 
 /** A header, the encoded items of the body, and the same decoded. */
 export interface BlockBody { header: Header; extrinsics: Array<string>; calls: Array<Call> }

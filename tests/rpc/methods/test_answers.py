@@ -59,6 +59,7 @@ def parameters(disputed_chain: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "author_submitExtrinsic": [[raw]],
         "blobs_holder": [[people[1]]],
         "blobs_placement": [[disputed_chain.task]],
+        "blobs_quota": [[people[1]], [people[1], [nothing]]],
         "blobs_receipts": [[people[1]]],
         "blobs_wanted": [[[nothing]]],
         "chain_getBlock": [[], [head], [nothing]],

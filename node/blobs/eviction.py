@@ -1,0 +1,70 @@
+"""What a blob store asks before it charges or evicts a blob, and the answers for a store that knows no tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+
+CACHED = ""
+"""Owner of a blob that was fetched from peers."""
+RELEASED = 0.0
+"""The `Entry.offered_at` of a blob whose upload has served its purpose."""
+
+
+@dataclass(slots=True)
+class Entry:
+    """A stored blob: its bytes, its owner, and the store's clock when it was last used. Mutable."""
+
+    size: int
+    owner: str
+    used: int
+    copied: int = 0
+    """The bytes that `BlobStore.claim_copy` has granted since the node started."""
+    offered_at: float = RELEASED
+    """When its owner last uploaded it, or would have if it had been missing, in Unix seconds."""
+    used_at: float = 0.0
+    """When it was last offered or read, in Unix seconds."""
+    was_requested: bool = False
+    """Whether it was uploaded after somebody had asked for it. A restart forgets that."""
+    was_served: bool = False
+    """Whether it was read to its end."""
+
+
+class Purpose(Enum):
+    """Why room is needed, which decides what may be evicted."""
+
+    FETCH = auto()
+    """A copy from peers, which anybody can cause."""
+    UNPAID = auto()
+    """An upload by an account without work in progress."""
+    PAID = auto()
+    """An upload by the submitter or solver of an accepted task."""
+    OWED = auto()
+    """A demanded state, on which a stake depends."""
+
+
+class EvictionPolicy:
+    """Charges every upload, and evicts the least recently used. A node uses `retention.Retention` instead."""
+
+    def __init__(self, entries: Mapping[bytes, Entry]) -> None:
+        self._entries = entries
+
+    def count_charged(self, owner: str) -> int:
+        """Return the stored bytes that count against an account's quota."""
+        return sum(entry.size for entry in self._entries.values() if entry.owner == owner)
+
+    def is_claimed(self, root: bytes) -> bool:
+        """Return whether a stored blob is kept for somebody, so that offering it again takes no quota."""
+        return self._entries[root].owner != CACHED
+
+    def has_paid_work(self, owner: str) -> bool:
+        """Return whether an account is the submitter or solver of an accepted task."""
+        return False
+
+    def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
+        """Return the uploaded blobs that may make room, in the order in which they go."""
+        if purpose is Purpose.FETCH:
+            return []
+        uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)
+        return sorted(uploaded, key=lambda root: self._entries[root].used)

@@ -1,0 +1,194 @@
+"""Which uploads a node keeps, so that finished work never blocks new work.
+
+An upload is *claimed* while an open task needs it, or while it is recent and waits for its task. Only claimed uploads
+count against a quota, and they stay. The rest is finished work, which makes room in the order of `usage.Worth`.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+
+import trio
+
+from solvent.chain.ledger import Ledger
+from solvent.node.blobs.catalog import Catalog
+from solvent.node.blobs.eviction import CACHED, EvictionPolicy, Purpose
+from solvent.node.blobs.pins import find_delivered
+from solvent.node.blobs.store import BlobStore
+from solvent.node.blobs.usage import Usage, Worth
+from solvent.rpc.notifier import Notifier
+from solvent.runtime.state import State
+
+RECENT_SECONDS = 3600.0
+"""How long an upload waits for a task to name it."""
+IDLE_SECONDS = 600.0
+"""How long an unread checkpoint waits for whoever wanted it."""
+CHECKPOINTS_SHARE = 1 / 20
+"""The part of the capacity that superseded states may take, even while there is room."""
+MODELS_SHARE = 1 / 2
+"""The part that models may take. A new submitter uploads before it pays and cannot evict them, so it needs the rest."""
+SWEEP_SECONDS = 60.0
+"""The time between two sweeps while no task changes."""
+PAUSE_FACTOR = 20
+"""After a pass, the node does other work for this many times as long, but at most for `MAX_PAUSE_SECONDS`."""
+MAX_PAUSE_SECONDS = 2.0
+
+logger = logging.getLogger("solvent.blobs")
+
+
+class Retention(EvictionPolicy):
+    """The eviction policy of a node. Mutable; `run` must be running."""
+
+    def __init__(self, store: BlobStore, ledger: Ledger) -> None:
+        super().__init__(store.entries)
+        self._store = store
+        self._ledger = ledger
+        self._catalog = Catalog(store)
+        self._catalog.recover(ledger.state())
+        self._head = b""
+        self._delivered: set[bytes] = set()
+        self._usage = Usage(self._catalog.tasks)
+        self._usage_version = self._catalog.version
+        self._swept_version = -1
+        self._swept_at = 0.0
+        self._follow_chain()
+        self._last_settlement = max(self._usage.settled_at.values(), default=0)
+
+    # --- what the store asks
+
+    def count_charged(self, owner: str) -> int:
+        self._follow_chain()
+        owned = (root for root, entry in self._entries.items() if entry.owner == owner)
+        return sum(self._entries[root].size for root in owned if self._is_charged(root))
+
+    def is_claimed(self, root: bytes) -> bool:
+        self._follow_chain()
+        return self._is_claimed(root)
+
+    def has_paid_work(self, owner: str) -> bool:
+        self._follow_chain()
+        return owner in self._usage.working
+
+    def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
+        self._follow_chain()
+        uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)
+        evictable = (root for root in uploaded if self._may_evict(root, purpose, uploader))
+        return sorted(evictable, key=lambda root: self._rank(root, uploader))
+
+    def _is_claimed(self, root: bytes) -> bool:
+        entry = self._entries[root]
+        if entry.owner == CACHED:
+            return False
+        if root in self._usage.essential:
+            return True
+        if root in self._usage.parties:
+            # A solver that has uploaded a checkpoint on request will do so again, and all of them may not fit at once.
+            return not (entry.was_requested and (entry.was_served or self._is_idle(root)))
+        return self._is_recent(root)
+
+    def _is_charged(self, root: bytes) -> bool:
+        """Return whether a blob counts against its owner's quota. The task of a third party cannot make it count."""
+        is_for_owner = self._entries[root].owner in self._usage.parties.get(root, ()) or self._is_recent(root)
+        return is_for_owner and self._is_claimed(root)
+
+    def _is_recent(self, root: bytes) -> bool:
+        return self._store.now() - self._entries[root].offered_at < RECENT_SECONDS
+
+    def _is_idle(self, root: bytes) -> bool:
+        return self._store.now() - self._entries[root].used_at >= IDLE_SECONDS
+
+    def _may_evict(self, root: bytes, purpose: Purpose, uploader: str) -> bool:
+        usage = self._usage
+        if self._is_claimed(root):
+            # Uploads are free, so they must not be a way to cost a solver its stake.
+            is_unpaid = root not in usage.parties and self._entries[root].owner not in usage.working
+            return purpose is Purpose.OWED and is_unpaid
+        if purpose is Purpose.FETCH and usage.get_worth(root) is Worth.UNKNOWN:
+            return False
+        return purpose in (Purpose.PAID, Purpose.OWED) or not usage.is_others_model(root, uploader)
+
+    def _rank(self, root: bytes, uploader: str) -> tuple[int, ...]:
+        usage = self._usage
+        entry = self._entries[root]
+        worth = usage.get_worth(root)
+        is_model = worth is Worth.MODEL
+        is_others = usage.is_others_model(root, uploader) if is_model else entry.owner != uploader
+        # Models go one by one, each with its largest blob first: its small ones would free nothing.
+        age = (usage.settled_at[root], -entry.size) if is_model else (entry.used,)
+        return self._is_claimed(root), is_model, is_others, worth, *age
+
+    def _follow_chain(self) -> None:
+        head = self._ledger.head + self._ledger.finalized
+        if head != self._head and self._entries:
+            self._head = head
+            best = self._ledger.state()
+            self._release_delivered(best)
+            self._catalog.update(best, State(self._ledger.state_at(self._ledger.finalized)), self._delivered)
+        if self._usage_version != self._catalog.version:
+            self._usage_version = self._catalog.version
+            self._usage = Usage(self._catalog.tasks)
+
+    def _release_delivered(self, state: State) -> None:
+        """Release demanded states once they are placed: else third parties could fill a node by demanding them all."""
+        delivered = find_delivered(state)
+        for root in (delivered - self._delivered) & self._entries.keys():
+            self._store.release(root)
+        self._delivered = delivered
+
+    # --- deleting what is superseded, before its room is needed
+
+    async def run(self, bell: Notifier) -> None:
+        """Make a pass whenever the chain may have changed, until cancelled."""
+        while True:
+            heard = bell.count
+            began = time.thread_time()
+            try:
+                await self.tidy()
+            except OSError as error:
+                logger.warning("cannot delete superseded blobs: %s", error)
+            await trio.sleep(min(PAUSE_FACTOR * (time.thread_time() - began), MAX_PAUSE_SECONDS))
+            await bell.wait(heard)
+
+    async def tidy(self) -> None:
+        """Bring the catalog up to date, and delete the finished work that exceeds its share of the capacity."""
+        self._follow_chain()
+        await self._catalog.read_proofs()
+        self._follow_chain()
+        now = self._store.now()
+        if self._swept_version != self._catalog.version or now - self._swept_at >= SWEEP_SECONDS:
+            self._swept_version = self._catalog.version
+            self._swept_at = now
+            self._sweep()
+            self._catalog.prune()
+
+    def _sweep(self) -> None:
+        usage = self._usage
+        finished: dict[Worth, list[bytes]] = {worth: [] for worth in Worth}
+        for root in self.list_evictable(Purpose.PAID, CACHED):
+            finished[usage.get_worth(root)].append(root)
+
+        idle = [root for root in finished[Worth.CHECKPOINT] if self._is_idle(root)]
+        states = [*finished[Worth.SUPERSEDED], *idle, *finished[Worth.EARLIER_MODEL]]
+        self._store.evict(self._list_excess(states, CHECKPOINTS_SHARE))
+        if self._store.follows_disk:  # nothing else would evict them until the disk is full
+            self._store.evict(self._list_excess([*finished[Worth.INPUT], *finished[Worth.UNKNOWN]], 1 - MODELS_SHARE))
+
+        # Only a new model displaces older ones, and it stays however large it is.
+        previous = self._last_settlement
+        self._last_settlement = max(usage.settled_at.values(), default=0)
+        if self._last_settlement > previous:
+            excess = self._list_excess(finished[Worth.MODEL], MODELS_SHARE)
+            self._store.evict([root for root in excess if usage.settled_at[root] <= previous])
+
+    def _list_excess(self, roots: Sequence[bytes], share: float) -> list[bytes]:
+        """Return the first of some blobs, without which the others fit into a share of the capacity."""
+        size = sum(self._entries[root].size for root in roots)
+        excess = []
+        for root in roots:
+            if size <= share * self._store.capacity:
+                break
+            excess.append(root)
+            size -= self._entries[root].size
+        return excess

@@ -1,0 +1,97 @@
+"""What each blob is good for, by the tasks that name it. A blob of several tasks has the highest of its worths."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from enum import IntEnum, auto
+
+from solvent.node.blobs.catalog import TaskBlobs
+from solvent.runtime.pallets.tasks.storage import SETTLED
+
+
+class Worth(IntEnum):
+    """The kinds of finished work, in the order in which they are evicted."""
+
+    SUPERSEDED = auto()
+    """A checkpoint of a task that its run has gone on from."""
+    CHECKPOINT = auto()
+    """Any other state before a task's last. Its submitter may still be downloading it."""
+    EARLIER_MODEL = auto()
+    """The final state of a task whose continuation has settled."""
+    INPUT = auto()
+    """Samples, step scalars and uploaded weights."""
+    UNKNOWN = auto()
+    """An upload that no task has named."""
+    MODEL = auto()
+    """A run's last model with its frozen weights, and the manifests and loss curves of all its parts."""
+
+
+class Usage:
+    """A catalog's records, by blob."""
+
+    def __init__(self, records: Mapping[bytes, TaskBlobs]) -> None:
+        self.parties: dict[bytes, set[str]] = {}
+        """Blob of open tasks -> their submitters and solvers."""
+        self.essential: set[bytes] = set()
+        """The blobs of open tasks other than inner checkpoints."""
+        self.working: set[str] = set()
+        """The submitters and solvers of accepted tasks."""
+        self.worth: dict[bytes, Worth] = {}
+        self.buyers: dict[bytes, set[str]] = {}
+        """Blob of models -> the accounts that paid for them."""
+        self.settled_at: dict[bytes, int] = {}
+        """Blob of models -> the latest `TaskBlobs.ended` among them."""
+        self.accounts: dict[str, str] = {}
+        """A submitter's address or proxy key -> its account."""
+
+        continued = set[bytes]()
+        replaced = set[bytes]()
+        for record in records.values():
+            # Continuing another account's task takes nothing from that account.
+            bases = {base for base in record.continues if base in records}
+            own_bases = {base for base in bases if records[base].submitters[0] == record.submitters[0]}
+            continued |= own_bases
+            if record.ended and record.status == SETTLED:
+                replaced |= own_bases
+        for task_id, record in records.items():
+            if record.ended:
+                self._add_ended(record, task_id in continued, task_id in replaced)
+            else:
+                self._add_open(record)
+
+    def get_worth(self, root: bytes) -> Worth:
+        """Return what a blob is worth once no open task needs it."""
+        default = Worth.CHECKPOINT if root in self.parties else Worth.UNKNOWN
+        return self.worth.get(root, default)
+
+    def is_others_model(self, root: bytes, address: str) -> bool:
+        """Return whether a blob is part of a model for which another account has paid."""
+        return any(buyer != self.accounts.get(address) for buyer in self.buyers.get(root, ()))
+
+    def _add_open(self, record: TaskBlobs) -> None:
+        parties = {*record.submitters, *record.solvers}
+        for root in record.roots:
+            self.parties.setdefault(root, set()).update(parties)
+        self.essential.update(record.inputs, record.start, record.summaries, record.final)
+        if record.is_accepted:
+            self.working |= parties
+
+    def _add_ended(self, record: TaskBlobs, is_continued: bool, is_replaced: bool) -> None:
+        self._raise(record.roots, Worth.SUPERSEDED if is_continued else Worth.CHECKPOINT)
+        self._raise(record.inputs, Worth.INPUT)
+        if not record.continues:
+            self._raise(record.start, Worth.INPUT)
+        if record.status != SETTLED:
+            return
+        model = (*record.final, *record.frozen)
+        self._raise(model, Worth.EARLIER_MODEL if is_replaced else Worth.MODEL)
+        self._raise(record.summaries, Worth.MODEL)
+        buyer = record.submitters[0]
+        self.accounts |= dict.fromkeys(record.submitters, buyer)
+        for root in (*model, *record.summaries):
+            self.buyers.setdefault(root, set()).add(buyer)
+            self.settled_at[root] = max(record.ended, self.settled_at.get(root, 0))
+
+    def _raise(self, roots: Iterable[bytes], worth: Worth) -> None:
+        for root in roots:
+            self.worth[root] = max(worth, self.worth.get(root, worth))

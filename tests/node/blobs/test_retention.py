@@ -1,0 +1,320 @@
+"""Finished work never blocks new work, and what open tasks need stays."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+from typing import NamedTuple, cast
+
+import pytest
+import trio
+
+from solvent.chain.ledger import Ledger
+from solvent.formats.state_files import LISTING, Elsewhere, Listing, Manifest, StoredState
+from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
+from solvent.node.blobs.manifests import read_manifests, read_omitted
+from solvent.node.blobs.pins import find_pinned
+from solvent.node.blobs.retention import IDLE_SECONDS, RECENT_SECONDS, Retention
+from solvent.node.blobs.store import BlobStore
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import balances, proofs, tasks
+from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.proofs.lineage import Origin
+from solvent.runtime.pallets.tasks.accounting import escrow_reason
+from solvent.runtime.state import State
+from tests.runtime.market.market import Market
+
+ALICE, BOB, CAROL, SOLVER = (bytes([number]) * 32 for number in range(1, 5))
+STATE = 10_000
+CAPACITY = 10 * STATE
+
+
+class Uploaded(NamedTuple):
+    """The blobs of a proof."""
+
+    checkpoint: bytes
+    final: bytes
+    manifest: bytes
+
+
+def build_file(header: object, content: bytes = b"") -> bytes:
+    text = json.dumps(header).encode()
+    return len(text).to_bytes(8, "little") + text + content
+
+
+class Site:
+    """A node's store, on a chain whose task records the test writes. Mutable; it also stands in for the ledger."""
+
+    def __init__(self, folder: Path, market: Market) -> None:
+        self.folder = folder
+        self._market = market
+        self._state = State(market.state)
+        self._numbers = count(1)
+        self.time = 2e9
+        self.head = b"head"
+        self.finalized = b""
+        self.finalized_state = self._state
+        self.restart()
+
+    def state(self) -> State:
+        return self._state
+
+    def state_at(self, block: bytes) -> State:
+        return self.finalized_state
+
+    def restart(self) -> None:
+        self.store = BlobStore(self.folder, CAPACITY, CAPACITY // 2, lambda owners: find_pinned(self._state, owners))
+        self.store.now = lambda: self.time
+        self.retention = Retention(self.store, cast(Ledger, self))
+        self.store.policy = self.retention
+        self.advance()
+
+    def advance(self, seconds: float = 1) -> None:
+        self.time += seconds
+        self.head = self._make_unique()
+        trio.run(self.retention.tidy)
+
+    def _make_unique(self) -> bytes:
+        return next(self._numbers).to_bytes(32, "big")
+
+    def upload(self, account: bytes, content: bytes | int = STATE) -> bytes:
+        self.time += 1
+        if isinstance(content, int):
+            content = self._make_unique().ljust(content, b"x")
+        upload = self.store.begin(tensor_root(content), len(content), to_ss58(account), 0)
+        upload.write(content)
+        list(upload.verify())
+        upload.finish()
+        return upload.root
+
+    def has(self, *roots: bytes) -> list[bool]:
+        return [root in self.store.entries for root in roots]
+
+    def charged(self, account: bytes) -> int:
+        return self.store.charged(to_ss58(account))
+
+    def _set(self, task_id: bytes, **changes: object) -> None:
+        tasks.TASKS.put(self._state, task_id, replace(tasks.require_task(self._state, task_id), **changes))
+        self.advance()
+
+    def begin(self, submitter: bytes, *start: bytes, after: bytes = b"") -> bytes:
+        task_id = self._make_unique()
+        tasks.TASKS.put(self._state, task_id, self._market.record)
+        tasks.STARTS.put(self._state, task_id, tuple(Item(root, STATE) for root in start))
+        balances.HOLDS.put(self._state, (submitter, escrow_reason(task_id)), 1)
+        if after:
+            proofs.ORIGINS.put(self._state, task_id, (Origin(after, bytes(32), 1, 0),))
+        self._set(task_id, submitter=submitter, solver=b"", status="pooled")
+        self._set(task_id, solver=SOLVER, status="training")
+        return task_id
+
+    def prove(self, task_id: bytes, frozen: bytes = b"", lazy: bytes = b"", is_encrypted: bool = False) -> Uploaded:
+        checkpoint = tensor_root(lazy) if lazy else self.upload(SOLVER)
+        omitted = (Elsewhere("w", "f32", (1,), frozen, frozen, STATE, 0, b""),) if frozen else ()
+        listing = encode(Listing(omitted))
+        file = build_file({LISTING: {"data_offsets": [0, len(listing)]}}, listing + task_id)
+        final = self.upload(SOLVER, file.ljust(STATE))
+        states = tuple(StoredState(step, blob, blob, STATE) for step, blob in enumerate((checkpoint, final)))
+        manifest = self.upload(SOLVER, 200 if is_encrypted else encode(Manifest(task_id, states, "")))
+        proof = proofs.PROOFS.get(self._state, self._market.task)
+        assert proof is not None
+        proofs.PROOFS.put(self._state, task_id, replace(proof, manifest=manifest))
+        self._set(task_id, status="proved")
+        return Uploaded(checkpoint, final, manifest)
+
+    def end(self, task_id: bytes, status: str = "settled") -> None:
+        submitter = tasks.require_task(self._state, task_id).submitter
+        balances.HOLDS.delete(self._state, (submitter, escrow_reason(task_id)))
+        tasks.STARTS.delete(self._state, task_id)
+        self._set(task_id, status=status)
+
+    def train(self, submitter: bytes, *start: bytes, after: bytes = b"") -> tuple[bytes, Uploaded]:
+        task_id = self.begin(submitter, *start, after=after)
+        uploaded = self.prove(task_id)
+        self.end(task_id)
+        return task_id, uploaded
+
+
+@pytest.fixture(scope="module")
+def market() -> Market:
+    return Market().to_proved()
+
+
+@pytest.fixture
+def site(tmp_path: Path, market: Market) -> Site:
+    return Site(tmp_path, market)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_run_larger_than_the_node_leaves_only_its_last_model(site: Site, is_encrypted: bool, restarts: bool) -> None:
+    task_id = b""
+    parts = []
+    for _ in range(6):
+        task_id = site.begin(ALICE, site.upload(ALICE), after=task_id)
+        parts.append(site.prove(task_id, is_encrypted=is_encrypted))
+        if restarts:
+            site.restart()
+        assert site.charged(ALICE) == STATE
+        assert site.charged(SOLVER) // STATE == 2
+        site.end(task_id)
+        assert site.charged(ALICE) == site.charged(SOLVER) == 0
+    assert site.has(*(part.final for part in parts)) == [False] * 5 + [True]
+    assert all(site.has(*(part.manifest for part in parts)))
+    assert site.store.used() < 5 * STATE
+
+
+def test_an_open_task_keeps_its_own_blobs_however_old_but_not_its_solvers_others(site: Site) -> None:
+    _, finished = site.train(ALICE)
+    start = site.upload(ALICE)
+    task_id = site.begin(ALICE, start)
+    early = site.upload(SOLVER)
+    site.advance(10 * RECENT_SECONDS)
+    site.upload(BOB, 5 * STATE)
+    site.upload(SOLVER, 3 * STATE)
+    assert site.has(start, early, finished.final) == [True, True, False]
+    with pytest.raises(BlobQuotaExceeded, match="no room"):
+        site.upload(SOLVER)
+    site.end(task_id, "failed")
+    assert site.charged(SOLVER) == 0
+
+
+def test_an_upload_waits_an_hour_for_its_task_also_across_a_restart(site: Site) -> None:
+    site.upload(ALICE, 5 * STATE)
+    site.upload(BOB, 5 * STATE)
+    site.restart()
+    with pytest.raises(BlobQuotaExceeded, match="recent uploads take 50000"):
+        site.upload(ALICE)
+    with pytest.raises(BlobQuotaExceeded, match="no room"):
+        site.upload(CAROL)
+    site.advance(RECENT_SECONDS)
+    assert site.store.room() == CAPACITY
+
+
+def test_the_uploaders_finished_work_goes_first(site: Site) -> None:
+    older = site.upload(BOB, 4 * STATE)
+    own = site.upload(ALICE, 4 * STATE)
+    site.end(site.begin(BOB, older), "failed")
+    site.end(site.begin(ALICE, own), "failed")
+    site.upload(ALICE, 4 * STATE)
+    assert site.has(older, own) == [True, False]
+
+
+def test_only_paid_work_evicts_another_accounts_model_or_its_frozen_weights(site: Site) -> None:
+    frozen = site.upload(ALICE)
+    trained = site.upload(ALICE)
+    task_id = site.begin(ALICE, frozen, trained)
+    model = site.prove(task_id, frozen).final
+    site.end(task_id)
+    site.store.adopt(model, to_ss58(CAROL))  # offering it does not make it hers
+    site.advance(RECENT_SECONDS)
+    site.upload(BOB, 5 * STATE)
+    for stranger in (CAROL, SOLVER):
+        with pytest.raises(BlobQuotaExceeded):
+            site.upload(stranger, 3 * STATE)
+    with pytest.raises(BlobTooLarge):
+        site.store.begin_fetch(bytes(32), 3 * STATE)
+    site.store.end_fetch(site.store.begin_fetch(bytes(32), 2 * STATE), is_synced=False)
+    assert site.has(model, frozen, trained) == [True, True, False]
+    site.begin(BOB)
+    site.upload(SOLVER, 5 * STATE)
+    assert site.has(model, frozen) == [False, False]
+
+
+def test_models_leave_a_new_submitter_its_quota(site: Site) -> None:
+    models = [site.train(ALICE)[1].final for _ in range(7)]
+    site.upload(BOB, 5 * STATE)
+    assert site.has(*models) == [False] * 3 + [True] * 4
+
+
+def test_a_model_is_superseded_only_by_its_submitters_settled_continuation(site: Site) -> None:
+    base, uploaded = site.train(ALICE)
+    site.train(BOB, after=base)
+    site.end(site.begin(ALICE, after=base), "failed")
+    assert site.has(uploaded.final) == [True]
+    site.train(ALICE, after=base)
+    assert site.has(uploaded.final) == [False]
+
+
+def test_a_blob_that_is_offered_for_the_next_task_outlasts_the_one_before(site: Site) -> None:
+    start = site.upload(ALICE)
+    task_id = site.begin(ALICE, start)
+    site.store.adopt(start, to_ss58(ALICE))
+    site.end(task_id, "failed")
+    assert site.store.covered([start]) == STATE
+
+
+def test_a_third_partys_task_neither_charges_nor_releases_an_upload(site: Site) -> None:
+    _, uploaded = site.train(ALICE, finished := site.upload(ALICE))
+    waiting = site.upload(ALICE)
+    task_id = site.begin(BOB, finished, waiting, uploaded.final)
+    assert site.charged(ALICE) == STATE
+    site.end(task_id, "failed")
+    assert site.charged(ALICE) == STATE
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_requested_checkpoint_counts_until_it_is_read(site: Site, is_encrypted: bool) -> None:
+    content = bytes(STATE)
+    task_id = site.begin(ALICE, site.upload(ALICE))
+    checkpoint, final, _ = site.prove(task_id, lazy=content, is_encrypted=is_encrypted)
+    site.store.wanted.note(checkpoint)
+    site.upload(SOLVER, content)
+    site.advance()
+    assert site.charged(SOLVER) // STATE == 2
+
+    async def download(root: bytes) -> None:
+        assert [piece async for piece in site.store.pieces(root, 0, STATE)]
+
+    trio.run(download, checkpoint)
+    trio.run(download, final)
+    assert site.charged(SOLVER) // STATE == 1
+    site.advance(IDLE_SECONDS)
+    assert site.has(checkpoint, final) == [False, True]
+
+
+def test_a_task_is_open_until_its_end_is_finalized(site: Site, market: Market) -> None:
+    site.finalized_state = market.state
+    site.train(ALICE, site.upload(ALICE))
+    assert site.charged(ALICE) == STATE
+    site.finalized_state = site.state()
+    site.advance()
+    assert site.charged(ALICE) == 0
+
+
+@pytest.mark.parametrize("is_torn", [False, True])
+def test_a_store_without_its_catalog_finds_its_models_on_chain(site: Site, is_torn: bool) -> None:
+    frozen = site.upload(ALICE)
+    task_id = site.begin(ALICE, frozen)
+    checkpoint, model, _ = site.prove(task_id, frozen)
+    site.end(task_id)
+    if is_torn:
+        (site.folder / "tasks" / task_id.hex()).write_bytes(b"")
+    else:
+        shutil.rmtree(site.folder / "tasks")
+    site.restart()
+    site.upload(BOB, 5 * STATE)
+    site.upload(CAROL, 2 * STATE)
+    assert site.has(checkpoint, model, frozen) == [False, True, True]
+
+
+def test_a_store_that_follows_its_disk_is_limited_only_by_that(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=3 * CAPACITY - site.store.used()))
+    site.store.follows_disk = True
+    start = site.upload(ALICE, 2 * CAPACITY)
+    with pytest.raises(BlobQuotaExceeded, match="free space on the node's disk"):
+        site.upload(ALICE, CAPACITY)
+    _, uploaded = site.train(ALICE, start)
+    assert site.has(start, uploaded.final) == [False, True]
+
+
+@pytest.mark.parametrize("offsets", [None, [], [-99, 5], [5, 0], [0, 10**30], ["a", {}], [0, float("inf")]])
+def test_a_malformed_file_names_no_blobs(site: Site, offsets: object) -> None:
+    root = site.upload(SOLVER, build_file({LISTING: {"data_offsets": offsets}}, bytes(20)))
+    assert trio.run(read_omitted, site.store, root) == set()
+    assert trio.run(read_manifests, site.store, root) == {}
