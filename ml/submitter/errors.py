@@ -42,7 +42,7 @@ class BudgetExceeded(SubmitterError):
 
 
 class TaskTooLarge(SubmitterError):
-    """The task's programs do not fit in a block of this network."""
+    """The task's programs do not fit in a block of this network, or its blobs do not fit on the node."""
 
 
 class ChainRefused(SubmitterError):

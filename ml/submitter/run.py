@@ -51,6 +51,7 @@ from solvent.ml.submitter.engine.journal import (
     read_plan,
     read_request,
 )
+from solvent.ml.submitter.engine.node_space import RoundSizes, has_room_for_round, measure_run, require_node_space
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
@@ -270,6 +271,8 @@ class Run:
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
+        if not self.journal.entries:
+            patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit
         self.journal.covers_fees = covers_fees
         self.journal.extras = extras
@@ -316,7 +319,7 @@ class Run:
             # 3. Ask the plan for the current round. It is a pure function of the journaled rounds, so after a crash
             # it asks for the same jobs.
             jobs = context.list_jobs()
-            if jobs:
+            if jobs and self._has_room(interim):
                 # 4. Submit the jobs that the journal does not have as submitted. Each task is journaled first.
                 yield from submit_jobs(context, jobs, lambda: self.quote)
 
@@ -327,6 +330,7 @@ class Run:
                     return False
             elif interim.unsettled:
                 # 6. The plan has ended, but the model rests on proofs that can still be refuted. Wait for them.
+                # So does a round for which the node has no room beside them.
                 yield from self._report_unsettled(context, interim.unsettled[-1])
                 return False
             else:
@@ -347,6 +351,17 @@ class Run:
             self._collector.restart_clock()
             yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
         return interim
+
+    def _has_room(self, interim: InterimProofs) -> bool:
+        """Return whether the current round need not wait for earlier ones to free their space on the node."""
+        if not interim.unsettled or self.journal.current_entries:
+            return True
+        unsettled = [entry.task for entry in interim.unsettled]
+        return has_room_for_round(self.client, self._secret_key, self._round_sizes, unsettled)
+
+    @cached_property
+    def _round_sizes(self) -> RoundSizes:
+        return measure_run(self.quote)
 
     def _report_unsettled(self, context: RunContext, entry: Entry) -> Iterator[Event]:
         yield from self._collector.report(context, entry, take_snapshot(self.client, entry.task))

@@ -30,6 +30,7 @@ from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.contest_report import answer_reports, find_next_accusation
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
@@ -192,6 +193,7 @@ class Solver(HasStrategy):
         def prepare() -> None:
             task_inputs = self.inputs_of(task_id, task)
             require_playable(self.session, task_inputs)
+            require_upload_room(self.session, task_inputs, list(self._task_inputs.values()), self._keeps)
             task_inputs.reserve()
 
         if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, prepare, "tasks", tasks.Decline(task_id)):

@@ -36,6 +36,15 @@ def parse_size(text: str, default_unit: int | None = None) -> int:
     return int(number * (default_unit or 1))
 
 
+def format_size(size: int) -> str:
+    """Return a size in decimal units, such as ``1.3 GB``."""
+    for unit in ("TB", "GB", "MB", "kB"):
+        unit_bytes = _bytes_of_unit(unit.lower())
+        if size >= unit_bytes:
+            return f"{size / unit_bytes:,.1f} {unit}"
+    return f"{size} B"
+
+
 def _bytes_of_unit(unit: str) -> int:
     if unit == "b":
         return 1

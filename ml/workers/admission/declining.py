@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could not afford (`demand_costs`) or defend (`dispute_limits`).
+declines at once what it could not afford (`demand_costs`), defend (`dispute_limits`) or ever upload (`upload_room`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.admission.demand_costs import Unaffordable, require_affordable
 from solvent.ml.workers.admission.dispute_limits import TooSlow, require_no_backlog
+from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.resources.limits import NoRoom
@@ -80,7 +81,7 @@ def prepare_or_decline(
         raise
     except (SolventError, OSError, MemoryError) as error:
         half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
-        is_too_large = isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting
+        is_too_large = isinstance(error, NoRoom | NoGpuMemory | CannotUpload) and error.is_lasting
         is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable | TooSlow)
         should_retry = not is_lasting and session.clock() < deadline - half_time
         can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE

@@ -12,8 +12,9 @@ then the solver has the only copy that a verifier can get.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,6 +27,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.workers.admission.upload_room import read_own_quota
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
@@ -37,6 +39,8 @@ from solvent.runtime.pallets.proofs import Proof
 
 AT_ONCE = 16 * 1024 * 1024
 """If a task's states have at most this many bytes together, they are uploaded at once: requests would take longer."""
+AT_ONCE_SHARE = 1 / 4
+"""They must also fit into this part of the solver's quota."""
 
 
 class NotBrought(SolventError):
@@ -68,6 +72,11 @@ class LazyUploader:
         self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
+    @cached_property
+    def _quota(self) -> float:
+        quota = read_own_quota(self._session)
+        return math.inf if quota is None else quota.quota
+
     def takes(self, task_inputs: TaskInputs) -> bool:
         """Return whether a task's states stay on this disk until they are requested.
 
@@ -78,7 +87,9 @@ class LazyUploader:
         absent = {tensor.name for tensor in task_inputs.left_out}
         size = sum(tensor_bytes(*kind) for name, kind in task_inputs.layout.items() if name not in absent)
         size *= len(checkpoint_steps(task_inputs.spec))
-        if size <= self.at_once or not (parameters.blobs.receipts or parameters.block.instant_finality):
+        if size <= min(self.at_once, AT_ONCE_SHARE * self._quota) or not (
+            parameters.blobs.receipts or parameters.block.instant_finality
+        ):
             return False
         try:
             self._session.chain.wanted_blobs(())
