@@ -100,7 +100,8 @@ def test_a_solver_accepts_only_the_tasks_whose_results_fit_together(
         try:
             client.turn()
         except upload_room.CannotUpload as error:  # a worker retries while the other task may end
-            assert not error.is_lasting
+            if error.is_lasting:
+                raise
             break
     assert sum(task.status == "training" for task in list_tasks()) == results
     assert not any(task.slashes for task in list_tasks())
