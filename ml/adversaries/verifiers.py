@@ -79,6 +79,9 @@ class DeviantVerifier(Verifier):
         strategy = self.strategy.towards(task.solver)
         return strategy.replays and not strategy.skips and super()._defend(task_id, task, proof)
 
+    def _restore(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+        return False  # it would do the work that it has skipped
+
     def _give_verdict(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
         waits = self.strategy.copies and self._model(task_id) is None
         return not waits and super()._give_verdict(task_id, task, proof, audit, secret)

@@ -1,12 +1,14 @@
 """The solver: accepts tasks, trains them, registers the proof, and defends it until it is paid.
 
 ``assigned -> accept -> train, with checkpoints on disk -> upload -> register -> defend``. Each turn looks at the chain
-and does what is due, so it does not matter where an earlier run of the same worker ended.
+and does what is due, so it does not matter where an earlier run of the same worker ended. Checkpoints that are
+not in its folder are restored (`solvent.ml.workers.audit.lost_states`).
 """
 
 from __future__ import annotations
 
 import math
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -30,17 +32,20 @@ from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.contest_report import answer_reports, find_next_accusation
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
-from solvent.ml.workers.audit.withheld_checkpoints import deliver
+from solvent.ml.workers.audit.lost_states import ProofStore
+from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers, naming_of
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
-from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
+from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.solving.lazy_upload import LazyUploader
@@ -49,6 +54,7 @@ from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse, explain_risk
 from solvent.pacing import due_at
+from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
@@ -56,7 +62,7 @@ from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, segment_job
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK
-from solvent.runtime.pallets.tasks.storage import ASSIGNED, AUDITING, DISPUTED, PROVED, TRAINING
+from solvent.runtime.pallets.tasks.storage import ASSIGNED, AUDITING, DISPUTED, LIVE, PROVED, TRAINING
 from solvent.runtime.vm.job import Job
 
 ROLE = workers.SOLVER
@@ -88,6 +94,11 @@ class Solver(HasStrategy):
         self.offer = offer
         self.uploader = LazyUploader(session, self._find_frozen)
         self._task_inputs: dict[bytes, TaskInputs] = {}
+        self._admitted: dict[bytes, TaskInputs] = {}
+        """The tasks that have their reservations. These inputs may lack the samples."""
+        self._fetching: dict[bytes, threading.Lock] = {}
+        self._stores: dict[bytes, ProofStore] = {}
+        self._attempts = Attempts()
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
         self._published: set[bytes] = set()
@@ -99,29 +110,45 @@ class Solver(HasStrategy):
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
         task_ids = refresh_registration(self.session, ROLE, self.offer)
-        self._forget(task_ids)
         own_tasks = self._read_own_tasks(task_ids)
+        self._forget(self._attempts.update(own_tasks))
         self.session.metrics.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
 
-        proved = {task_id: task for task_id, task in own_tasks.items() if task.status in CHECKED}
-        self._serve_states(list(proved))
-        if isinstance(self.session.chain, CachingClient):  # only a real node can lose blobs
-            for task_id in proved.keys() - self._published:
-                self.session.jobs.run(task_id + b"blobs", partial(self._republish, task_id, proved[task_id]))
-
-        due = [(task_id, task) for task_id, task in own_tasks.items() if task.status in DUE[task.spec.mode]]
-        due.sort(key=lambda pair: _deadline_of(pair[1]))
-        self._untrained = {task_id: task for task_id, task in due if task.status == TRAINING}
+        by_deadline = sorted(own_tasks.items(), key=lambda pair: pair[1].deadline)
+        self._untrained = {task_id: task for task_id, task in by_deadline if task.status == TRAINING}
         if self._untrained:  # fill the client's cache, so that their training can start without the node
             self.session.prefetch(groups.READERS, self._untrained)
             self.session.chain.read(system.PARAMETERS)
-        for task_id, task in due:
+        proved = [task_id for task_id, task in own_tasks.items() if task.status in CHECKED]
+        self.session.prefetch(proofs.PROOFS, proved)
+
+        agenda = Agenda(self.session.jobs)
+        for task_id, task in own_tasks.items():
+            with agenda.planning(task_id):
+                self._plan(agenda, task_id, task)
+        self._serve_states([task_id for task_id in proved if task_id in self._admitted])
+        return agenda.start()
+
+    def _plan(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
+        """Add a task's due jobs. Each that could have to wait for another has a name of its own."""
+        if task.status != ASSIGNED and task.status in LIVE:
+            self._admit(task_id, task)
+        if task.status == DISPUTED:
+            deliver_states = partial(self._once_restored, partial(self._deliver, task_id, task))
+            agenda.add(task_id + b"deliver", deliver_states, URGENT)
+        if task.status in DUE[task.spec.mode]:
             blocks = max(task.spec.training_blocks, task.estimate.training_blocks)
             heavy = task.status == TRAINING and self.session.may_queue(task.deadline, blocks)
-            with due_at(_deadline_of(task)):
-                if self.session.jobs.run(task_id, partial(self._work, task_id, task.status), heavy):
-                    return True
-        return False
+            agenda.add(task_id, partial(self._work, task_id, task.status), _deadline_of(task), heavy)
+        if task.status not in CHECKED:
+            return
+        store = self._store_of(task_id, task)
+        can_lose_blobs = isinstance(self.session.chain, CachingClient)  # only a real node can
+        if store.list_missing():
+            restore = partial(store.restore_next, partial(self.inputs_of, task_id, task))
+            agenda.add(task_id + b"restore", restore, _deadline_of(task))
+        elif can_lose_blobs and task_id not in self._published:
+            agenda.add(task_id + b"blobs", partial(self._republish, task_id, task), _deadline_of(task))
 
     def _read_own_tasks(self, task_ids: Sequence[bytes]) -> dict[bytes, Task]:
         """Return those of the tasks whose solver this account still is."""
@@ -157,23 +184,56 @@ class Solver(HasStrategy):
 
     def inputs_of(self, task_id: bytes, task: Task) -> TaskInputs:
         """Return the task's programs and data, fetched once."""
-        if task_id not in self._task_inputs:
-            is_taken = task.status != ASSIGNED
-            is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
-            if is_served and find_readers(self.session, task_id) is not None:
-                raise TaskRefused(
-                    f"task {task_id.hex()} is private, and this solver serves its folder at "
-                    f"{self.states_url}: omit --states-url to work on private tasks"
-                )
-            task_inputs = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
-            # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
-            may_be_partial = task_inputs.may_be_partial or self.uploader.takes(task_inputs)
-            task_inputs = replace(task_inputs, may_be_partial=may_be_partial)
-            if not is_taken:
-                self._take_own_start(task_inputs)
-            self._task_inputs[task_id] = task_inputs
-            self.auditor.adopt(self._task_inputs[task_id])
-        return self._task_inputs[task_id]
+        with self._fetching.setdefault(task_id, threading.Lock()):  # several of its jobs may ask
+            if task_id not in self._task_inputs:
+                is_taken = task.status != ASSIGNED
+                self._require_unserved_if_private(task_id)
+                fetched = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
+                task_inputs = self._choose_format(fetched)
+                if not is_taken:
+                    self._take_own_start(task_inputs)
+                self._task_inputs[task_id] = task_inputs
+                self._admitted[task_id] = task_inputs
+                self.auditor.adopt(task_inputs)
+            return self._task_inputs[task_id]
+
+    def _admit(self, task_id: bytes, task: Task) -> TaskInputs:
+        """Reserve room for an accepted task, once. The result can read states without waiting for the samples."""
+        if task_id not in self._admitted:
+            self._require_unserved_if_private(task_id)
+            self._admitted[task_id] = self._choose_format(readmit(self.session, task_id, task.spec, trains=True))
+        return self._admitted[task_id]
+
+    def _require_unserved_if_private(self, task_id: bytes) -> None:
+        is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
+        if is_served and find_readers(self.session, task_id) is not None:
+            raise TaskRefused(
+                f"task {task_id.hex()} is private, and this solver serves its folder at "
+                f"{self.states_url}: omit --states-url to work on private tasks"
+            )
+
+    def _choose_format(self, task_inputs: TaskInputs) -> TaskInputs:
+        # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
+        return replace(task_inputs, may_be_partial=task_inputs.may_be_partial or self.uploader.takes(task_inputs))
+
+    def _store_of(self, task_id: bytes, task: Task) -> ProofStore:
+        """Return the checkpoints of the proof that is on chain."""
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
+        if proof is None:
+            raise CallFailed(f"task {task_id.hex()} is {task.status} but has no proof")
+        store = self._stores.get(task_id)
+        if store is None or store.proof != proof:
+            store = ProofStore(self.session, self._admit(task_id, task), proof)
+            self._stores[task_id] = store
+        return store
+
+    def _once_restored(self, duty: Work) -> bool:
+        """Do a duty, or put it off while a state is missing. The job that restores it reports any failure."""
+        try:
+            return duty()
+        except StateMissing:
+            self.session.wake_timer.within(AGAIN_SECONDS)
+            return False
 
     def _take_own_start(self, task_inputs: TaskInputs) -> None:
         """Begin with this solver's own file of the start state, if it has one. Raises if something is unavailable."""
@@ -187,7 +247,7 @@ class Solver(HasStrategy):
             task_inputs.start()
 
     def _find_frozen(self, task_id: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
-        return self.inputs_of(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
+        return self._admit(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:
@@ -430,47 +490,43 @@ class Solver(HasStrategy):
         return answer_reports(self.auditor, task_id, task)
 
     def _defend(self, task_id: bytes, task: Task) -> bool:
-        """Place the states that are demanded, and answer every dispute in which it is this worker's turn."""
-        if self._deliver(task_id, task):
-            return True
+        """Answer every dispute and accusation in which it is this worker's turn."""
         # Accusations and disputes share one queue of replays on chain, so the earliest deadline goes first.
         accusation = find_next_accusation(self.auditor, task_id, task)
         before = math.inf if accusation is None else accusation.report.until
-        if play_disputes(self.session, task_id, partial(self._player, task_id, task), before):
-            return True
-        return self._answer(task_id, task)
+        play = partial(play_disputes, self.session, task_id, partial(self._player, task_id, task), before)
+        return do_first([partial(self._once_restored, play), partial(self._answer, task_id, task)])
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
-        return deliver(self.session, self._shared(task_id), task_id, task, self.inputs_of(task_id, task).store)
+        return deliver(self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task))
 
     def _shared(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
         return blobs_of(self.session, task_id)
 
     def _player(self, task_id: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
-        if proof is None:
-            raise CallFailed(f"task {task_id.hex()} is disputed but has no proof")
-        if dispute.kind == disputes.REPORT:
-            return self.auditor.player(task_id, task.spec, proof, dispute, game)
-        build = partial(self._build_defender, task_id, task, proof, dispute, game)
-        return self.auditor.players.activate(task_id, (dispute.attempt, dispute.segment), build)
-
-    def _build_defender(self, task_id: bytes, task: Task, proof: Proof, dispute: Dispute, game: Game) -> Defender:
+        store = self._store_of(task_id, task)
         task_inputs = self.inputs_of(task_id, task)
+        if dispute.kind == disputes.REPORT:
+            return self.auditor.player(task_id, task.spec, store.proof, dispute, game)
+        build = partial(self._build_defender, task_inputs, store, dispute, game)
+        return self.auditor.players.activate(task_id, encode(game.claim), build)
+
+    def _build_defender(self, task_inputs: TaskInputs, store: ProofStore, dispute: Dispute, game: Game) -> Defender:
         segment = dispute.segment
         if dispute.kind == disputes.MAGNITUDE:
-            return self._measurer(task_inputs, proof, segment, game.claim.job)
-        job = segment_job(task.spec, proof.checkpoints, segment)
-        start = task_inputs.store.load(job.first_step, job.start) if segment else task_inputs.start()
+            return self._measurer(task_inputs, store, segment, game.claim.job)
+        job = segment_job(task_inputs.spec, store.proof.checkpoints, segment)
+        start = store.load(job.first_step, job.start) if segment else task_inputs.start()
         return Defender(self._tracer(task_inputs, segment, job, start))
 
-    def _measurer(self, task_inputs: TaskInputs, proof: Proof, segment: int, job: Job) -> Defender:
+    def _measurer(self, task_inputs: TaskInputs, store: ProofStore, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
+        proof = store.proof
         steps = checkpoint_steps(task_inputs.spec)
         magnitude_meter = self.auditor.magnitude_checker.meter(task_inputs.task, task_inputs.spec)
-        start = task_inputs.store.load(steps[segment - 1], proof.checkpoints[segment - 1])
-        end = task_inputs.store.load(steps[segment], proof.checkpoints[segment])
+        start = store.load(steps[segment - 1], proof.checkpoints[segment - 1])
+        end = store.load(steps[segment], proof.checkpoints[segment])
         claimed = proof.magnitudes[segment - 1]
         return Defender(self._magnitude_tracer(magnitude_meter, job, magnitude_meter.lay_out(start, end), claimed))
 
@@ -484,13 +540,14 @@ class Solver(HasStrategy):
         """Return the measurement from which a dispute about a registered ``magnitude`` is answered."""
         return ExecutorTracer(magnitude_meter.runner, job, state)
 
-    def _forget(self, current_ids: tuple[bytes, ...]) -> None:
-        for task_id in set(self._task_inputs) - set(current_ids):
-            del self._task_inputs[task_id]
+    def _forget(self, current_ids: set[bytes]) -> None:
+        for by_task in (self._task_inputs, self._admitted, self._fetching, self._stores):
+            for task_id in set(by_task) - current_ids:
+                del by_task[task_id]
         self._published.intersection_update(current_ids)
-        self.auditor.forget(set(current_ids))
+        self.auditor.forget(current_ids)
 
 
 def _deadline_of(task: Task) -> int:
     """Return the clock height by which a task's solver must act; disputes come before everything."""
-    return -1 if task.status == DISPUTED else task.deadline
+    return URGENT if task.status == DISPUTED else task.deadline

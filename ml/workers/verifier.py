@@ -13,21 +13,25 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.dispute_limits import list_open_disputes, require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.profile_duties import continue_profile, profile_stage
+from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
+from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
-from solvent.pacing import due_at
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
+from solvent.runtime.pallets.profiles.storage import AT_WORK
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import (
+    ACCEPTED,
     ACCUSING,
     CALLED,
     DISPUTING,
@@ -37,6 +41,7 @@ from solvent.runtime.pallets.proofs.storage import (
     PASSED,
     REPLACED,
     REVEALING,
+    SEALED,
     WINDOW,
 )
 from solvent.runtime.pallets.tasks import Task
@@ -44,8 +49,10 @@ from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 from solvent.runtime.trees import hash_tagged
 
 ROLE = workers.VERIFIER
-DUE = (DRAWN, OPENED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
+DUE = (DRAWN, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
 """Statuses of an audit in which something may be asked of its verifier."""
+OWED = (ACCEPTED, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
+"""Statuses of an audit that its verifier has accepted, and may still have to compute for."""
 DUTIES = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "open the witness for"}
 """Status of an audit -> what a verifier is fined for missing, for the log."""
 
@@ -62,47 +69,64 @@ class Verifier(HasStrategy):
         """Task -> the attempt whose drawn segments have been logged and given disk space."""
         self.profiling = Auditor(session)
         """Measures tolerant tasks before they are trained."""
+        self._attempts = Attempts()
+        self._to_move: set[bytes] = set()
+        """The tasks with a dispute in which it is this worker's turn."""
         self.strategy = strategy
         session.reservations.unload = self._unload
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
         task_ids = refresh_registration(self.session, ROLE, self.offer)
-        self.auditor.forget(set(task_ids))
-        self._drawn = {task_id: attempt for task_id, attempt in self._drawn.items() if task_id in task_ids}
-        self.profiling.forget(set(task_ids))
+        read = self.session.chain.read
+        own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
+        self._forget(self._attempts.update(own_tasks))
         self.session.prefetch(
             profiles.PROFILES, (profiles.ProfileKey(task_id, self.session.account) for task_id in task_ids)
         )
-        audits = {task_id: self._audit(task_id) for task_id in task_ids}
-        deadlines = {task_id: self._deadline_of(task_id, audit) for task_id, audit in audits.items()}
-        for task_id in sorted(task_ids, key=deadlines.__getitem__):
-            with due_at(deadlines[task_id]):
-                if self._begin(task_id, audits[task_id]):
-                    return True
-        return False
+        agenda = Agenda(self.session.jobs)
+        for task_id, task in own_tasks.items():
+            with agenda.planning(task_id):
+                self._plan_profile(agenda, task_id, task)
+                self._plan_audit(agenda, task_id, task)
+        return agenda.start()
 
-    def _deadline_of(self, task_id: bytes, audit: Audit | None) -> int:
-        """Return the clock height by which this worker must act on a task; disputes come before everything."""
-        if audit is not None:
-            return -1 if audit.status in (DISPUTING, ACCUSING) else audit.deadline
+    def _forget(self, current_ids: set[bytes]) -> None:
+        self.auditor.forget(current_ids)
+        self.profiling.forget(current_ids)
+        self._to_move &= current_ids
+        for task_id in set(self._drawn) - current_ids:
+            self._drawn.pop(task_id, None)
+
+    def _plan_profile(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
         profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(task_id, self.session.account))
-        return 0 if profile is None else int(profile.deadline)
-
-    def _begin(self, task_id: bytes, audit: Audit | None) -> bool:
-        """Start what is due for one task, and return whether something was already done."""
+        if profile is None:
+            return
+        if profile.status in AT_WORK and profile.status != profiles.DRAWN:
+            self.profiling.resume(task_id, task.spec)
         stage = profile_stage(self.session, task_id)
         if stage:
             heavy = stage == profiles.OPENED and self._may_queue(task_id)
-            if self.session.jobs.run(task_id, partial(self._profile, task_id, stage), heavy):
-                return True
+            agenda.add(task_id, partial(self._profile, task_id, stage), profile.deadline, heavy)
+
+    def _plan_audit(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
+        audit = self._audit(task_id)
         if audit is None:
-            return False
+            return
         self.session.metrics.duties[task_id] = DUTIES.get(audit.status, "")
+        if audit.status in OWED:
+            self.auditor.resume(task_id, task.spec, len(audit.required))
         if audit.status not in DUE:
-            return False
-        heavy = audit.status == OPENED and self._may_queue(task_id, audit)
-        return self.session.jobs.run(task_id, partial(self._work, task_id, audit.status), heavy)
+            return
+        work = partial(self._work, task_id, audit.status)
+        open_disputes = list_open_disputes(self.session, task_id) if task.status == tasks.TaskStatus.DISPUTED else ()
+        if any(disputes.is_turn_of(dispute, self.session.account) for dispute in open_disputes):
+            self._to_move.add(task_id)
+            agenda.add(task_id, work, URGENT)
+        else:
+            self._to_move.discard(task_id)
+            deadline = URGENT if audit.status in (DISPUTING, ACCUSING) else audit.deadline
+            agenda.add(task_id, work, deadline, heavy=audit.status == OPENED and self._may_queue(task_id, audit))
 
     def _may_queue(self, task_id: bytes, audit: Audit | None = None) -> bool:
         """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
@@ -163,23 +187,48 @@ class Verifier(HasStrategy):
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if proof is None or proof.attempt != task.attempt:
             return False
-        if audit.reported and self._defend(task_id, task, proof):
-            return True
-        if audit.status == OPENED:
-            with downloading_before(self.session, audit.deadline):
-                return self._give_verdict(task_id, task, proof, audit, secret)
-        if audit.status == CALLED:
-            return self._open_witness(task_id, task, proof, audit)
-        if audit.status == PASSED:
-            if self._expose(task_id, task, proof, audit) or self._object(task_id, task):
-                return True
-            return self._defend(task_id, task, proof) or self._take_share(task_id, task, audit)
         if audit.status == FAILED:
             self.auditor.open_dispute(task_id, audit.failed[0])
             return True
-        if audit.status in (DISPUTING, ACCUSING):
-            return self.auditor.play(task_id, task.spec, proof)
-        return False
+
+        def recovering(duty: Work) -> Work:
+            return partial(self.auditor.recovering, self.demander, task.spec, proof, duty)
+
+        def between_moves(work: Work) -> Work:
+            return partial(do_unless, lambda: task_id in self._to_move, work)
+
+        defend = recovering(partial(self._defend, task_id, task, proof))
+        restore = between_moves(recovering(partial(self._restore, task_id, task, proof, audit)))
+        if audit.status == OPENED:  # one that has taken over a share may still be defending its earlier pass
+            with downloading_before(self.session, audit.deadline):
+                give_verdict = partial(self._give_verdict, task_id, task, proof, audit, secret)
+                return do_first([defend, between_moves(give_verdict)])
+        if audit.status == SEALED:
+            return do_first([defend, restore])
+        if audit.status == CALLED:
+            return do_first([recovering(partial(self._open_witness, task_id, task, proof, audit)), defend])
+        if audit.status == PASSED:
+            expose = recovering(partial(self._expose, task_id, task, proof, audit))
+            challenge = partial(self._object, task_id, task, proof)
+            return do_first([expose, challenge, defend, restore, partial(self._take_share, task_id, task, audit)])
+        return do_first([recovering(partial(self.auditor.play, task_id, task.spec, proof)), restore])
+
+    def _restore(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+        """Get back one lost state or replay of an audit, before a deadline runs for it. Return whether there was one.
+        Raises `StateMissing`."""
+        spec = task.spec
+
+        def replay_again(segment: int) -> bool:
+            if self.auditor.has_replayed(task_id, spec, proof, segment):
+                return False
+            self.auditor.roots(task_id, spec, proof, (segment,))
+            return True
+
+        witnessed = {SEALED: audit.segments, PASSED: self._checked(task_id, task, audit)}.get(audit.status, ())
+        states = {*(audit.failed or audit.segments), *(segment + 1 for segment in audit.reported)}
+        replays = [partial(replay_again, segment) for segment in witnessed]
+        downloads = [partial(self.auditor.secure_state, task_id, spec, proof, segment) for segment in sorted(states)]
+        return do_first([*replays, *downloads])
 
     def _accept_or_decline(self, task_id: bytes, task: Task, audit: Audit, secret: bytes) -> None:
         prepare = partial(self._prepare, task_id, task)
@@ -210,7 +259,7 @@ class Verifier(HasStrategy):
         if is_new:
             if not audit.reported:
                 self.session.log.event("audit_drawn", task=task_id.hex(), segments=list(segments))
-            self.auditor.reserve_states(task_id, task.spec, True, len(audit.required))  # a restart forgets reservations
+            self.auditor.reserve_states(task_id, task.spec, True, len(audit.required))
         self._drawn[task_id] = task.attempt
         self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(task_id, segment) for segment in segments))
         is_tolerant = task.spec.mode == tasks.TOLERANT
@@ -320,15 +369,21 @@ class Verifier(HasStrategy):
         self.session.log.event("witness_opened", task=task_id.hex(), witness=shown.hex())
         return True
 
-    def _object(self, task_id: bytes, task: Task) -> bool:
+    def _object(self, task_id: bytes, task: Task, proof: Proof) -> bool:
         """Challenge a segment's magnitude that this verifier has found to be wrong."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
-        if misstated is None or board is None:
+        if board is None:
             return False
-        if board.phase == WINDOW and self.auditor.result_cache.read(task_id, f"objected-{task.attempt}") is None:
+        if board.commitments:
+            misstated = self.auditor.recall_misstated(task_id, task.spec, proof)
+        else:
+            misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
+        if misstated is None:
+            return False
+        note = proof_note("objected", proof)
+        if board.phase == WINDOW and self.auditor.result_cache.read(task_id, note) is None:
             commit_challenge(self.session, task_id, task.attempt, misstated.segment)
-            self.auditor.result_cache.write(task_id, f"objected-{task.attempt}", b"")
+            self.auditor.result_cache.write(task_id, note, b"")
             return True
         return board.commitments > 0 and reveal_challenges(self.session, task_id, task, board, misstated)
 
@@ -343,8 +398,8 @@ class Verifier(HasStrategy):
         )
         if jackpot_round is not None and jackpot_round.exposed:
             return False
-        witness = self._witness(task_id, task, proof, audit.segments)
-        exposed = witness.expose(audit, self._checked(task_id, task, audit))
+        checked = self._checked(task_id, task, audit)
+        exposed = self._witness(task_id, task, proof, checked).expose(audit, checked)
         self.session.call("jackpot", exposed)
         is_forced = audit.witness != proofs.witness_root(audit.verifier, exposed.roots)
         self.session.log.event("witness_exposed", task=task_id.hex(), forced=is_forced)

@@ -16,21 +16,29 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before
 from solvent.ml.workers.audit.auditor import Auditor
-from solvent.ml.workers.audit.commit_reveal import commit_challenge, commit_report_challenge, reveal_challenges
+from solvent.ml.workers.audit.commit_reveal import (
+    commit_challenge,
+    commit_report_challenge,
+    has_challenges,
+    list_challenged_segments,
+    reveal_challenges,
+)
 from solvent.ml.workers.audit.jackpot_bets import Bettor
-from solvent.ml.workers.audit.profile_duties import question_profile
-from solvent.ml.workers.audit.result_cache import ResultCache, finished_note
+from solvent.ml.workers.audit.profile_duties import is_profile_in_window, question_profile
+from solvent.ml.workers.audit.result_cache import ResultCache, finished_note, proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
 from solvent.ml.workers.registration import report_end
+from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
+from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
-from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_unaudited
+from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet, is_unaudited
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
-from solvent.runtime.pallets.proofs.storage import PASSED, WINDOW
+from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
 from solvent.runtime.pallets.tasks.speed import speed_in_gas
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
@@ -66,64 +74,127 @@ class Whistleblower(HasStrategy):
         self.demander = Demander(session)
         self.result_cache = ResultCache(session.folder)
         self.bettor = Bettor(session, self.auditor)
+        self._attempts = Attempts()
+        self._is_resumed: dict[bytes, bool] = {}
+        """Task -> whether an earlier process has left a challenge or a bet in it."""
+        self._in_window: set[bytes] = set()
+        """The tasks whose proof or profile can still be challenged. A check of any other stops."""
         self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin to check proofs, and to move in disputes."""
-        live: set[bytes] = set()
-        proved: set[bytes] = set()
         listed, self._records = self._history.read()
-        for task_id, task in sorted(listed.items(), key=self._order):
-            if task.status not in LIVE:
-                continue
-            live.add(task_id)
-            if task.solver:
-                proved.add(task_id)
-            if task.status == PROFILING and not task.deadline:
-                is_worth_it = self._is_profile_worth_it(task_id, task) and self._has_agreed(task_id, task)
-                check_profile = partial(question_profile, self.auditor, task_id, is_worth_it)
-                if self.session.jobs.run(task_id, check_profile, is_worth_it):
-                    return True
-            heavy = self._may_check(task_id, task)
-            if task.status in LIVE_STATUSES and self.session.jobs.run(task_id, partial(self._work, task_id), heavy):
-                return True
-        self.auditor.forget(live)
+        live = {task_id: task for task_id, task in listed.items() if task.status in LIVE}
+        self._forget(self._attempts.update(live))
         self.session.hold(live)
-        for task_id in self.session.metrics.note_jobs(proved):
+        agenda = Agenda(self.session.jobs)
+        for task_id, task in sorted(live.items(), key=self._order):
+            with agenda.planning(task_id):
+                if task.status == PROFILING and not task.deadline:
+                    self._plan_profile(agenda, task_id, task)
+                elif task.status in LIVE_STATUSES:
+                    self._plan_proof(agenda, task_id, task)
+        for task_id in self.session.metrics.note_jobs({task_id for task_id, task in live.items() if task.solver}):
             report_end(self.session, task_id)
-        return False
+        return agenda.start()
+
+    def _forget(self, current_ids: set[bytes]) -> None:
+        self.auditor.forget(current_ids)
+        self._in_window &= current_ids
+        for task_id in self._is_resumed.keys() - current_ids:
+            del self._is_resumed[task_id]
+
+    def _plan_profile(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
+        self._resume(task_id, task, lambda: has_challenges(self.session, task_id))
+        if not is_profile_in_window(self.session, task_id):
+            self._in_window.discard(task_id)
+            agenda.add(task_id, partial(question_profile, self.auditor, task_id, may_check=False), URGENT)
+        elif self._is_profile_worth_it(task_id, task) and self._has_agreed(task_id, task):
+            self._in_window.add(task_id)
+            check = partial(question_profile, self.auditor, task_id, may_check=True)
+            agenda.add(task_id, partial(do_unless, lambda: task_id not in self._in_window, check), heavy=True)
+
+    def _plan_proof(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        if board is None:
+            return
+
+        def is_involved() -> bool:
+            is_challenger = not is_quiet(board) and has_challenges(self.session, task_id)
+            return is_challenger or bool(self.bettor.list_bets(task_id, board))
+
+        is_resumed = self._resume(task_id, task, is_involved)
+        work = partial(self._work, task_id, self._act)
+        if board.phase == WINDOW:
+            self._in_window.add(task_id)
+            agenda.add(task_id, work, heavy=not is_resumed and self._may_check(task_id, task))
+            return
+        self._in_window.discard(task_id)
+        agenda.add(task_id, work, URGENT)
+        if board.phase == REVEALING:  # one bet's dispute must not delay the reveal of another
+            agenda.add(task_id + b"bets", partial(self._work, task_id, self._reveal_bets), URGENT)
+
+    def _resume(self, task_id: bytes, task: Task, is_involved: Callable[[], bool]) -> bool:
+        """Reserve room for a task if this account ``is_involved`` when it first sees it. Return whether it was."""
+        if task_id not in self._is_resumed:
+            self._is_resumed[task_id] = is_involved()
+        if self._is_resumed[task_id]:
+            self.auditor.resume(task_id, task.spec)
+        return self._is_resumed[task_id]
 
     def _order(self, item: tuple[bytes, Task]) -> bytes:
         """Return a random order that only this account knows, so that no proof can hide behind others."""
         task_id, _ = item
         return hash_tagged(b"solvent:recheck", self.session.secret_key + b"order" + task_id)
 
-    def _work(self, task_id: bytes) -> bool:
+    def _work(self, task_id: bytes, act: Callable[[bytes, Task, Board, Proof], bool]) -> bool:
         task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
-        return task is not None and self._act(task_id, task)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
+        if task is None or board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
+            return False
+        return act(task_id, task, board, proof)
 
     def leave(self) -> None:
         """Do nothing, since nobody waits for a whistleblower."""
 
-    def _act(self, task_id: bytes, task: Task) -> bool:
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
-        if board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
+    def _act(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+        recovering = partial(self.auditor.recovering, self.demander, task.spec, proof)
+        in_window = partial(do_unless, lambda: task_id not in self._in_window)
+        is_resumed = self._is_resumed.get(task_id, False)
+        duties: list[Work] = []
+        if board.commitments:
+            duties.append(partial(self._reveal, task_id, task, board))
+        duties.append(partial(recovering, partial(self.auditor.play, task_id, task.spec, proof)))
+        restore_bets = partial(recovering, partial(self.bettor.restore, task_id, task, board, proof))
+        if board.phase == WINDOW:
+            if is_resumed:
+                restore_states = partial(recovering, partial(self._secure_challenged, task_id, task, proof))
+                duties += [partial(in_window, restore_states), partial(in_window, restore_bets)]
+            duties.append(partial(in_window, partial(self._check_and_bet, task_id, task, board, proof)))
+        elif board.phase == REVEALING and is_resumed and not has_challenges(self.session, task_id):
+            duties.append(restore_bets)  # a dispute's bond is worth more than a bet
+        return do_first(duties)
+
+    def _secure_challenged(self, task_id: bytes, task: Task, proof: Proof) -> bool:
+        """Fetch the lost start of a segment that this account has challenged, and return whether there was one."""
+        challenged = list_challenged_segments(self.session, task_id, task.spec)
+        return any(self.auditor.secure_state(task_id, task.spec, proof, segment) for segment in challenged)
+
+    def _reveal_bets(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+        return board.phase == REVEALING and self.bettor.act(task_id, task, board, proof)
+
+    def _check_and_bet(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+        """Do what is due in a challenge window, and return whether there was anything."""
+        if not can_read(self.session, task_id):
             return False
-        if board.commitments and self._reveal(task_id, task, board):
-            return True
-        if self.auditor.play(task_id, task.spec, proof):
-            return True
-        if board.phase == WINDOW and not can_read(self.session, task_id):
-            return False  # what it has begun, it has finished above; otherwise it would lose its bond
-        if self._may_check(task_id, task) and self._is_due(task_id, task, board):
+        if self._may_check(task_id, task) and self._is_worth_it(task_id, task, board):
             with downloading_before(self.session, board.window):
                 if self.auditor.can_challenge(task_id, task.spec):
                     return self._check(task_id, task, board, proof)
         if self._has_checked(task_id, task) and self.bettor.act(task_id, task, board, proof):
             return True
-        if board.phase == WINDOW:
-            self._note_finished(task_id, task)
+        self._note_finished(task_id, task)
         return False
 
     def _note_finished(self, task_id: bytes, task: Task) -> None:
@@ -133,12 +204,9 @@ class Whistleblower(HasStrategy):
         if is_development_chain and self.result_cache.read(task_id, note) is None:
             self.result_cache.write(task_id, note, b"")
 
-    def _is_due(self, task_id: bytes, task: Task, board: Board) -> bool:
-        """Return whether to check a proof now: in its challenge window, if that is worth it."""
-        return board.phase == WINDOW and self._is_worth_it(task_id, task, board)
-
     def _reveal(self, task_id: bytes, task: Task, board: Board) -> bool:
-        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
+        proof: Proof = self.session.chain.read(proofs.PROOFS, task_id)
+        misstated = self.auditor.recall_misstated(task_id, task.spec, proof)
         return reveal_challenges(self.session, task_id, task, board, misstated)
 
     def _may_check(self, task_id: bytes, task: Task) -> bool:
@@ -153,7 +221,8 @@ class Whistleblower(HasStrategy):
         return self.private or task.submitter == self.session.account or find_readers(self.session, task_id) is None
 
     def _has_checked(self, task_id: bytes, task: Task) -> bool:
-        return self.result_cache.read(task_id, f"checked-{task.attempt}") is not None
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
+        return proof is not None and self.result_cache.read(task_id, proof_note("checked", proof)) is not None
 
     def _check(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
         """Replay the audited segments of a proof and random others, and challenge the first that differs. Demand the
@@ -190,7 +259,7 @@ class Whistleblower(HasStrategy):
             return has_sent_call
         if missing:
             self.session.log.warn("states_skipped", task=task_id.hex(), segments=[state.segment for state in missing])
-        self.result_cache.write(task_id, f"checked-{task.attempt}", b"")
+        self.result_cache.write(task_id, proof_note("checked", proof), b"")
         return True
 
     def _check_segments(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:

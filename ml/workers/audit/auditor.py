@@ -7,20 +7,23 @@ from functools import partial
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.workers.admission.dispute_limits import TooSlow, require_playable
-from solvent.ml.workers.audit.commit_reveal import contest_passes
+from solvent.ml.workers.audit.commit_reveal import contest_passes, list_challenged_segments
 from solvent.ml.workers.audit.dispute_loop import play_disputes
-from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
+from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker, Misstated
 from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.players import Players
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.tolerance_reports import Reporter
-from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
+from solvent.ml.workers.service.agenda import do_first
+from solvent.ml.workers.service.jobs import Work
+from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import Proof
-from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks import TOLERANT, TaskSpec
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
 
@@ -41,13 +44,15 @@ class Auditor(Replayer):
 
     def can_challenge(self, task_id: bytes, spec: TaskSpec) -> bool:
         """Return whether a task's disputes would fit their clocks, and log once if not. Raises `NoRoom`."""
-        if self.result_cache.read(task_id, TOO_SLOW) is not None:
+        options = read_options(self.session, task_id)  # they set the clocks, and the task's id does not cover them
+        note = f"{TOO_SLOW}-{options.minimum_speed}-{options.recompute:d}"
+        if self.result_cache.read(task_id, note) is not None:
             return False
         try:
             require_playable(self.session, self.inputs_of(task_id, spec))
         except TooSlow as error:
             self.session.log.warn("task_skipped", task=task_id.hex(), reason=str(error))
-            self.result_cache.write(task_id, TOO_SLOW, b"")
+            self.result_cache.write(task_id, note, b"")
             return False
         return True
 
@@ -62,9 +67,32 @@ class Auditor(Replayer):
         They are about the proof and its witnesses, or about the profile before there is a proof. A dispute with the
         solver is first extended to the verifiers that passed its segment.
         """
-        if proof is not None and contest_passes(self.session, self.result_cache, task_id, spec):
-            return True
-        return play_disputes(self.session, task_id, partial(self.player, task_id, spec, proof))
+        contest = partial(contest_passes, self.session, self.result_cache, task_id, spec)
+        move = partial(play_disputes, self.session, task_id, partial(self.player, task_id, spec, proof))
+        return move() if proof is None else do_first([contest, move])
+
+    def recovering(self, demander: Demander, spec: TaskSpec, proof: Proof, duty: Work) -> bool:
+        """Do a duty for which no state can be demanded any more. If one is missing, give its solver the time to upload
+        it, and then recompute it. Return whether anything was done."""
+        try:
+            return duty()
+        except StateMissing as missing:
+            if demander.may_come(proof.task, proof.attempt, missing, deadline=0):
+                return False
+            segment = missing.segment
+        self.recompute_state(proof.task, spec, proof, segment)
+        return True
+
+    def recall_misstated(self, task_id: bytes, spec: TaskSpec, proof: Proof) -> Misstated | None:
+        """Return the wrong magnitude that this account has found. If only its commitment is left of that, measure the
+        segment again. Raises `StateMissing`."""
+        checker = self.magnitude_checker
+        if spec.mode == TOLERANT and checker.find(task_id, proof.attempt) is None:
+            for segment in filter(None, list_challenged_segments(self.session, task_id, spec)):
+                start = self.state_before(task_id, spec, proof, segment)
+                end = self.state_before(task_id, spec, proof, segment + 1)
+                checker.check(task_id, spec, proof, segment, start, end)
+        return checker.find(task_id, proof.attempt)
 
     def is_playing(self, task_id: bytes) -> bool:
         """Return whether a dispute about the task has begun here."""

@@ -12,7 +12,7 @@ from itertools import product
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.workers.audit.magnitude_checks import Misstated
-from solvent.ml.workers.audit.result_cache import ResultCache
+from solvent.ml.workers.audit.result_cache import ResultCache, proof_note
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
@@ -76,6 +76,21 @@ def commit_report_challenge(
     )
 
 
+def list_challenged_segments(session: Session, task_id: bytes, spec: TaskSpec) -> list[int]:
+    """Return the segments of this account's unrevealed challenges of the solver."""
+    segments = (_find_segment(session, spec, entry) for _, entry in _own_commitments(session, task_id))
+    return [segment for segment in segments if segment is not None]
+
+
+def _find_segment(session: Session, spec: TaskSpec, entry: Commitment) -> int | None:
+    """Return the segment that this account's commitment is about; None if it is about a report."""
+    salt = salt_of(session, entry.task, entry.attempt)
+    for segment in range(segment_count(spec)):
+        if disputes.commitment_of(entry.task, segment, salt, session.account) == entry.commitment:
+            return segment
+    return None
+
+
 def _find_report(
     session: Session, task_id: bytes, number: int, commitment: bytes, salt: bytes
 ) -> reports.Reveal | None:
@@ -99,14 +114,14 @@ def reveal_challenges(
         return False
     for number, entry in _own_commitments(session, task_id):
         salt = salt_of(session, task_id, entry.attempt)
-        for segment in range(segment_count(task.spec)):
-            if disputes.commitment_of(task_id, segment, salt, session.account) == entry.commitment:
-                if misstated is not None and segment == misstated.segment:
-                    session.call("magnitudes", misstated.reveal(number, salt))
-                else:
-                    session.call("disputes", disputes.Reveal(number, segment, salt))
-                session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
-                return True
+        segment = _find_segment(session, task.spec, entry)
+        if segment is not None:
+            if misstated is not None and segment == misstated.segment:
+                session.call("magnitudes", misstated.reveal(number, salt))
+            else:
+                session.call("disputes", disputes.Reveal(number, segment, salt))
+            session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
+            return True
         reveal = _find_report(session, task_id, number, entry.commitment, salt)
         if reveal is not None:
             session.call("reports", reveal)
@@ -125,7 +140,7 @@ def contest_passes(session: Session, result_cache: ResultCache, task_id: bytes, 
     for audit in board.audits:
         if audit.status != PASSED:
             continue
-        note = f"contested-{board.attempt}-{audit.verifier.hex()}"
+        note = proof_note("contested", session.chain.read(proofs.PROOFS, task_id), audit.verifier)
         disputed = _find_own_dispute(session, task_id, spec, audit)
         if disputed is None or result_cache.read(task_id, note) is not None:
             continue

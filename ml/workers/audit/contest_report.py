@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from solvent.ml.workers.admission.dispute_limits import list_open_disputes
 from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import ACCUSING
@@ -33,7 +34,7 @@ def find_next_accusation(auditor: Auditor, task_id: bytes, task: Task) -> Accusa
     for audit in board.audits:
         if audit.status != ACCUSING:
             continue
-        note = f"answered-{proof.attempt}-{audit.verifier.hex()}"
+        note = proof_note("answered", proof, audit.verifier, audit.beacon)
         key = ReportKey(task_id, proof.attempt, audit.verifier, audit.failed[0])
         report: Report | None = chain.read(reports.REPORTS, key)
         if report is None or auditor.session.clock() >= report.until:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Protocol
 
 from solvent.ml.dispute import Challenger
+from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode
@@ -70,24 +71,28 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     """Move in a task's open disputes in which it is this account's turn, and return whether it moved.
 
     Moves that need no replay are sent together, because all their clocks run. If there is none, one replay is done, for
-    the clock that ends first, if that is ``before`` this clock height.
+    the clock that ends first, if that is ``before`` this clock height. A dispute whose move fails is skipped.
     """
     head = session.chain.head()
     all_turns = list(_turns(session, task_id, header_hash(head)))
     turns = [turn for turn in all_turns if disputes.is_turn_of(turn.dispute, session.account)]
     turns.sort(key=lambda turn: (turn.takes_replay, turn.dispute.deadline))
     quick_turns = [turn for turn in turns if not turn.takes_replay]
-    single_replays = [[turn] for turn in turns if turn.takes_replay and turn.dispute.deadline < before]
-    for batch in (quick_turns[:MAX_MOVES_AT_ONCE], *single_replays):
-        moves = []
-        for turn in batch:
-            player = player_of(turn.dispute, turn.game)
-            move = session.compute.run(task_id, player.next_move, turn.game)
-            if move is not None:
-                moves.append((turn, move))
-        if moves:
-            _play(session, head, moves)
-            return True
+    replay_turns = [turn for turn in turns if turn.takes_replay and turn.dispute.deadline < before]
+    moves: list[tuple[Turn, Move]] = []
+
+    def add_move(turn: Turn) -> bool:
+        if len(moves) == MAX_MOVES_AT_ONCE or (moves and turn.takes_replay):
+            return False
+        player = player_of(turn.dispute, turn.game)
+        move = session.compute.run(task_id, player.next_move, turn.game)
+        if move is not None:
+            moves.append((turn, move))
+        return move is not None
+
+    if do_all(partial(add_move, turn) for turn in (*quick_turns, *replay_turns)):
+        _play(session, head, moves)
+        return True
     has_other_deadline = before < math.inf
     if all_turns and not has_other_deadline and session.chain.read(system.RUNTIME_VERSION) < REPLAY_FROM_REVEAL_SINCE:
         _replay_ahead(session, task_id, all_turns, player_of)

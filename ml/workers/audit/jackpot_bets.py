@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import require_bond
 from solvent.ml.workers.audit.witnesses import secret_of
+from solvent.ml.workers.service.agenda import do_first
+from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
@@ -28,24 +31,45 @@ class Bettor:
 
     def act(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
         """Do what is due about one of the proof's witnesses, and return whether anything was done."""
-        for audit_index, audit in enumerate(board.audits):
-            if audit.status != PASSED or audit.proven:
-                continue
-            jackpot_round: Round | None = self.session.chain.read(ROUNDS, RoundKey(task_id, board.attempt, audit_index))
-            has_bet = jackpot_round is not None and any(
-                bet.account == self.session.account for bet in jackpot_round.sealed
-            )
-            if not has_bet:
-                if board.phase == WINDOW and self._commit(task_id, task, board, proof, audit, jackpot_round):
-                    return True
-            elif board.phase == REVEALING and jackpot_round is not None and jackpot_round.exposed:
-                self._reveal(task_id, task, proof, audit, jackpot_round)
+        duties: list[Work] = []
+        for audit, jackpot_round in self._list_rounds(task_id, board):
+            if jackpot_round is None or not self._has_bet(jackpot_round):
+                if board.phase == WINDOW:
+                    duties.append(partial(self._commit, task_id, task, board, proof, audit, jackpot_round))
+            elif board.phase == REVEALING and jackpot_round.exposed:
+                duties.append(partial(self._reveal, task_id, task, proof, audit, jackpot_round))
+        return do_first(duties)
+
+    def list_bets(self, task_id: bytes, board: Board) -> list[Audit]:
+        """Return the audits on which this account has an unrevealed bet."""
+        rounds = self._list_rounds(task_id, board)
+        return [audit for audit, jackpot_round in rounds if jackpot_round and self._has_bet(jackpot_round)]
+
+    def restore(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+        """Repeat a lost replay behind a bet, and return whether there was one. Raises `StateMissing`."""
+        for audit in self.list_bets(task_id, board):
+            if not self._has_roots(task_id, task, proof, audit):
+                self._roots(task_id, task, proof, audit)
                 return True
         return False
 
+    def _list_rounds(self, task_id: bytes, board: Board) -> Iterator[tuple[Audit, Round | None]]:
+        for audit_index, audit in enumerate(board.audits):
+            if audit.status == PASSED and not audit.proven:
+                yield audit, self.session.chain.read(ROUNDS, RoundKey(task_id, board.attempt, audit_index))
+
+    def _has_bet(self, jackpot_round: Round) -> bool:
+        return any(bet.account == self.session.account for bet in jackpot_round.sealed)
+
+    def _checked(self, task_id: bytes, task: Task, audit: Audit) -> tuple[int, ...]:
+        return proofs.checked_segments(task.spec, read_options(self.session, task_id), audit)
+
+    def _has_roots(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+        checked = self._checked(task_id, task, audit)
+        return all(self.auditor.has_replayed(task_id, task.spec, proof, segment) for segment in checked)
+
     def _roots(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> tuple[bytes, ...]:
-        checked = proofs.checked_segments(task.spec, read_options(self.session, task_id), audit)
-        return self.auditor.roots(task_id, task.spec, proof, checked)
+        return self.auditor.roots(task_id, task.spec, proof, self._checked(task_id, task, audit))
 
     def _commit(
         self, task_id: bytes, task: Task, board: Board, proof: Proof, audit: Audit, jackpot_round: Round | None
@@ -73,8 +97,11 @@ class Bettor:
         prize = max(audit.jackpot, stake // 2) >> earlier_bets  # halved for each earlier bet
         return earlier_bets < CHEAP_BETS or fee <= prize
 
-    def _reveal(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, jackpot_round: Round) -> None:
-        """Open the commitment; name the first leaf that differs, if there is one."""
+    def _reveal(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, jackpot_round: Round) -> bool:
+        """Open the commitment; name the first leaf that differs, if there is one. It never computes, so it may run
+        beside a dispute."""
+        if not self._has_roots(task_id, task, proof, audit):
+            return False
         roots = self._roots(task_id, task, proof, audit)
         witness = proofs.witness_root(audit.verifier, roots)
         salt = self._salt(task_id, proof.attempt, audit)
@@ -82,6 +109,7 @@ class Bettor:
         self.session.call("jackpot", reveal)
         agrees = witness == jackpot_round.claim
         self.session.log.event("witness_revealed", task=task_id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
+        return True
 
     def _salt(self, task_id: bytes, attempt: int, audit: Audit) -> bytes:
         return secret_of(self.session, task_id, attempt, b"bet" + audit.verifier)

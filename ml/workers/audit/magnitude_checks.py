@@ -11,8 +11,9 @@ from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
 from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import State
 from solvent.ml.workers.audit.replaying import Replayer
+from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.runtime.codec import U32, Hash, Record, decode, encode
-from solvent.runtime.pallets import magnitudes
+from solvent.runtime.pallets import magnitudes, proofs
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.random_draws import derive_number
@@ -45,13 +46,15 @@ class MagnitudeChecker:
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._meters = {
-            task_id: magnitude_meter for task_id, magnitude_meter in self._meters.items() if task_id in task_ids
-        }
+        for task_id in set(self._meters) - task_ids:
+            self._meters.pop(task_id, None)
 
     def find(self, task_id: bytes, attempt: int) -> Misstated | None:
         """Return the segment of a proof that was found to be misstated."""
-        data = self.replayer.result_cache.read(task_id, f"misstated-{attempt}")
+        proof: Proof | None = self.replayer.session.chain.read(proofs.PROOFS, task_id)
+        if proof is None or proof.attempt != attempt:
+            return None
+        data = self.replayer.result_cache.read(task_id, proof_note("misstated", proof))
         return None if data is None else decode(data, Misstated)
 
     def check(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
@@ -63,7 +66,7 @@ class MagnitudeChecker:
         self.replayer.keep_state(task_id, spec, proof, segment, dict(start), is_disputed=True)
         self.replayer.keep_state(task_id, spec, proof, segment + 1, dict(end), is_disputed=True)
         misstated = Misstated(segment, list_roots(start), list_roots(end))
-        self.replayer.result_cache.write(task_id, f"misstated-{proof.attempt}", encode(misstated))
+        self.replayer.result_cache.write(task_id, proof_note("misstated", proof), encode(misstated))
         self.replayer.session.log.event(
             "magnitude_misstated", task=task_id.hex(), segment=segment, said=to_float(claimed), found=to_float(measured)
         )

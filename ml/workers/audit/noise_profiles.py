@@ -39,7 +39,7 @@ class Profiler:
     def measure(self, task_id: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile) -> Measurement:
         """Measure a task with the noise of a verifier's profile, once."""
         result_cache = self.replayer.result_cache
-        note = f"profiled-{key.verifier.hex()}"
+        note = f"profiled-{key.verifier.hex()}-{profile.beacon.hex()}"
         data = result_cache.read(task_id, note)
         if data is None:
             meter = self.reporter.meter(task_id, spec)

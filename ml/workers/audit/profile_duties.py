@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
 from solvent.ml.workers.inputs.private_tasks import can_read
+from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import profiles, tasks
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
@@ -53,6 +56,13 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     return True
 
 
+def is_profile_in_window(session: Session, task_id: bytes) -> bool:
+    """Return whether a task has a profile whose hearing has not begun."""
+    key = ProfileKey(task_id, session.chain.read(profiles.LATEST, task_id) or b"")
+    profile: Profile | None = session.chain.read(profiles.PROFILES, key)
+    return profile is not None and profile.status == profiles.REPORTED and not profile.heard
+
+
 def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     """Check a task's profiles as a whistleblower, and return whether anything was done.
 
@@ -67,9 +77,10 @@ def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
     if profile is None or profile.status != profiles.REPORTED or key.verifier == session.account:
         return False
-    if reveal_profile_challenge(session, key, profile) or auditor.play(task_id, task.spec, None):
+    reveal = partial(reveal_profile_challenge, session, key, profile)
+    if do_first([reveal, partial(auditor.play, task_id, task.spec, None)]):
         return True
-    note = f"questioned-{key.verifier.hex()}"
+    note = f"questioned-{key.verifier.hex()}-{profile.beacon.hex()}"
     is_over = profile.heard or session.clock() >= profile.deadline
     if (
         is_over

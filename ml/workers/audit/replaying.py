@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeVar
 
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
+from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.workers.admission.resuming import readmit
+from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
 from solvent.ml.workers.audit.result_cache import ResultCache
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
-from solvent.ml.workers.audit.withheld_checkpoints import fetch_start
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.commitments import tensor_bytes
@@ -44,6 +48,20 @@ class Replayer:
         self.result_cache = ResultCache(session.folder)
         self._task_inputs: dict[bytes, TaskInputs] = {}
         self._runners: dict[tuple[bytes, int], StepRunner] = {}
+        self._owed: set[bytes] = set()
+        """The tasks in which this account has a stake or a bond. No limit refuses them."""
+        self._irreproducible: set[tuple[bytes, bytes]] = set()
+        """(task, root) of the states that an exact replay has failed to give."""
+
+    def resume(self, task_id: bytes, spec: TaskSpec, segments: int = 0) -> None:
+        """Reserve room for a job that this account owes, and the states of at least so many ``segments``, if this
+        process has not. Nothing is downloaded."""
+        if task_id not in self._owed and task_id not in self._task_inputs:
+            task_inputs = readmit(self.session, task_id, spec, trains=False)
+            if task_inputs.start_state is not None and task_inputs.start_state.sealed:
+                task_inputs = replace(task_inputs, may_be_partial=False)  # only a download shows what is frozen
+            self._reserve_states(task_inputs, True, segments)
+        self._owed.add(task_id)
 
     def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
@@ -57,9 +75,7 @@ class Replayer:
         self, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]
     ) -> AbstractContextManager[SideBySide]:
         """Return the replays of these segments. Wait for each, and then ask whether it `holds`."""
-        uncached = [
-            segment for segment in segments if segment and not self.result_cache.read(task_id, _note_of(proof, segment))
-        ]
+        uncached = [segment for segment in segments if segment and not self.has_replayed(task_id, spec, proof, segment)]
         prepare = partial(self._prepare_replay, task_id, spec, proof)
         return closing(SideBySide(self.session, self.inputs_of(task_id, spec), uncached, prepare))
 
@@ -74,13 +90,34 @@ class Replayer:
             inner_roots += self._replay(task_id, spec, proof, segment)[:-1]
         return tuple(inner_roots)
 
+    def has_replayed(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+        """Return whether a segment's roots are cached."""
+        return self._read_roots(task_id, spec, proof, segment) is not None
+
+    def _read_roots(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bytes | None:
+        packed_roots = self.result_cache.read(task_id, _note_of(proof, segment))
+        if packed_roots is not None:
+            return packed_roots
+        # Up to release 0.6.0, the name had no start root. The state that was kept with the note shows which it was.
+        packed_roots = self.result_cache.read(task_id, f"roots-{proof.attempt}-{segment}")
+        if packed_roots is None:
+            return None
+        start = self._state_path(task_id, spec, proof, segment)
+        same_step = start.parent.glob(start.name.replace(proof.checkpoints[segment - 1].hex(), "*"))
+        accuses = spec.mode == tasks.EXACT and not packed_roots.endswith(proof.checkpoints[segment])
+        return packed_roots if list(same_step) == [start] and not accuses else None
+
+    def _state_path(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Path:
+        name = checkpoint_name(checkpoint_steps(spec)[segment - 1], proof.checkpoints[segment - 1])
+        return self.session.folder / task_id.hex() / name
+
     def _replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
         """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
-        note = _note_of(proof, segment)
-        if self.result_cache.read(task_id, note) is None:
+        packed_roots = self._read_roots(task_id, spec, proof, segment)
+        if packed_roots is None:
             replay_segment = self._prepare_replay(task_id, spec, proof, segment, is_spare=False)
             replay_segment()
-        packed_roots = self.result_cache.require(task_id, note)
+            packed_roots = self.result_cache.require(task_id, _note_of(proof, segment))
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
     def _prepare_replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, is_spare: bool) -> Replay:
@@ -111,13 +148,50 @@ class Replayer:
         state = self.run(task_id, replay, self.runner(task_id, spec, segment - 1), job, start)
         self.keep_state(task_id, spec, proof, segment, state)
 
+    def secure_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+        """Fetch and keep the state before a segment, and return whether it was absent. Raises `StateMissing`."""
+        if not segment or self._state_path(task_id, spec, proof, segment).exists():
+            return False
+        self.keep_state(task_id, spec, proof, segment, self.state_before(task_id, spec, proof, segment))
+        return True
+
+    def recompute_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> None:
+        """Compute the state before a segment from the nearest available one, and keep it. Raises `StateLost`."""
+        key = (task_id, proof.checkpoints[segment - 1])
+        if key in self._irreproducible:
+            raise StateLost(segment)
+        nearest, state = self._find_earlier_state(task_id, spec, proof, segment)
+        for earlier in range(nearest, segment):
+            end = recompute_end(self.session, spec, proof, earlier, self.runner(task_id, spec, earlier), state)
+            if end is None:
+                self._irreproducible.add(key)
+                raise StateLost(segment)
+            state = end
+            with suppress(StateMissing):  # its solver may be back
+                state = self.state_before(task_id, spec, proof, segment)
+                break
+        self._state_path(task_id, spec, proof, segment).unlink(missing_ok=True)  # if there is one, it is damaged
+        self.keep_state(task_id, spec, proof, segment, state, is_disputed=True)
+
+    def _find_earlier_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> tuple[int, Tensors]:
+        """Return the last segment before this one whose start is available, and that state."""
+        first = tasks.first_segment(spec)
+        for earlier in range(segment - 1, first, -1):
+            with suppress(StateMissing):
+                return earlier, self.state_before(task_id, spec, proof, earlier)
+        return first, self.state_before(task_id, spec, proof, first)
+
     def reserve_states(self, task_id: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
         """Reserve the disk for all states that one audit keeps.
 
         :param least: a lower bound on the audit's number of segments.
         :raises TaskRefused: if they do not fit, unless the audit ``is_taken``.
         """
-        task_inputs = self.inputs_of(task_id, spec)
+        self._reserve_states(self.inputs_of(task_id, spec), is_taken, least)
+
+    def _reserve_states(self, task_inputs: TaskInputs, is_taken: bool, least: int) -> None:
+        task_id = task_inputs.task
+        spec = task_inputs.spec
         market = self.session.chain.read(system.PARAMETERS).market
         audited = max(count_audited(spec, market, read_options(self.session, task_id)), least)
         count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
@@ -128,7 +202,8 @@ class Replayer:
     def keep_state(
         self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
     ) -> None:
-        """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed``.
+        """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed`` or
+        the job is owed.
 
         A dispute about the segment, a pass, a witness or a report needs it, and by then the solver may have stopped
         serving it. Frozen weights are not copied.
@@ -144,7 +219,7 @@ class Replayer:
         frozen = {tensor.name: tensor for tensor in task_inputs.left_out if roots[tensor.name] == tensor.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        self.session.reservations.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed)
+        self.session.reservations.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed or task_id in self._owed)
         task_inputs.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> None:
@@ -153,19 +228,24 @@ class Replayer:
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        for task_id in [task_id for task_id in self._task_inputs if task_id not in task_ids]:
-            del self._task_inputs[task_id]
-        for key in [key for key in self._runners if key[0] not in task_ids]:
-            del self._runners[key]
+        # Other tasks' jobs add entries meanwhile, so each loop is over a copy.
+        for task_id in set(self._task_inputs) - task_ids:
+            self._task_inputs.pop(task_id, None)
+        for key in list(self._runners):
+            if key[0] not in task_ids:
+                self._runners.pop(key, None)
+        self._owed &= task_ids
+        self._irreproducible -= {key for key in list(self._irreproducible) if key[0] not in task_ids}
 
     def adopt(self, task_inputs: TaskInputs) -> None:
-        """Use task inputs that the worker has already fetched, instead of fetching them again."""
+        """Use the inputs of a job that the worker has taken, instead of fetching them again."""
         self._task_inputs[task_inputs.task] = task_inputs
+        self._owed.add(task_inputs.task)
 
     def inputs_of(self, task_id: bytes, spec: TaskSpec) -> TaskInputs:
         """Return a task's programs and data, fetched once."""
         if task_id not in self._task_inputs:
-            self._task_inputs[task_id] = fetch_task_inputs(self.session, task_id, spec)
+            self._task_inputs[task_id] = fetch_task_inputs(self.session, task_id, spec, is_taken=task_id in self._owed)
             bytes_before_restart = _kept_bytes(self._task_inputs[task_id])
             self.session.reservations.keep(task_id, bytes_before_restart, is_taken=True)
         return self._task_inputs[task_id]
@@ -202,4 +282,6 @@ def _kept_bytes(task_inputs: TaskInputs) -> int:
 
 
 def _note_of(proof: Proof, segment: int) -> str:
-    return f"roots-{proof.attempt}-{segment}"
+    """Name a replay's roots. They depend only on the start state, which the task's id fixes for the initialisation."""
+    start = f"-{proof.checkpoints[segment - 1].hex()}" if segment else ""
+    return f"roots-{proof.attempt}-{segment}{start}"

@@ -2,6 +2,9 @@
 
 Everything here can be recomputed from the chain and the key; the cache only saves a replay after a restart. The files
 are deleted when the task has ended (`retention`).
+
+A note's name covers all that it depends on. Task and attempt are not enough: an id can be used again once the chain has
+pruned it, and another fork can have another proof.
 """
 
 from __future__ import annotations
@@ -9,12 +12,21 @@ from __future__ import annotations
 from pathlib import Path
 
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.runtime.codec import encode
+from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.trees import hash_tagged
 
 
 def finished_note(task: Task) -> str:
     """Return the name of the note that a whistleblower has nothing more to do about a task's current proof."""
-    return f"finished-{task.attempt}"
+    return f"finished-{task.attempt}-{task.pooled}"
+
+
+def proof_note(kind: str, proof: Proof, *details: bytes | int) -> str:
+    """Return the name of a note that holds only for this proof, and these ``details``."""
+    digest = hash_tagged(b"solvent:claim", encode((proof, *details)))
+    return f"{kind}-{digest.hex()}"
 
 
 class ResultCache:

@@ -19,7 +19,7 @@ from contextvars import copy_context
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from solvent.ml.training.cancellation import ReplayCancelled, cancelling_if
+from solvent.ml.training.cancellation import ReplayCancelled, cancelling_if, stop_if_cancelled
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.jobs import LONGEST_PAUSE, ThreadedJobs
@@ -78,6 +78,7 @@ class SideBySide:
         Segments are asked for in their order. Raises what preparing this one does; then it is left to the caller.
         """
         while True:
+            stop_if_cancelled()
             self._lane_ended.clear()
             with self._lock:
                 if segment not in self._unfinished:

@@ -17,6 +17,7 @@ from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import State, StepRunner, replay
 from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.replaying import Replayer
+from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.inputs.task_inputs import NO_INPUTS
 from solvent.ml.workers.service.session import CallFailed
@@ -51,7 +52,8 @@ class Reporter:
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
-        self._meters = {task_id: meter for task_id, meter in self._meters.items() if task_id in task_ids}
+        for task_id in set(self._meters) - task_ids:
+            self._meters.pop(task_id, None)
         for key in [key for key in list(self._executors) if key[0] not in task_ids]:
             del self._executors[key]
 
@@ -210,4 +212,4 @@ def runner_of(meter: Meter, job: Job, executor: Executor | None = None) -> StepR
 
 
 def _note_of(proof: Proof, audit: Audit, segment: int) -> str:
-    return f"measured-{proof.attempt}-{segment}-{audit.verifier.hex()}"
+    return proof_note("measured", proof, segment, audit.verifier, audit.beacon)

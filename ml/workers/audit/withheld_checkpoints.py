@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import numpy as np
 
@@ -33,6 +34,7 @@ from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
@@ -305,7 +307,7 @@ class Demander:
     def _awaits_chunks(self, placement: bytes) -> bool:
         """Return whether a chunk challenge of this worker is open. A verifier has time to wait for it, and does:
         dishonest holders would go unpunished if the proof were voided first."""
-        keys = (key for key in self._challenged.values() if key.placement == placement)
+        keys = (key for key in list(self._challenged.values()) if key.placement == placement)
         return any(self.session.chain.read(blobs.CHALLENGES, key) is not None for key in keys)
 
     def _wait_for(self, task_id: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
@@ -362,7 +364,7 @@ def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: 
     """Place a task's demanded states, and return whether there was one. ``shared`` receives the blobs.
 
     Holders fetch one state at a time across all the solver's tasks, or all might arrive too late. Only a demand that
-    must be answered soon never waits.
+    must be answered soon never waits, and none waits for a state that is still to be restored.
     """
     own_tasks = {task_id}
     record = session.metrics.record
@@ -377,22 +379,44 @@ def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: 
     unanswered.sort(key=lambda key: (demands[key].deadline, key.segment))
     are_holders_busy = len(unanswered) < len(demands)
     soon = session.clock() + session.chain.read(system.PARAMETERS).blobs.answer_blocks
-    has_placed = False
-    for position, key in enumerate(unanswered):
+    deliveries = []
+    for key in unanswered:
         demand = demands[key]
-        if key.task != task_id or demand.attempt != task.attempt:
-            continue
-        is_next = position == 0 and not are_holders_busy
-        if not is_next and demand.deadline > soon:
-            continue
-        step = checkpoint_steps(task.spec)[key.segment - 1]
-        state = store.load(step, store.roots()[step])
-        contents = (tensor_content(state[tensor]) for tensor in sorted(state))
-        roots = list_roots(state)
-        session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
-        session.log.event("state_placed", task=task_id.hex(), segment=key.segment, tensors=len(roots))
-        has_placed = True
-    return has_placed
+        is_due = not are_holders_busy or demand.deadline <= soon
+        if is_due and key.task == task_id and demand.attempt == task.attempt:
+            deliveries.append(partial(_place, session, shared, task.spec, store, key, demand))
+        are_holders_busy = are_holders_busy or _is_on_disk(session, key)
+    return do_all(deliveries)
+
+
+def _is_on_disk(session: Session, key: disputes.DemandKey) -> bool:
+    task: Task | None = session.chain.read(tasks.TASKS, key.task)
+    store = CheckpointStore(session.folder / key.task.hex(), layout={})
+    proof: Proof | None = session.chain.read(proofs.PROOFS, key.task)
+    if task is None or proof is None:
+        return False
+    index = key.segment - 1
+    try:
+        return store.path(checkpoint_steps(task.spec)[index], proof.checkpoints[index]).exists()
+    except OSError:  # that concerns only its own task
+        return False
+
+
+def _place(
+    session: Session,
+    shared: Blobs,
+    spec: TaskSpec,
+    store: CheckpointStore,
+    key: disputes.DemandKey,
+    demand: disputes.Demand,
+) -> bool:
+    step = checkpoint_steps(spec)[key.segment - 1]
+    state = store.load(step, store.roots()[step])
+    contents = (tensor_content(state[tensor]) for tensor in sorted(state))
+    roots = list_roots(state)
+    session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
+    session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(roots))
+    return True
 
 
 def _hand_over(

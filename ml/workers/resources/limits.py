@@ -165,7 +165,10 @@ class Reservations:
             if self._is_spilled(task_id):
                 need = need.spilled()
                 is_taken = True
-            if not is_taken:
+            if is_taken:
+                with suppress(NoRoom):  # an empty folder does not show which tasks were spilled
+                    self._spill_for(need)
+            else:
                 self._spill_for(need)
                 taken = self.reserved_memory()
                 limit = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
@@ -175,8 +178,11 @@ class Reservations:
             self._needs[task_id] = need
             self.held.add(task_id)
 
-    def reserve_overhead(self, task_id: bytes, overhead: int) -> None:
-        """Reserve memory beyond an admitted task's footprint, out of `OVERHEAD_BYTES` first. Raises `NoRoom`."""
+    def reserve_overhead(self, task_id: bytes, overhead: int, is_taken: bool = False) -> None:
+        """Reserve memory beyond an admitted task's footprint, out of `OVERHEAD_BYTES` first.
+
+        Raises `NoRoom`, unless the job ``is_taken`` already.
+        """
         with self._lock:
             need = self._needs.get(task_id)
             if need is None:
@@ -187,7 +193,7 @@ class Reservations:
             spare = max(OVERHEAD_BYTES - overhead, 0)
             taken = sum(other.memory for other in others) + max(others_overhead - spare, 0)
             limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
-            if taken + wanted > limit:
+            if taken + wanted > limit and not is_taken:
                 raise NoRoom("memory", wanted, taken, limit, len(others))
             self._needs[task_id] = replace(need, overhead=overhead)
 

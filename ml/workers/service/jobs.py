@@ -1,8 +1,9 @@
 """A worker's background jobs: training, replaying, fetching and answering disputes.
 
-A worker's turn only reads the chain. Long work becomes a *job* on its own thread, at most one per task. *Heavy* jobs
-compute for minutes or hours, and the worker limits how many run at once. Other jobs never wait for a slot, above all
-dispute moves, whose clocks are running. The kernels release the GIL, so several jobs use several cores.
+A worker's turn only reads the chain. Long work becomes a *job* on its own thread, at most one of each name. The job
+that uses a task's runner is named by the task's id; deliveries and other work that must not wait for it add a suffix.
+*Heavy* jobs compute for minutes or hours, and the worker limits how many run at once. Other jobs never wait for a slot,
+above all dispute moves, whose clocks are running. The kernels release the GIL, so several jobs use several cores.
 
 A failed job is logged once, and retried with exponential backoff. Its progress is only on disk and on chain, so it can
 be killed at any point.
@@ -47,7 +48,7 @@ class Jobs(Protocol):
         """How many heavy jobs run now."""
 
     def run(self, task_id: bytes, work: Work, heavy: bool = False) -> bool:
-        """Start a job, unless the task has one or no slot is free. Return whether something was already done."""
+        """Start a job, unless one has that name or no slot is free. Return whether something was already done."""
 
     def rest(self, seconds: float) -> bool:
         """Sleep, at most until a job has done something, and return whether one has."""
@@ -126,7 +127,11 @@ class ThreadedJobs:
             target=inherit, args=(self._do, task_id, work), name=f"task {task_id.hex()[:8]}", daemon=True
         )
         self._running[task_id] = thread, heavy
-        thread.start()
+        try:
+            thread.start()
+        except RuntimeError as error:  # other tasks have left no memory for its stack
+            del self._running[task_id]
+            self._note(task_id, format_error(error))
         return False
 
     def rest(self, seconds: float) -> bool:
@@ -175,4 +180,4 @@ class ThreadedJobs:
         self._failures[task_id] = _Failure(message, pause, time.monotonic() + pause)
         self._wake_timer.within(pause)
         if previous is None or previous.message != message:
-            self._log.warn("refused", task=task_id.hex(), error=message)
+            self._log.warn("refused", task=task_id[:32].hex(), error=message)

@@ -341,7 +341,7 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
         except HasLeft as error:
             log.event("left_the_market", reason=str(error))
             break
-        except SolventError as error:
+        except (SolventError, MemoryError) as error:  # any task's job may have taken the memory
             # A refusal's message has amounts that keep changing, so repeats are recognised by its reason.
             reason = error.reason if isinstance(error, SubmissionRefused) else ""
             session.metrics.refusal = format_error(error)

@@ -31,6 +31,7 @@ from solvent.ml.workers.admission.upload_room import read_own_quota
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
+from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
@@ -69,8 +70,8 @@ class LazyUploader:
         self._session = session
         self._find_frozen = find_frozen
         self.at_once = at_once
-        self._kept: dict[bytes, dict[bytes, LocalFile] | None] = {}
-        """Task -> blob -> file; None where that is not known yet."""
+        self._kept: dict[Proof, dict[bytes, LocalFile]] = {}
+        """Proof -> blob -> file, once its manifest was read. A solver that recovers may not have each file yet."""
 
     @cached_property
     def _quota(self) -> float:
@@ -99,25 +100,32 @@ class LazyUploader:
 
     def upload_requested(self, task_ids: Collection[bytes]) -> None:
         """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
-        files_by_task = {}
-        for task_id in task_ids:
-            task_files = self._kept.get(task_id)
-            files_by_task[task_id] = self._find(task_id) if task_files is None else task_files
-        self._kept = files_by_task
-        files: dict[bytes, LocalFile] = {}
-        for task_files in files_by_task.values():
-            files.update(task_files or {})
-        if not files:
+        standing = [self._session.chain.read(proofs.PROOFS, task_id) for task_id in task_ids]
+        for proof in set(self._kept).difference(standing):
+            del self._kept[proof]
+        for proof in standing:
+            if proof is not None and proof not in self._kept:
+                self._session.jobs.run(proof.task + b"manifest", partial(self._read_manifests, proof))
+        kept = list(self._kept.values())
+        roots = {root for files in kept for root in files}
+        if not roots:
             return
         if self._session.notifications is not None:
-            self._session.notifications.keep(files)
-        for root in self._find_wanted(files):
-            task_id = files[root].task
-            if files[root].is_input:  # upload all inputs: a verifier would request only one with each attempt
-                inputs = {blob: file for blob, file in (self._kept[task_id] or {}).items() if file.is_input}
-                self._session.jobs.run(task_id + b"inputs", partial(self._hand_over, inputs))
-            else:
-                self._session.jobs.run(task_id + root, partial(self._hand_over, {root: files[root]}))
+            self._session.notifications.keep(roots)
+        for root in self._find_wanted(roots):
+            # Tasks can share a blob, and one whose file or keys are unusable must not keep it from the others.
+            owners = [files for files in kept if root in files]
+            file = owners[0][root]
+            uploads = [partial(self._answer, root, files) for files in owners]
+            self._session.jobs.run(file.task + (b"inputs" if file.is_input else root), partial(do_first, uploads))
+
+    def _answer(self, root: bytes, files: Mapping[bytes, LocalFile]) -> bool:
+        """Upload one of a task's files. With one input go all: a verifier would request only one with each attempt."""
+        if not files[root].path.exists():
+            return False
+        if not files[root].is_input:
+            return self._hand_over({root: files[root]})
+        return self._hand_over({blob: file for blob, file in files.items() if file.is_input and file.path.exists()})
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
@@ -128,24 +136,23 @@ class LazyUploader:
         except RpcFailed:  # a node of release 0.1.0, which has got everything
             return []
 
-    def _find(self, task_id: bytes) -> dict[bytes, LocalFile] | None:
-        """Return the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
-        proof: Proof | None = self._session.chain.read(proofs.PROOFS, task_id)
-        if proof is None:
-            return None
+    def _read_manifests(self, proof: Proof) -> bool:
+        """Note the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
+        task_id = proof.task
         try:
             blobs = blobs_of(self._session, task_id)
             named = read_manifest(blobs, proof.manifest)
             on_disk = find_partial_manifest(blobs, named)
-        except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
-            return None
+        except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn
+            return False
         files = self._find_inputs(task_id)
         for manifest in (named, on_disk):
             for state in manifest.states:
                 files[state.blob] = LocalFile(
                     task_id, self._path(task_id, state), is_made_whole=manifest is not on_disk
                 )
-        return files
+        self._kept[proof] = files
+        return True
 
     def _find_inputs(self, task_id: bytes) -> dict[bytes, LocalFile]:
         """Return the downloads of a task's data, step scalars and start state, by their blobs."""
@@ -157,11 +164,7 @@ class LazyUploader:
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
         if readers is not None:
             paths[spec.data_blob] = self._session.folder / task_id.hex() / SAMPLES_FILE
-        return {
-            root: LocalFile(task_id, path, False, verbatim[root], is_input=True)
-            for root, path in paths.items()
-            if path.exists() or root == spec.data_blob  # after a restart, the samples may still be on their way
-        }
+        return {root: LocalFile(task_id, path, False, verbatim[root], is_input=True) for root, path in paths.items()}
 
     def _path(self, task_id: bytes, state: StoredState) -> Path:
         return self._session.folder / task_id.hex() / checkpoint_name(state.step, state.root)

@@ -47,6 +47,8 @@ SENTENCES = {
     "state_demanded": "Demanded a checkpoint of task {task} on chain: {reason}",
     "state_awaited": "Waiting for the checkpoint of segment {segment} of task {task}, which another worker demanded.",
     "state_placed": "Answered the demand for the checkpoint of segment {segment} of task {task}.",
+    "state_recomputed": "Recomputed the checkpoint of segment {segment} of task {task}.",
+    "state_restored": "Restored the checkpoint of segment {segment} of task {task}; {left} still missing.",
     "holder_challenged": "Challenged holder {holder} to post chunk {chunk} of tensor {item}.",
     "node_away": "Cannot reach the node; retrying: {error}",
     "node_changed": "Failed over: {detail}",

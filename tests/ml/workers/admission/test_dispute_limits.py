@@ -11,6 +11,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TRAINING, TaskTerms
 from solvent.ml.workers import solver, verifier
+from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.resources.limits import OVERHEAD_BYTES, Limits, Need, NoRoom, Reservations
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs, system
@@ -119,5 +120,6 @@ def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
         inputs = worker.inputs_of(task, market.task(task))
         proof = proofs.PROOFS.get(market.state, task)
         job = inputs.runner(1).job
-        first, second = (worker._measurer(inputs, proof, segment, job).tracer for segment in (1, 2))
+        store = ProofStore(worker.session, inputs, proof)
+        first, second = (worker._measurer(inputs, store, segment, job).tracer for segment in (1, 2))
         assert first.runner.executor is second.runner.executor

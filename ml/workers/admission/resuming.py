@@ -1,0 +1,20 @@
+"""Reserving room again for a job that an earlier process accepted."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from solvent.ml.dispute.costs import compute_overhead
+from solvent.ml.workers.inputs.task_inputs import TaskInputs, admit_task
+from solvent.ml.workers.resources.compute import NoGpuMemory
+from solvent.ml.workers.service.session import Session
+from solvent.runtime.pallets.tasks import TaskSpec
+
+
+def readmit(session: Session, task_id: bytes, spec: TaskSpec, trains: bool) -> TaskInputs:
+    """Reserve what accepting a job did, even beyond the worker's limits. As in `admit_task`, nothing is downloaded."""
+    task_inputs = admit_task(session, task_id, spec, trains, is_taken=True)
+    session.reservations.reserve_overhead(task_id, compute_overhead(task_inputs.workloads), is_taken=True)
+    with suppress(NoGpuMemory):  # the task falls back to the CPU if it must
+        task_inputs.reserve()
+    return task_inputs

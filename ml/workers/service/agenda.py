@@ -1,0 +1,117 @@
+"""What a worker's turn starts, and in which order. The failure of one duty never holds up another."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from solvent.client import NodeUnreachable
+from solvent.ml.training.cancellation import ReplayCancelled, cancelling_if
+from solvent.ml.workers.service.jobs import Jobs, Work
+from solvent.pacing import due_at
+from solvent.runtime.pallets.tasks import Task
+
+URGENT = -1
+"""The deadline of disputes and demands, which come before everything."""
+
+
+class _Entry(NamedTuple):
+    name: bytes
+    work: Work
+    deadline: float
+    heavy: bool
+
+
+class Agenda:
+    """The jobs of one turn. Mutable.
+
+    None starts before all tasks are planned, so a restarted worker has reserved room for what it owes before it
+    considers anything new.
+    """
+
+    def __init__(self, jobs: Jobs) -> None:
+        self._jobs = jobs
+        self._entries: list[_Entry] = []
+
+    def add(self, name: bytes, work: Work, deadline: float = inf, heavy: bool = False) -> None:
+        """Plan a job that is due at clock height ``deadline``. Its ``name`` begins with its task's id."""
+        self._entries.append(_Entry(name, work, deadline, heavy))
+
+    @contextmanager
+    def planning(self, task_id: bytes) -> Iterator[None]:
+        """Confine an error of this block to one task. It is logged and shown like that of a failed job."""
+        try:
+            yield
+        except NodeUnreachable:
+            raise
+        except Exception as error:
+            self.add(task_id + b"plan", partial(_fail, error))
+
+    def start(self) -> bool:
+        """Start the jobs, nearest deadline first, and return whether something was already done."""
+        for entry in sorted(self._entries, key=lambda entry: entry.deadline):
+            with due_at(entry.deadline):
+                if self._jobs.run(entry.name, entry.work, entry.heavy):
+                    return True
+        return False
+
+
+def _fail(error: Exception) -> bool:
+    raise error
+
+
+def do_first(duties: Iterable[Work]) -> bool:
+    """Try duties in order until one does something, and return whether one did. If none did, raise the first error."""
+    return _try_each(duties, stops_early=True)
+
+
+def do_all(duties: Iterable[Work]) -> bool:
+    """Try all duties, and return whether any did something. If none did, raise the first error."""
+    return _try_each(duties, stops_early=False)
+
+
+def _try_each(duties: Iterable[Work], stops_early: bool) -> bool:
+    is_done = False
+    first_error: Exception | None = None
+    try:
+        for duty in duties:
+            try:
+                is_done = duty() or is_done
+            except (NodeUnreachable, ReplayCancelled):  # these concern all duties
+                raise
+            except Exception as error:
+                first_error = first_error or error
+            if is_done and stops_early:
+                break
+        if first_error is not None and not is_done:
+            raise first_error
+        return is_done
+    finally:
+        del first_error  # its traceback holds this frame, and that cycle would keep arrays alive
+
+
+def do_unless(must_stop: Callable[[], bool], work: Work) -> bool:
+    """Do work whose replays give way at their next step once it ``must_stop``. Return whether anything was done."""
+    if must_stop():
+        return False
+    try:
+        with cancelling_if(must_stop):
+            return work()
+    except ReplayCancelled:
+        return True  # so that a turn follows at once
+
+
+class Attempts:
+    """Notices that a task id stands for another attempt than in the last turn, or for another task. Mutable."""
+
+    def __init__(self) -> None:
+        self._known: dict[bytes, tuple[bytes, int, int]] = {}
+
+    def update(self, tasks: Mapping[bytes, Task]) -> set[bytes]:
+        """Note a worker's current tasks, and return those whose cached data it may keep."""
+        before = self._known
+        self._known = {task_id: (task.submitter, task.attempt, task.pooled) for task_id, task in tasks.items()}
+        return {task_id for task_id, attempt in self._known.items() if before.get(task_id, attempt) == attempt}
