@@ -111,15 +111,21 @@ def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundl
         return _take_drawn_scalars(verified, open_task(source, scratch).with_halves(halves), source, scratch)
     bundle = _compile_closest(source, scratch, last.spec, halves)
     first = list_parts(verified.certified)[0].spec
-    # A script's weights can differ from a task file's: it uploads what it drew, and its casts to half precision round.
-    if _lacks_halves(bundle) or (not first.base and bundle.start_root != first.start):
+    # A script's weights can differ from a task file's: it keeps what it drew, and its casts to half precision round.
+    if _lacks_halves(bundle) or (not first.base and not all(_compare_start(bundle, first))):
         with suppress(CaptureFailed):
             as_script = _compile_closest(source, scratch / "script", last.spec, halves, as_script=True)
-            if not _lacks_halves(as_script) and (_lacks_halves(bundle) or as_script.start_root == first.start):
+            is_closer = _compare_start(as_script, first) > _compare_start(bundle, first)
+            if not _lacks_halves(as_script) and (_lacks_halves(bundle) or is_closer):
                 bundle = as_script
     if not first.base:
         require(not _lacks_halves(bundle), f"{OTHER_BASE}, which has frozen weights in another precision")
     return _take_drawn_scalars(verified, bundle, source, scratch)
+
+
+def _compare_start(bundle: Bundle, first: TaskSpec) -> tuple[bool, bool]:
+    """Return whether a bundle has a task's uploaded weights, and its init program, which embeds a small model's."""
+    return bundle.start_root == first.start, check_bytes(bundle.record.init).root == first.init_program
 
 
 def _lacks_halves(bundle: Bundle) -> bool:
