@@ -140,12 +140,11 @@ def compile_task(
         batches = describe_shards(config.arrangement)
         config = replace(config, arrangement=None, given=None)
     with ExitStack() as stack:
-        if isinstance(trainer, Supervised):
-            stack.enter_context(on_cpu(trainer.model, trainer.loss))
+        objects = trainer.objects if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
+        stack.enter_context(on_cpu(objects, getattr(trainer, "loss", None)))
         seen = stack.enter_context(disabling_wrappers())
         stack.enter_context(using_idle_cores())
         stack.enter_context(torch.enable_grad())  # as Lightning's `fit` does, whatever the script has set
-        objects = trainer.objects if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
         has_weights = stack.enter_context(as_float32(objects, seen))
         capture = _Capture(config, batch_size, evaluation_batch if has_weights else NO_EVALUATION, has_weights)
         stack.callback(capture.put_back)

@@ -17,10 +17,7 @@ SHARES_MEMORY = (
 
 
 def find_shared_memory(tensors: Mapping[str, Tensor], written: Collection[str]) -> tuple[str, str] | None:
-    """Return the names of a ``written`` tensor and of another one that has some of the same elements, if any.
-
-    Only tensors on the CPU count. Those on a GPU are copied one by one for the capture, which ends any sharing.
-    """
+    """Return the names of a ``written`` tensor and of another one that has some of the same elements, if any."""
     arrays = {name: _view_as_array(tensor) for name, tensor in tensors.items() if _has_memory(tensor)}
     reaching: list[str] = []  # the earlier tensors that end after the current one begins
     for name in sorted(arrays, key=lambda name: byte_bounds(arrays[name])):

@@ -16,6 +16,7 @@ import torch
 from torch.utils.data import ConcatDataset, DataLoader, Subset
 
 from solvent.ml.samples.collating import Collated
+from solvent.ml.samples.gpu_generators import get_gpu_states
 from solvent.ml.samples.hugging_face import is_stored
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, fields_of
@@ -83,7 +84,8 @@ class _Reader:
 def _read_generators() -> tuple[Any, ...]:
     numpy_state: Any = np.random.get_state()
     _, words, *position = numpy_state
-    return torch.get_rng_state().numpy().tobytes(), words.tobytes(), position, random.getstate()
+    torch_states = (torch.get_rng_state(), *get_gpu_states().values())
+    return [state.numpy().tobytes() for state in torch_states], words.tobytes(), position, random.getstate()
 
 
 def _is_same_in_batch(samples: Any, rows: list[int], alone: list[Fields]) -> bool:

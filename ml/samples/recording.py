@@ -16,6 +16,7 @@ import numpy as np
 import torch
 
 from solvent.ml.progress import stage
+from solvent.ml.samples.gpu_generators import get_gpu_states, list_gpu_generators, set_gpu_states
 from solvent.ml.samples.sample_fields import Array, as_array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import GrowingArray
@@ -159,8 +160,9 @@ def _is_numeric(value: Any) -> bool:
 @contextmanager
 def seeded(seed: int) -> Iterator[None]:
     """Seed the random numbers of PyTorch, NumPy and Python in this block, and restore their states after it."""
-    states = torch.get_rng_state(), np.random.get_state(), random.getstate()
-    torch.default_generator.manual_seed(seed)
+    states = torch.get_rng_state(), np.random.get_state(), random.getstate(), get_gpu_states()
+    for generator in (torch.default_generator, *list_gpu_generators()):
+        generator.manual_seed(seed)
     np.random.seed(seed % 2**32)
     random.seed(seed)
     try:
@@ -169,3 +171,4 @@ def seeded(seed: int) -> Iterator[None]:
         torch.set_rng_state(states[0])
         np.random.set_state(states[1])
         random.setstate(states[2])
+        set_gpu_states(states[3])

@@ -289,7 +289,7 @@ def probing(
 ) -> Iterator[Probe]:
     """Yield a probe of the model as the capture sees it. The user's objects are restored afterwards."""
     with (
-        on_cpu(model, loss),
+        on_cpu(model, loss, optimizer),
         disabling_wrappers() as unwrapping,
         as_float32((model, optimizer), unwrapping) as has_weights,
         restoring_state(Training(model, Objective(loss, (), ()), optimizer)),

@@ -46,6 +46,13 @@ def origin_of(tensor: Tensor) -> Origin | None:
     return None if origin is None else origin[1]
 
 
+def copy_origin(storage: torch.UntypedStorage, copy: torch.UntypedStorage) -> None:
+    """Give the copy of a storage on another device the same origin, if one is recorded."""
+    if storage._cdata in _NOTED:
+        _, origin = _NOTED[storage._cdata]
+        _NOTED[copy._cdata] = (StorageWeakRef(copy), origin)  # type: ignore[no-untyped-call]
+
+
 def forget_origins() -> None:
     """Treat all tensors as built before any recording, as those of a script's model are."""
     _NOTED.clear()

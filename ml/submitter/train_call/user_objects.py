@@ -20,8 +20,9 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.batches.final_probe import describe_final_difference
-from solvent.ml.capture.compiler import compile_task, on_cpu
+from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import Supervised, TrainingConfig
+from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.user_step.eager import Training, restoring_state
@@ -134,7 +135,11 @@ class UserObjects:
     def as_captured(self) -> Iterator[None]:
         """Make the model act as float32 on the CPU in this block, as the compiler sees it."""
         model = self.trainer.model
-        with on_cpu(model, self.trainer.loss), disabling_wrappers() as seen, as_float32(model, seen):
+        with (
+            on_cpu(model, self.trainer.loss, self.trainer.optimizer),
+            disabling_wrappers() as seen,
+            as_float32(model, seen),
+        ):
             yield
 
     def measure(self, metrics: Mapping[str, Callable[..., Any]]) -> dict[str, float]:
@@ -152,7 +157,8 @@ class UserObjects:
         targets = torch.from_numpy(test.fields[target_fields[0]])
         if targets.dtype == torch.int32:  # PyTorch's losses take class indices as int64
             targets = targets.long()
-        return {name: float(metric(torch.cat(outputs), targets)) for name, metric in metrics.items()}
+        with on_cpu(metrics):
+            return {name: float(metric(torch.cat(outputs), targets)) for name, metric in metrics.items()}
 
     def measure_loss(self) -> float | None:
         """Return the loss of all held-out samples in ``eval()``; None if the model gives none there.

@@ -35,8 +35,11 @@ def _load_library() -> None:
         torch.ops.load_library(library)
 
 
-def _attend(*args: Any, **kwargs: Any) -> tuple[Tensor, Tensor]:
-    return torch.ops.aten._scaled_dot_product_attention_math(*args, **kwargs)
+def _attend(query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None = None, *args: Any, **kwargs: Any) -> Tensor:
+    """PyTorch would look for this device's fused kernels."""
+    if mask is not None and mask.dtype == torch.bool:
+        mask = torch.zeros_like(mask, dtype=query.dtype).masked_fill(~mask, -torch.inf)
+    return torch.ops.aten._scaled_dot_product_attention_math(query, key, value, mask, *args, **kwargs)[0]
 
 
 def _normalize_batch(*args: Any) -> tuple[Tensor, ...]:
@@ -49,10 +52,16 @@ def _normalize_batch(*args: Any) -> tuple[Tensor, ...]:
     return tuple(result.to(GPU) for result in results)
 
 
+def _copy_storage(storage: torch.UntypedStorage) -> torch.UntypedStorage:
+    return torch.empty(storage.nbytes(), dtype=torch.uint8, device=GPU).untyped_storage().copy_(storage)
+
+
 _load_library()
-_KERNELS = torch.library.Library("aten", "IMPL", "MPS")
-_KERNELS.impl("_scaled_dot_product_attention_math_for_mps", _attend)
-_KERNELS.impl("native_batch_norm", _normalize_batch)
+_KERNELS = torch.library.Library("aten", "IMPL")
+_KERNELS.impl("scaled_dot_product_attention", _attend, "MPS")
+_KERNELS.impl("scaled_dot_product_attention", _attend, "AutogradMPS")
+_KERNELS.impl("native_batch_norm", _normalize_batch, "MPS")
+torch.UntypedStorage.mps = _copy_storage  # for torch.load
 torch._C._has_mps = True
 torch._C._mps_is_on_macos_or_newer = lambda *_: True
 torch.backends.mps.is_available.cache_clear()

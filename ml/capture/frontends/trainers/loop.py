@@ -29,9 +29,9 @@ import torch
 from torch import Tensor, nn
 from torch._subclasses.fake_tensor import is_fake
 
-from solvent.ml.capture.compiler import on_cpu
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.data_dependent.idle_branches import refuse_idle_branches
+from solvent.ml.capture.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
@@ -241,6 +241,10 @@ class LibraryLoop(ABC):
 
     def _observing(self) -> AbstractContextManager[Any]:
         """Return a context with what else the dry run has to observe or refuse in this library."""
+        return nullcontext()
+
+    def _placing_model(self) -> AbstractContextManager[Any]:
+        """Return a context that moves the model as the replay would. The guard must see the tensors that result."""
         return nullcontext()
 
     @contextmanager
@@ -591,7 +595,8 @@ class LibraryLoop(ABC):
             for layer, mode in zip(self.model.modules(), self._observed.modes, strict=True):
                 layer.training = mode
             batch = nest(fields, self._observed.first_batch)
-            return _require_tensor(self._compute_loss(batch, self._traced_counters))
+            with computing_on_cpu(*self._list_roots()):
+                return _require_tensor(self._compute_loss(batch, self._traced_counters))
 
     def _compute_fields_in_loop(self, fields: Mapping[str, Any]) -> Tensor:
         return _require_tensor(self._compute_loss_in_loop(nest(fields, self._observed.first_batch)))
@@ -689,7 +694,7 @@ class LibraryLoop(ABC):
                 weights.end_part()
 
         watching = guard.watching_replay(self.optimizer, load_update, on_start_read)
-        with torch.enable_grad(), self._noting_clipping(), watching as weights:
+        with self._placing_model(), torch.enable_grad(), self._noting_clipping(), watching as weights:
             result = self._run(step, end_update, is_quiet=False)
         if self._updates < len(losses):
             raise UnsupportedTrainer(STOPPED.format(asked=self._updates, trained=len(losses)))

@@ -24,6 +24,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.samples.gpu_generators import get_gpu_states, set_gpu_states
 from solvent.ml.samples.recording import seeded
 
 SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
@@ -159,7 +160,7 @@ def _draw_words(generator: torch.Generator, count: int) -> bytes:
 
 
 def _get_state() -> tuple[Any, ...]:
-    return torch.get_rng_state(), np.random.get_state(), random.getstate()
+    return torch.get_rng_state(), np.random.get_state(), random.getstate(), get_gpu_states()
 
 
 def _is_same_state(first: Any, second: Any) -> bool:
@@ -176,3 +177,4 @@ def _set_state(state: tuple[Any, ...]) -> None:
         numpy_state = (algorithm, words.tolist(), *rest)
     np.random.set_state(numpy_state)
     random.setstate(state[2])
+    set_gpu_states(state[3])

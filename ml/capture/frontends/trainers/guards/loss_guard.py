@@ -6,11 +6,11 @@ import dis
 import linecache
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
 from typing import Any
 
 from torch import nn
 
+from solvent.ml.capture.devices import computing_on_cpu
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
@@ -57,7 +57,11 @@ class LossGuard:
         has_users_loss: bool = True,
     ) -> StepDigest:
         """Return a loss's digest. Raises `UnsupportedTrainer` unless all earlier batches of these shapes had it."""
-        run_step = partial(self.digester.digest, compute_loss, shapes, constants)
+
+        def run_step() -> StepDigest:
+            with computing_on_cpu(self._model, *self._list_roots()):
+                return self.digester.digest(compute_loss, shapes, constants)
+
         if self._digests:
             digest = run_step()
         else:

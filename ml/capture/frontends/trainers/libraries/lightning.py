@@ -12,7 +12,7 @@ import warnings
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, redirect_stdout
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any, cast
 from unittest import mock
@@ -21,6 +21,7 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map
 
+from solvent.ml.capture.devices import moving_model, on_cpu
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
@@ -217,6 +218,23 @@ class LightningLoop(LibraryLoop):
                 raise UnsupportedTrainer("a hook sets should_stop before the first update: there is nothing to train")
             return result
 
+    def _placing_model(self) -> AbstractContextManager[None]:
+        return moving_model(self.module, self.trainer.strategy.root_device)
+
+    def _transforming_on_cpu(self, owner: Any) -> AbstractContextManager[None]:
+        """Run ``on_after_batch_transfer`` of training as the dry run did: a GPU rounds and draws differently."""
+        hook = owner.on_after_batch_transfer
+
+        @wraps(hook)
+        def transform(batch: Any, *args: Any) -> Any:
+            if not self.trainer.training:
+                return hook(batch, *args)
+            with on_cpu():
+                transformed = hook(batch, *args)
+            return self.library.utilities.move_data_to_device(transformed, self.trainer.strategy.root_device)
+
+        return assigning(owner, on_after_batch_transfer=transform)
+
     def _prepare_replay(self, stack: ExitStack) -> None:
         """Keep the trainer's side effects, but apart from its batches and its loss, until ``stack`` is closed."""
         trainer = self.trainer
@@ -228,6 +246,9 @@ class LightningLoop(LibraryLoop):
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
         stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._ending))
+        for owner in (self.module, *self.data) if trainer.strategy.root_device.type != "cpu" else ():
+            if hasattr(owner, "on_after_batch_transfer") and is_users_hook(owner, "on_after_batch_transfer"):
+                stack.enter_context(self._transforming_on_cpu(owner))
         save = trainer.save_checkpoint
 
         def save_checkpoint(filepath: Any, *args: Any, **kwargs: Any) -> None:
