@@ -15,6 +15,7 @@ from typing import Any
 
 from solvent.cli.node.workers import find_account, find_folder
 from solvent.cli.processes import ChildProcesses
+from solvent.machine.sizes import measure_size
 from solvent.ml.workers.telemetry.status_file import WRITE_SECONDS, read_status
 from solvent.node.own_workers import WHISTLEBLOWER
 from solvent.rpc.answers.node import OwnWorkerJson
@@ -27,10 +28,12 @@ from solvent.runtime.state import State
 
 PROMISED_GFLOPS = 2**24
 """The most that a submitter asks for. The node makes the time for it (`solvent.node.own_workers`)."""
-BONDED_PERCENT = 90
-"""The part of a worker's funds that it bonds. The rest is for fees and disputes."""
+OFFERED_PERCENT = 90
+"""The part of its funds, and of the free disk, that a worker offers. The rest is for fees, and for the node."""
 LEAST_BOND = 1_000 * TOKEN
 """The default of ``--bond``."""
+LEAST_DISK = 64 * 1024**3
+"""The default of ``--max-disk``. A worker lowers it to what is free."""
 SILENT_SECONDS = 12 * WRITE_SECONDS
 """A worker has failed if it takes this long to start, or to rewrite its status file."""
 FAILING_SECONDS = 90.0
@@ -58,14 +61,15 @@ class DevWorker:
         """Return the options of ``solvent worker`` with which it starts now."""
         self._began = time.time()
         self._heard_at = time.monotonic()
-        disk = shutil.disk_usage(self._chain_folder).total  # the worker lowers it to what is free
+        space = shutil.disk_usage(self._chain_folder).free + measure_size(self._folder)
+        disk = max(space * OFFERED_PERCENT // 100, LEAST_DISK)
         options = ["--speed", str(PROMISED_GFLOPS), "--max-disk", f"{disk}B"]
         if self.role == WHISTLEBLOWER:
             return options
         record = workers.WORKERS.get(state, (self.account, self.role))
         bonded = record.bond if record else 0
         funds = bonded + balances.spendable(state, self.account)
-        self._bond = max(round(funds * BONDED_PERCENT // 100, -9), LEAST_BOND)  # in whole SOLV
+        self._bond = max(round(funds * OFFERED_PERCENT // 100, -9), LEAST_BOND)  # in whole SOLV
         fines = record.slashed if record and bonded else 0  # they count towards --bond
         return [*options, "--bond", f"{Decimal(self._bond + fines) / TOKEN:f}"]
 

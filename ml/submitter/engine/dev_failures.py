@@ -32,6 +32,7 @@ class WorkerWatch:
         self._client = client
         self._cancel = cancel
         self._due = time.monotonic() + CHECK_SECONDS
+        self._unexplained: set[bytes] = set()
 
     def check(self, task_ids: Iterable[bytes]) -> None:
         """Raise `DevChainFailed` if one of these tasks waits in vain. It asks the node only now and then."""
@@ -61,6 +62,9 @@ class WorkerWatch:
                 raise DevChainFailed(f"{subject} keeps failing at task {name}: {reason}. Mend that, and resume")
             return
         if not _has_dropped(client, worker, task_id, task) or not is_alone(client, worker):
+            return
+        if not reason and task_id not in self._unexplained:
+            self._unexplained.add(task_id)  # the worker's status follows its call by a moment
             return
         reason = reason or "it declined, missed a deadline or lost a dispute"
         raise DevChainFailed(f"{subject} has given up task {name}: {reason}. {self._abandon(task_id, task)}")

@@ -1,0 +1,191 @@
+"""On a development chain with its own workers, a script trains, is refused before paying, or is told what failed."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+import torch
+from torch import nn
+
+import solvent
+from solvent.cli.node.workers import find_folder
+from solvent.client import Client
+from solvent.development import LOG_FILE, OwnWorker
+from solvent.errors import DevChainFailed
+from solvent.ml.submitter import Request
+from solvent.ml.submitter.engine import dev_admission, dev_failures
+from solvent.ml.submitter.engine.dev_failures import WorkerWatch
+from solvent.ml.submitter.engine.retry import wait_until
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.workers.admission import declining
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.resources.limits import Limits
+from solvent.ml.workers.solver import Solver
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
+from solvent.runtime.parameters import TOKEN
+from tests.scenarios.market import BOND, Market
+from tests.scenarios.tiny import tiny_task
+from tests.support.chain import account
+from tests.support.node import dev_process
+
+SOLVER = OwnWorker("solver", account("//Solver1"), is_starting=False, failure=None, failed_tasks={})
+VERIFIER = SOLVER._replace(role="verifier", account=account("//Verifier1"))
+
+
+@pytest.fixture
+def market(tmp_path: Path) -> Market:
+    market = Market(tmp_path)
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    return market
+
+
+def check(market: Market, task_id: bytes, worker: OwnWorker, cancel: Callable[[bytes], bool] = lambda _: False) -> None:
+    """Watch a task on a node that reports this worker."""
+    client: Any = market.chain
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(dev_failures, "CHECK_SECONDS", 0.0)
+        patches.setattr(dev_failures, "list_own_workers", lambda _: [worker])
+        patches.setattr(client, "url", "http://127.0.0.1:1", raising=False)
+        watch = WorkerWatch(client, cancel)
+        for _ in range(2):
+            watch.check([task_id])
+
+
+def refuse_jobs(*_: object) -> NoReturn:
+    raise declining.NotAgreed("not today")
+
+
+@pytest.mark.extended
+def test_a_failed_worker_stops_the_script_unless_another_replaces_it(market: Market) -> None:
+    task_id = market.submit(tiny_task())
+    market.run_until(task_id, "training")
+    check(market, task_id, SOLVER._replace(failed_tasks={bytes(32): "another task"}))
+    with pytest.raises(DevChainFailed, match=r"solver keeps failing at task 0x\w+: disk full"):
+        check(market, task_id, SOLVER._replace(failed_tasks={task_id: "disk full"}))
+
+    killed = VERIFIER._replace(failure="was killed")
+    with pytest.raises(DevChainFailed, match=r"verifier was killed\. See the output of `solvent dev`"):
+        check(market, task_id, killed)
+    market.verifier("//Verifier2")
+    market.workers["//Verifier2"].turn()
+    check(market, task_id, killed)
+
+
+@pytest.mark.extended
+def test_a_task_that_the_solver_declines_is_cancelled_with_its_reason(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(declining, "require_no_backlog", refuse_jobs)
+    task_id = market.submit(tiny_task())
+    market.run(lambda: SOLVER.account in market.task(task_id).excluded)
+    solver = SOLVER._replace(failed_tasks={task_id: "not today"})
+    with pytest.raises(DevChainFailed, match=r"not today\. Recover its escrow"):
+        check(market, task_id, solver)
+    with pytest.raises(DevChainFailed, match=r"not today\. It is cancelled"):
+        check(market, task_id, solver, cancel=lambda cancelled: cancelled == task_id)
+
+
+@pytest.mark.extended
+def test_a_proof_that_the_verifier_declines_is_not_waited_for(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
+    task_id = market.submit(tiny_task())
+    market.run_until(task_id, "training")
+    monkeypatch.setattr(declining, "require_no_backlog", refuse_jobs)
+    market.run(lambda: "declined" in market.workers["//Verifier1"].session.log.names())
+    with pytest.raises(DevChainFailed, match=r"verifier has given up .* `solvent worker verifier"):
+        check(market, task_id, VERIFIER)
+
+
+@pytest.mark.extended
+def test_a_task_waits_unpaid_while_it_does_not_fit_beside_another(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limits = Limits(memory=2**30, disk=2**30)
+    session = replace(market.session("//Solver1", "solver"), limits=limits)
+    market.workers["//Solver1"] = Solver(session, Offer(10, BOND))
+    task_id = market.submit(tiny_task())
+    market.run_until(task_id, "training")
+    monkeypatch.setattr(dev_admission, "wait_until", lambda _, condition: market.run(condition))
+    client: Any = market.chain
+    spare = limits.memory - client.read(FOOTPRINTS, task_id).memory
+    dev_admission._wait_for_room(client, SOLVER, tasks.Footprint(spare, 0, 0))
+    assert market.task(task_id).status == "training"
+    dev_admission._wait_for_room(client, SOLVER, tasks.Footprint(spare + 1, 0, 0))
+    assert market.task(task_id).status == "settled"
+
+
+def train_for_days(**terms: Any) -> None:
+    torch.manual_seed(0)
+    model = nn.Sequential(nn.Conv2d(1, 128, 1), nn.Conv2d(128, 128, 7, padding=3), nn.Conv2d(128, 1, 1))
+    images = torch.rand(4, 1, 32, 32)
+    training = (model, nn.MSELoss(), torch.optim.SGD(model.parameters(), 0.001), (images, images))
+    solvent.train(*training, batch_size=4, steps=60_000, compare=False, budget=10**7, request=Request(**terms))
+
+
+def interrupt_training(bar: TrainingBar, event: object) -> None:
+    if isinstance(event, TaskProgress) and event.snapshot.step:
+        raise KeyboardInterrupt
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+def test_a_large_job_trains_and_resumes_after_its_solver_is_killed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    with solvent.dev() as chain, Client(chain.url) as client:
+        with pytest.raises(InvalidRequest, match=r"it is not paid\. .* it locks .* at most 900,000 SOLV"):
+            train_for_days(price_limit=1_000)
+        assert not list(client.items(tasks.TASKS))
+
+        with monkeypatch.context() as patches:
+            patches.setattr(TrainingBar, "__call__", interrupt_training)
+            with pytest.raises(KeyboardInterrupt, match="pauses when its development chain stops"):
+                train_for_days()
+        ((task_id, task),) = client.items(tasks.TASKS)
+        assert client.read(workers.LOCKS, (task.solver, task_id)).amount > 1_000 * TOKEN
+
+        os.kill(int((find_folder(chain.base_path, "solver") / "lock").read_text()), signal.SIGKILL)
+        with pytest.raises(DevChainFailed, match=r"solver was killed.*dev\.log"):
+            train_for_days()
+
+        with solvent.dev() as restarted, Client(restarted.url) as resumed:
+            wait_until(resumed, lambda: "progress" in (restarted.base_path / LOG_FILE).read_text())
+            assert [(other_id, other.attempt) for other_id, other in resumed.items(tasks.TASKS)] == [(task_id, 1)]
+            restarted._process.kill()
+            with Client(restarted.url, patience=0.0) as late, pytest.raises(DevChainFailed, match="node has ended"):
+                wait_until(late, lambda: late.head().number < 0)
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+def test_a_declined_task_is_refunded_and_the_same_call_trains_once_the_cause_is_gone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    model = nn.Linear(2, 2)
+    rows = torch.rand(8, 2)
+    training = (model, nn.MSELoss(), torch.optim.SGD(model.parameters(), 0.1), (rows, rows))
+    folder = tmp_path / "chain"
+    options = ("--base-path", str(folder), "--workers", "--block-time", "0.05")
+    with dev_process(*options) as (_, url), Client(url) as client:
+        train = partial(solvent.train, *training, batch_size=4, steps=4, compare=False, budget=1)
+        monkeypatch.setenv("SOLVENT_URL", url)
+        dev_admission.wait_for_own_workers(client)
+        in_the_way = find_folder(folder, "solver") / "blobs"
+        in_the_way.touch()
+        with pytest.raises(DevChainFailed, match=r"solver has given up task .*blobs.* It is cancelled"):
+            train()
+        in_the_way.unlink()
+        train()
+        assert sorted(task.status for _, task in client.items(tasks.TASKS)) == ["cancelled", "settled"]
