@@ -36,7 +36,10 @@ BALANCE, BOND, CAPACITY = 100_000 * TOKEN, 10_000 * TOKEN, 4
 class InlineJobs:
     """Runs a worker's jobs in its turn, so that a run is the same every time. Errors reach the caller."""
 
-    heavy = 0
+    @property
+    def heavy(self) -> int:
+        """How many heavy jobs run between turns: none."""
+        return 0
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         try:

@@ -19,6 +19,7 @@ from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
 from solvent.bench.market.harness.players import Hosts, NotifyingEventLog, Player, PlayerConnection
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
+from solvent.bench.market.harness.slow_jobs import SlowJobs
 from solvent.bench.market.harness.tasks import PRICE, Order, TaskTerms, build_order, build_task, key_of, trace_start
 from solvent.client import Client
 from solvent.keys import ProxySeed
@@ -28,6 +29,7 @@ from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnesses import Witness
+from solvent.ml.workers.resources.limits import Limits
 from solvent.ml.workers.service.jobs import Jobs
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
@@ -83,7 +85,9 @@ class PalletMarket(Market):
         self.close()
 
     def close(self) -> None:
-        """Delete the players' files."""
+        """End the players' jobs, and delete their files."""
+        for player in self.players.values():
+            player.stop()
         self._files.cleanup()
 
     def fork(self) -> Self:
@@ -97,6 +101,7 @@ class PalletMarket(Market):
         for name, player in self.players.items():
             twin = other.players[name] = copy.copy(player)
             twin.connection = PlayerConnection(name, other.chain, other.hosts)
+            twin.slow_jobs = None  # they stay with the original
             twin.change()
             other._restart(name)
         return other
@@ -146,6 +151,8 @@ class PalletMarket(Market):
 
     def session(self, name: str, *args: Any, **options: Any) -> Session:
         session = super().session(name, *args, **options)
+        if slow_jobs := self.players[name].slow_jobs:
+            session = replace(session, cluster=slow_jobs)
         key = self.chain.proxy_keys.get(name)
         return session if key is None else replace(session, secret_key=ProxySeed(secret_key_of(key), account(name)))
 
@@ -158,12 +165,37 @@ class PalletMarket(Market):
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
         """Start a worker, which registers in the next block."""
         self.names[account(name)] = name
+        if name in self.players:
+            self.players[name].stop()
         self.players[name] = Player(PlayerConnection(name, self.chain, self.hosts), role, build, options)
         self._restart(name)
         return cast(W, self.workers[name])
 
+    def restart(
+        self, name: str, limits: Limits | None = None, *, loses_folder: bool = False, loses_blobs: bool = False
+    ) -> None:
+        """Kill a worker between two blocks, and start it again with the same key.
+
+        :param limits: its limits from now on, if they change.
+        :param loses_blobs: whether its node is new too, and serves nothing that the worker has uploaded.
+        """
+        player = self.players[name]
+        player.stop()
+        if limits is not None:
+            player.options = player.options | {"limits": limits}
+        if loses_folder and player.worker.session.folder.exists():
+            shutil.rmtree(player.worker.session.folder)
+        if loses_blobs:
+            for root, hosts in list(self.hosts.of.items()):
+                self.hosts.of[root] = hosts - {name}
+        self._restart(name)
+        self.wake(name)
+
     def _restart(self, name: str) -> None:
         player = self.players[name]
+        player.stop()
+        matmul_blocks = player.conduct.matmul_blocks
+        player.slow_jobs = SlowJobs(self.chain, matmul_blocks) if matmul_blocks else None
         before = getattr(player, "worker", None)
         player.worker = self._start(name, player.role, player.builder(), **player.options)
         if isinstance(before, Holder) and isinstance(player.worker, Holder):
@@ -174,7 +206,7 @@ class PalletMarket(Market):
         with self.chain.block():
             super().leave(*names)
         for name in names:
-            del self.players[name]
+            self.players.pop(name).stop()
 
     def set_conduct(self, name: str, **fields: Any) -> None:
         """Change fields of a player's `Conduct`."""
@@ -256,6 +288,7 @@ class PalletMarket(Market):
             for player in self._present():
                 if player.is_busy or player.retries:
                     player.turn()
+                player.resume_jobs()  # after the turn, which would not see the last call of a job that has ended
             for act in last:
                 self.chain.send(*act)
         return self.chain.sent
@@ -264,7 +297,8 @@ class PalletMarket(Market):
         """Skip the blocks in which nothing would happen, and make the next one, at height ``limit`` at most."""
         self._wake_readers()
         if not self._queued and not any(player.is_busy for player in self._present()):
-            max_blocks = limit - self.number - 1
+            next_block = min([limit, *(player.due for player in self._present())])
+            max_blocks = next_block - self.number - 1
             if any(player.retries for player in self._present()):
                 market = self.rules.workers.parameters(self.state)
                 halfway = min((self.chain.next_deadline() - self.clock) // 2, MAX_SKIP)

@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.market.harness.accounts import account
-from solvent.bench.market.harness.chain import POOL, MemoryChain
+from solvent.bench.market.harness.chain import NEVER, POOL, MemoryChain
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import LYING
 from solvent.bench.market.harness.market import HOLDER, InlineJobs
+from solvent.bench.market.harness.slow_jobs import SlowJobs
 from solvent.bench.market.harness.storage import Recorder
 from solvent.client import NO_KEY, Outcome, SubmissionRefused
 from solvent.errors import WouldFail
@@ -49,6 +50,8 @@ from solvent.runtime.vm.gas import gas_units
 
 Filter = Callable[[str, Record], Record | None]
 """filter(name, call) returns the call to send instead, or None to send nothing for now."""
+TASK_ID_BYTES = 32
+"""A job's name begins with its task's id."""
 
 
 @dataclass(frozen=True)
@@ -76,6 +79,8 @@ class Conduct:
     """The runtime version that it declares in place of its own; with 0 it declares none."""
     ignores: Collection[bytes] = ()
     """Tasks on which it does no work."""
+    matmul_blocks: int = 0
+    """The blocks that each matmul takes it (`slow_jobs`). With 0, a job ends in the turn that starts it."""
 
     def skipped(self, spec: tasks.TaskSpec) -> list[int]:
         """Return the segments of a task that a solver does not train."""
@@ -218,6 +223,29 @@ class Player(InlineJobs):
         """Whether it takes a turn in the very next block."""
         self.retries = False
         """Whether it takes one in every block that is executed: something failed, or waits for the clock."""
+        self.slow_jobs: SlowJobs | None = None
+
+    @property
+    def heavy(self) -> int:
+        """How many heavy jobs run now."""
+        return self.slow_jobs.heavy if self.slow_jobs else 0
+
+    @property
+    def due(self) -> int:
+        """The next block in which one of its jobs continues."""
+        return self.slow_jobs.due if self.slow_jobs else NEVER
+
+    def resume_jobs(self) -> None:
+        """Continue the jobs that are due in the open block. The end of one wakes the worker."""
+        if self.slow_jobs:
+            if self.slow_jobs.resume_due():
+                self.is_busy = True
+            self.connection.rewind()
+
+    def stop(self) -> None:
+        """Kill the jobs that run."""
+        if self.slow_jobs:
+            self.slow_jobs.kill()
 
     def turn(self) -> None:
         """Let the worker act in the open block."""
@@ -225,14 +253,21 @@ class Player(InlineJobs):
         connection.recorder.read.clear()
         connection.has_tried = self.is_busy = self.retries = False
         wake_timer.begin()
-        self.run(b"", self.worker.turn)
+        self._attempt(b"", self.worker.turn)
         connection.rewind()
         self.retries |= connection.has_tried or wake_timer.follows_blocks or wake_timer.due < inf
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
-        if task in self.conduct.ignores:
+        if task[:TASK_ID_BYTES] in self.conduct.ignores:
             return False
+        if self.slow_jobs:
+            self.slow_jobs.start(task, partial(self._attempt, task, work), heavy)
+        else:
+            self._attempt(task, work)
+        return False
+
+    def _attempt(self, task: bytes, work: Work) -> None:
         calls = len(self.connection.chain.sent)
         self.connection.rewind()
         try:
@@ -243,7 +278,6 @@ class Player(InlineJobs):
             self.retries = True
             self.worker.session.log.warn("refused", task=task.hex(), error=format_error(error))
         self.is_busy |= len(self.connection.chain.sent) > calls
-        return False
 
     def count(self, event: str, fields: dict[str, Field]) -> None:
         """Add the gas of what an event of the journal reports."""
