@@ -67,6 +67,8 @@ class BlockChecks:
         chain = self.market.chain
         self._changed |= chain.changed
         faults = self._list_refusals()
+        if self.world.setting.accidents:  # such a game is about the workers, and the rest would double its cost
+            return faults
         if not events and not sent:  # time has passed, and nothing else: the next check covers this block
             return faults
         faults += self._list_broken_invariants()

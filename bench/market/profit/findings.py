@@ -13,10 +13,12 @@
 - The coalition wins too many seats if it has fewer votes per seat than the honest candidates that lost.
 - An honest call fails if the chain refuses it in two consecutive blocks that are not full.
 - A dispute cannot be decided if, on a fork, the timeout of either party fails or gives no verdict.
+- A private task becomes public if others learn its samples or weights, in a game with accidents (`leaks`).
 
 Invariants, deadlines and the last two tests are checked after every block with a call or an event. Gains and odds are
-not tested in games without a plan (`mixed_play`), where the coalition's stake is arbitrary. The oldest runtimes get
-neither those games nor the checks after every block.
+not tested in games without a plan (`mixed_play`), where the coalition's stake is arbitrary, or with `accidents`. The
+oldest runtimes get neither those games nor the checks after every block. Games with accidents check the
+invariants only at their end, and neither deadlines nor forks.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ DEFECT = "the runtime has a defect"
 REFUSED = "an honest party's call fails"
 LATE = "a deadline exceeds its bound"
 UNDECIDABLE = "a dispute cannot be decided"
+LEAK = "a private task becomes public"
 
 RICHER = "a coalition earns by it"
 DRAWN = "a coalition is drawn too often"

@@ -11,9 +11,12 @@ from typing import Any
 
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import Order
+from solvent.bench.market.profit.accidents import Accidents
 from solvent.bench.market.profit.block_checks import CHECKED_SINCE
 from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
 from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
+from solvent.bench.market.profit.forgeries import Forger
 from solvent.bench.market.profit.judge import Judge
 from solvent.bench.market.profit.model_demands import NEEDLESS, demand_models
 from solvent.bench.market.profit.strategies import Strategy, Trigger
@@ -59,6 +62,11 @@ class Game:
         self.market = self.world.market
         self.coalition = Coalition(self.world, strategy)
         self.judge = Judge(self.world, self.coalition)
+        self._accidents = Accidents(self.world, strategy, self.judge.checks.counts, log)
+        self._forger = Forger(self.world, strategy, self.judge.checks.counts)
+        self._reuses_ids = any(tactic.kind == "reuse" for tactic in strategy.tactics)
+        self._reusable: dict[bytes, Order] = {}
+        """The coalition's tasks that it cancels once a proof is refuted, to submit them again."""
         self.seen: set[str] = set()
         """The kinds of events that the game had, and of calls that failed."""
         self.triggers: set[Trigger] = set()
@@ -110,6 +118,7 @@ class Game:
                 for _ in range(STAGGER):
                     self._block(wait=False)
         self._run(self._is_over, MAX_BLOCKS)
+        self._reuse_ids()
         if self.setting.election and self.world.voters:
             parameters = self.rules.governance.parameters(self.market.state)
             vote = parameters.launch_blocks + parameters.voting_blocks + parameters.enactment_blocks
@@ -141,14 +150,38 @@ class Game:
             self.judge.starts[task_id] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
         if who == SUBMITTER:
             self.judge.honest_tasks.add(task_id)
+        elif self._reuses_ids:
+            self._reusable[task_id] = order
         self._block([(who, call) for call in order.calls], wait=False)
 
+    def _reuse_ids(self) -> None:
+        """Submit the cancelled tasks again after a week, in which the honest workers were off and deleted nothing."""
+        orders = [order for task_id, order in self._reusable.items() if task_id in self._cancelled]
+        self._reusable.clear()
+        if not orders:
+            return
+        for order in orders:
+            self.world.end_retention(order.task)
+            self._cancelled.remove(order.task)
+        for name in self.world.staff.get("solver", ()):  # so that the next proof is another one
+            self.market.set_conduct(name, offline=True)
+        for _ in range(STAGGER):
+            self._block(wait=False)
+        for role in ("solver", "verifier", "whistleblower"):
+            for name in self.world.honest[role]:
+                self.market.restart(name)
+        self._block([(LEADER, call) for order in orders for call in order.calls], wait=False)
+        self.judge.checks.counts["reused task ids"] += sum(
+            type(event).__name__ == "Submitted" for event in self._events
+        )
+        self._run(self._is_over, MAX_BLOCKS)
+
     def _list_tasks(self) -> list[bytes]:
-        return [*self._tasks, *self.coalition.mixed.sham_tasks]
+        return [*self._tasks, *self.coalition.mixed.sham_tasks, *self._forger.tasks]
 
     def _is_over(self) -> bool:
         is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._list_tasks()))
-        return is_ended and not self.coalition.backlog
+        return is_ended and not self.coalition.backlog and not self._forger.has_calls
 
     def _run(self, until: Callable[[], bool], blocks: int) -> None:
         end = self.market.number + blocks
@@ -168,7 +201,8 @@ class Game:
             task = self.world.find(task_id)
             if task is None or task.status not in WAITING or not task.deadline:
                 continue
-            if self.market.clock > task.pooled + MAX_WAIT_BLOCKS:
+            is_refuted = task_id in self._reusable and task.slashes
+            if is_refuted or self.market.clock > task.pooled + MAX_WAIT_BLOCKS:
                 call = (self.market.names[task.submitter], self.rules.tasks.Cancel(task_id))
                 if self.market.chain.dry_run(*call) is None:
                     self._cancelled.add(task_id)
@@ -195,7 +229,7 @@ class Game:
         """Author the next block; if it may ``wait``, the next one in which anything happens, up to height ``limit``."""
         market = self.market
         is_needless = self._is_open and self.coalition.does(NEEDLESS)
-        first = [*calls, *self.coalition.act(self._events, self._is_open)]
+        first = [*calls, *self.coalition.act(self._events, self._is_open), *self._forger.act()]
         last = [*self.world.objections(self._events), *demand_models(self.world, self._events, is_needless)]
         if self._is_mixing:
             mixed = self.coalition.mixed
@@ -208,7 +242,7 @@ class Game:
             return
         if self.coalition.looks_ahead:  # it acts in the block before the one whose hooks handle the deadline
             limit = min(limit, market.number + max(market.chain.next_deadline() - market.clock - 1, 1))
-        self._observe(market.advance(limit))
+        self._observe(market.advance(min(limit, self._accidents.next_block)))
 
     def _observe(self, sent: Sequence[Sent]) -> None:
         events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
@@ -229,6 +263,9 @@ class Game:
         self.seen |= kinds | failures
         if self.log is not silent:
             self._log_block(sent, events)
+        if self.setting.accidents:
+            self._forger.observe(events, sent)
+            self._accidents.observe(events)
         self._upgrade_if_due()
 
     def _upgrade_if_due(self) -> None:

@@ -25,6 +25,7 @@ from solvent.bench.market.profit.findings import (
     Fault,
     Outcome,
 )
+from solvent.bench.market.profit.leaks import LeakCheck
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
 from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
@@ -63,6 +64,7 @@ class Judge:
         self.checks = BlockChecks(world)
         self._before = self._wealth()
         self._fees = FeeLedger(world)
+        self._leaks = LeakCheck(world) if world.setting.accidents else None
         self._earnings = Counter[str]()
         self._sums = Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
@@ -98,6 +100,8 @@ class Judge:
         """Note the calls and events of a block."""
         if sent is not self.world.setup:  # those fees were paid before the first count of wealth
             self._fees.observe(events, sent)
+        if self._leaks:
+            self._leaks.observe(events, sent)
         for extrinsic in sent:
             if extrinsic.code == "Defect":
                 self.faults.append(Fault(DEFECT, type(extrinsic.call).__name__))
@@ -269,6 +273,8 @@ class Judge:
         )
         source = max(losses, key=losses.__getitem__)
         faults = (*self.faults, *self._promises.faults, *self._harms(change))
+        if self._leaks:  # workers that decline for lack of room change the odds
+            return Outcome((*self.faults, *self._harms(change), *self._leaks.list_faults()))
         if self.coalition.is_mixed:  # the tests of gains and odds assume a known stake, and known cheats
             return Outcome((*self.faults, *self._harms(change)))
         jackpots = (sums["jackpots"], sums["offered"], sums["collected"])

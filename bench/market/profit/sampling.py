@@ -15,11 +15,14 @@ from random import Random
 from typing import Any
 
 from solvent.bench.market.profit.strategies import (
+    ACCIDENTS,
     CHEATS,
+    COPIES,
     DEFAULT_BOND,
     KINDS,
     LARGE_BOND,
     ROLES,
+    ROTATIONS,
     Duty,
     Setting,
     Strategy,
@@ -61,6 +64,26 @@ MIXED_DIMENSIONS: dict[str, tuple[Any, ...]] = {
     "upgrade_after": (0, 0, 0, 0, 0, 0, 20, 40, 80),
 }
 """What games without a plan draw otherwise, or in addition."""
+ACCIDENT_DIMENSIONS: dict[str, tuple[Any, ...]] = {
+    "preset": ("mainnet", "mainnet", "testnet"),
+    "verifiers": (1, 2, 2),
+    "segments": (2, 3, 4),
+    "audits": (1, 2, 3),
+    "full_audit": (False, False, False, True),
+    "proxies": (False, False, True),
+    "matmul_blocks": (0, 1, 1, 1, 5, 30, 30),
+}
+"""What games with accidents draw. On the slowest machines, a replay outlasts the deadline of a demand."""
+ACCIDENT_CHEATS = {
+    "false challenges": 4,
+    "false verdicts": 3,
+    "no training": 3,
+    "states only on demand": 1,
+    "needless demands": 2,
+}
+"""The cheats that give honest workers more to do, and how often such a game has each."""
+STAGES = ("Submitted", "Assigned", "Accepted", "ProofRegistered", "AuditAccepted", "WindowOpened")
+"""The events after which a task's fields are copied, or its keys rotated."""
 FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
 """By the honest workers' bond: from tasks that lock little of it to tasks that lock more than all of it."""
 LARGE_SEGMENTS = (10, 24, 48, 48, 96)
@@ -267,6 +290,34 @@ def draw_mixed(rng: Random, vocabulary: Vocabulary) -> Strategy:
         if rng.random() < 0.4:
             tactics.append(Tactic("sham", size=rng.choice((2, 4))))
     return Strategy(rng.getrandbits(32), setting, tuple(tactics))
+
+
+def draw_accidents(seed: int) -> Strategy:
+    """Draw the game of that seed in which honest workers have accidents, amid disputes, demands and forgeries."""
+    rng = Random(f"game with accidents {seed}")
+    cheat = rng.choices(list(ACCIDENT_CHEATS), list(ACCIDENT_CHEATS.values()))[0]
+    setting = Setting(**{name: rng.choice(values) for name, values in ACCIDENT_DIMENSIONS.items()})
+    setting = setting._replace(
+        accidents=True,
+        honest_verifiers=2,
+        tasks=tuple(rng.choices(("private", "exact", "continued", "private tolerant"), (8, 1, 1, 1))),
+        own_tasks=(rng.choice(("private", "private", "exact")),),
+        roles=tuple(role for role in ROLES if cheat in CHEATS[role]),
+        most_solvers=True,
+    )
+    tactics = [Tactic("cheat", how=cheat)]
+    if cheat == "no training":
+        tactics.append(Tactic("reuse"))
+    tactics += [Tactic("accident", how=how, size=rng.choice((10, 30))) for how in rng.sample(ACCIDENTS, 2)]
+    if "private" in setting.tasks[0]:
+        how = rng.choices(list(COPIES), [3 if copy.boxes == "copied" else 1 for copy in COPIES.values()])[0]
+        trigger = "Settled" if COPIES[how].part == "model" else rng.choice((*STAGES, "Settled"))
+        tactics.append(Tactic("copy", how=how, trigger=trigger))
+    if "private" in setting.own_tasks:
+        tactics.append(Tactic("rotate", how=rng.choice(ROTATIONS), trigger=rng.choice(STAGES[1:])))
+    trigger = rng.choice(("DisputeOpened", "DisputeOpened", "VerifierDrawn", "WindowOpened"))
+    tactics.append(Tactic("burst", ("disputes.demand_state",), trigger=trigger, size=2))
+    return Strategy(seed, setting, tuple(tactics))
 
 
 def _staff(rng: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:

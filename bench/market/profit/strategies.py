@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
-from itertools import chain
+from itertools import chain, product
 from typing import Any, NamedTuple
 
 from solvent.runtime.errors import SolventError
@@ -15,7 +15,9 @@ KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard
 """Tasks. Another one starts from the end of a ``continued`` one when that has settled, and from a ``shard`` before."""
 MIXED = ("mix", "bluff", "sham")
 """The tactics of `mixed_play`."""
-TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED)
+MISHAPS = ("accident", "copy", "rotate", "reuse")
+"""The tactics that need a setting with ``accidents``."""
+TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED, *MISHAPS)
 SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
 """How verifiers save replays."""
 HIDDEN_SEGMENT = "one false segment, its start withheld"
@@ -35,6 +37,26 @@ DEFAULT_BOND = 1_000
 """Tokens that ``solvent worker`` bonds by default."""
 LARGE_BOND = 100_000
 """Tokens with which a worker can take any job of a game."""
+TIGHT_RESTART = "tight restart"
+LOST_FOLDER = "lost folder"
+LOST_MACHINE = "lost machine"
+ACCIDENTS = ("restart", TIGHT_RESTART, LOST_FOLDER, LOST_MACHINE)
+"""What happens to honest workers. A tight restart leaves room for one task. A lost machine had the node, too."""
+ROTATIONS = ("a valid key", "an untagged key", "damaged boxes", "a wrong public key", "no boxes for its workers")
+"""What the coalition rotates a private task's keys to."""
+
+
+class Copy(NamedTuple):
+    """The ``part`` of a private task that another task names, and the key ``boxes`` that it comes with."""
+
+    part: str
+    boxes: str
+
+
+COPIES = {
+    f"{part} with {boxes} boxes": Copy(part, boxes)
+    for part, boxes in product(("data", "data blob", "model"), ("copied", "own", "damaged", "no"))
+}
 
 
 class BadStrategy(SolventError):
@@ -108,6 +130,12 @@ class Setting(NamedTuple):
     upgrade_after: int = 0
     """If not 0, the game begins on the previous runtime version, and upgrades after this many executed blocks."""
 
+    accidents: bool = False
+    """Whether the network is made for `MISHAPS`: few workers share the tasks, deadlines are ten times shorter, and the
+    honest submitter's private tasks have secret samples."""
+    matmul_blocks: int = 0
+    """With ``accidents``, the blocks that a matmul takes an honest worker. The chain requires half of that speed."""
+
 
 class Tactic(NamedTuple):
     """One way in which the coalition departs from honest work.
@@ -125,6 +153,10 @@ class Tactic(NamedTuple):
     - ``bluff``: the members without a role become workers that compute nothing, and make up proofs, verdicts and moves.
       Each challenges a proof, demands one of its states, or declines an audit with a chance of ``size`` percent.
     - ``sham``: ``size`` tasks of odd sizes, which only those who bluff can take.
+    - ``accident``: after an event of its task, an honest worker suffers ``how`` with a chance of ``size`` percent.
+    - ``copy``: after ``trigger``, the coalition submits fields of an honest private task as its own (`COPIES`).
+    - ``rotate``: after ``trigger``, it rotates the keys of a private task of its own (`ROTATIONS`).
+    - ``reuse``: it cancels a task whose proof was refuted, and submits it again once its id is pruned.
 
     Bursts, repeats and floods follow the event ``trigger``, or come in the last block before it if they are ``early``.
     An empty trigger is any event.
@@ -150,6 +182,10 @@ class Tactic(NamedTuple):
             "mix": f"mix in {calls if len(self.calls) <= 4 else f'{len(self.calls)} kinds of calls'}",
             "bluff": "work without computing",
             "sham": f"{self.size} sham tasks",
+            "accident": self.how,
+            "copy": f"copy {self.how} {when}",
+            "rotate": f"rotate to {self.how} {when}",
+            "reuse": "reuse a pruned task id",
         }
         return descriptions.get(self.kind, f"{self.kind} {calls} {self.how}")
 
@@ -197,6 +233,10 @@ def parse_strategy(text: str) -> Strategy:
         _require_known(setting.roles, ROLES)
         _require_known((tactic.kind for tactic in tactics), TACTIC_KINDS)
         _require_known((tactic.how for tactic in tactics if tactic.kind == "cheat"), list(chain(*CHEATS.values())))
+        for kind, known in (("accident", ACCIDENTS), ("copy", tuple(COPIES)), ("rotate", ROTATIONS)):
+            _require_known((tactic.how for tactic in tactics if tactic.kind == kind), known)
+        if not setting.accidents and any(tactic.kind in MISHAPS for tactic in tactics):
+            raise ValueError(f"the tactics {', '.join(MISHAPS)} need a setting with accidents")
         return Strategy(int(document["seed"]), setting, tactics)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise BadStrategy(f"cannot read the strategy ({error}): pass the text that a finding prints") from None

@@ -16,11 +16,11 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
-from solvent.bench.market.harness.chain import Act
+from solvent.bench.market.harness.chain import NEVER, Act
 from solvent.bench.market.harness.client import order_as_client
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import Order, TaskTerms, build_task, price_successor
+from solvent.bench.market.harness.rules import Overrides, Rules
+from solvent.bench.market.harness.tasks import TRAINING, Order, TaskTerms, build_task, price_successor
 from solvent.bench.market.profit.strategies import LARGE_BOND, Setting
 from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.submitter.errors import InvalidRequest
@@ -31,12 +31,15 @@ from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.governance_parameters import initial_parameters
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proxy, system, tasks
-from solvent.runtime.pallets.tasks.pricing import largest_value
+from solvent.runtime.pallets.tasks.pricing import largest_value, step_time
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.spec import SpecError
 from solvent.runtime.pallets.tasks.stakes import covered_by
+from solvent.runtime.pallets.tasks.storage import ENDED, Turn
 from solvent.runtime.pallets.workers.storage import UNBONDING, Chunk
 from solvent.runtime.parameters import PRESETS, TOKEN
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.gas import gas_units
 
 SUBMITTER = "//Submitter"
 WHISTLEBLOWER = "//Whistleblower"
@@ -74,6 +77,15 @@ TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"v
 still be read before it is used."""
 BLUFF_TIMES = TIMES | {"market": {"verifier_search_blocks": 40}}
 """Those who bluff are often replaced, and every search for a verifier takes many executed blocks."""
+ACCIDENTS_SINCE = 6
+"""The first runtime version on which games have accidents."""
+ACCIDENT_SPEEDUP = 10
+"""How many times shorter the waits are in a game with accidents."""
+FEW_WORKERS = {"solver": 2, "holder": 3}
+"""The honest workers of such a game."""
+MATMULS_PER_STEP = sum(node.op == "matmul" for node in TRAINING.nodes)
+SECRET_DATASET = 8
+"""The seed of samples that no public task has."""
 
 
 class Promise(NamedTuple):
@@ -107,7 +119,11 @@ class World:
         self.setting = setting
         self.is_upgraded = setting.upgraded or rules.version >= POOLS_SINCE
         self.has_secure_draws = setting.preset != "dev"
-        self.price = self._plain_terms()._replace(fee=setting.fee * TOKEN).limit
+        self.step_blocks = MATMULS_PER_STEP * setting.matmul_blocks
+        """The blocks that a training step takes an honest worker."""
+        self.damaged_keys: set[bytes] = set()
+        """The private tasks whose workers cannot get the keys from the chain any more."""
+        self.price = self.plain_terms()._replace(fee=setting.fee * TOKEN).limit
         """The honest submitter's price limit, which honest workers ask slightly less than."""
         self.ask = self.price // 2 if setting.undercuts else self.price
         """The members' ask."""
@@ -115,10 +131,11 @@ class World:
         """The honest submitter's estimates, by task."""
 
         has_holders = PRESETS[setting.preset].blobs.receipts > 0
+        counts = FEW_WORKERS if setting.accidents else dict.fromkeys(FEW_WORKERS, HONEST_WORKERS)
         self.honest = {
-            "solver": numbered("Solver", HONEST_WORKERS),
+            "solver": numbered("Solver", counts["solver"]),
             "verifier": numbered("Verifier", setting.honest_verifiers),
-            "holder": numbered("Holder", HONEST_WORKERS if has_holders else 0),
+            "holder": numbered("Holder", counts["holder"] if has_holders else 0),
             "whistleblower": [WHISTLEBLOWER],
         }
         self.staff = {role: numbered(f"Member{role.title()}", self._count_staff(role)) for role in setting.roles}
@@ -140,9 +157,16 @@ class World:
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
         faster = max(initial_parameters(setting.preset).term_blocks // TERM, 1) if setting.election else 1
-        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, BLUFF_TIMES if bluffs else TIMES)
-        if self.voters and setting.election:
-            self._schedule_first_votes()
+        times: Overrides = BLUFF_TIMES if bluffs else TIMES
+        if setting.accidents:
+            faster = ACCIDENT_SPEEDUP
+            times = self._slow_down(BLUFF_TIMES)
+        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, times)
+        if self.voters and setting.election:  # the first votes come after the scaled waits, too
+            governance = rules.governance.parameters(self.market.state)
+            self._schedule_first_votes(governance.term_blocks, governance.launch_blocks)
+        elif self.voters and setting.accidents:  # or empty votes would take most of the executed blocks
+            self._schedule_first_votes(NEVER, NEVER)
         if setting.proxies and rules.version >= proxy.SINCE:
             self.market.use_proxy(*self.honest["solver"], *self.honest["verifier"], cap=setting.bond * TOKEN + TOKEN)
         for index, (name, bond) in enumerate(bonds.items()):
@@ -198,12 +222,19 @@ class World:
 
     # --- the first blocks
 
-    def _schedule_first_votes(self) -> None:
-        """Let the first election and the first referendum come after the scaled waits, too."""
+    def _slow_down(self, times: Overrides) -> Overrides:
+        """Return the parameters with deadlines for machines that are half as fast as the honest workers'."""
+        if not self.step_blocks:
+            return times
+        step_gas = gas_units(step_time(check_program(TRAINING), False))
+        speed = max(step_gas // (2 * self.step_blocks), 1)
+        return {**times, "market": {**times["market"], "gas_per_block": speed}, "disputes": {"gas_per_block": speed}}
+
+    def _schedule_first_votes(self, election: int, referendum: int) -> None:
+        """Let the first election and the first referendum come at these clock heights."""
         state = self.market.state
-        parameters = self.rules.governance.parameters(state)
-        self.rules.council.TERM_END.put(state, parameters.term_blocks)
-        self.rules.democracy.NEXT_LAUNCH.put(state, parameters.launch_blocks)
+        self.rules.council.TERM_END.put(state, election)
+        self.rules.democracy.NEXT_LAUNCH.put(state, referendum)
         self.market.chain.commit(state)
 
     def _enrol(self, name: str, bond: int, ask: int) -> None:
@@ -220,6 +251,8 @@ class World:
             self.market.enrol(name, role, build, strategy=HONEST)
             if is_member:
                 self.market.set_conduct(name, declares=self.setting.declares)
+            elif self.step_blocks:
+                self.market.set_conduct(name, matmul_blocks=self.setting.matmul_blocks)
 
     def _build_worker(self, kind: type[Solver | Verifier], offer: Offer, session: Session, **options: Any) -> Worker:
         return kind(replace(session, checks_fees=self.is_upgraded), offer, **options)
@@ -246,6 +279,12 @@ class World:
         state = self.market.state
         for key, chunks in list(UNBONDING.items(state)):
             UNBONDING.put(state, key, tuple(Chunk(chunk.amount, self.market.clock) for chunk in chunks))
+        self.market.chain.commit(state)
+
+    def end_retention(self, task_id: bytes) -> None:
+        """Let a task that is over be pruned now, as if a week had passed."""
+        state = self.market.state
+        ENDED.schedule(state, self.market.clock + 1, Turn(task_id, self.market.task(task_id).turn))
         self.market.chain.commit(state)
 
     def require_registered(self) -> None:
@@ -275,23 +314,29 @@ class World:
         )
         return order
 
-    def _plain_terms(self) -> TaskTerms:
+    def plain_terms(self) -> TaskTerms:
+        """Return the terms of a public exact task without a price."""
         setting = self.setting
-        return TaskTerms(
+        terms = TaskTerms(
             segments=setting.segments,
             interval=4 if setting.segments <= 10 else 2,
             audits=min(setting.audits, setting.segments),
             verifiers=setting.verifiers,
             challenge_blocks=setting.window,
         )
+        # The presets give a training four times as long as its replay, which gets twice what it takes here.
+        computing = 8 * terms.segments * terms.interval * self.step_blocks
+        return terms._replace(training_blocks=terms.training_blocks + computing)
 
     def _terms(self, kind: str, is_own: bool) -> TaskTerms:
         setting = self.setting
-        terms = self._plain_terms()._replace(price_limit=self.ask if is_own else self.price)
+        terms = self.plain_terms()._replace(price_limit=self.ask if is_own else self.price)
         if "shard" not in setting.tasks + setting.own_tasks:  # the harness traces only one tensor back to a shard
             terms = terms._replace(tensors=setting.tensors)
         if "private" in kind and self.rules.version > 1:
             terms = terms._replace(readers=self._list_readers(is_own))
+            if setting.accidents and not is_own:
+                terms = terms._replace(dataset=SECRET_DATASET)
         if "tolerant" in kind:
             terms = terms._replace(mode=tasks.TOLERANT, tensors=min(terms.tensors, MAX_TOLERANT_TENSORS))
         elif setting.full_audit:
@@ -312,9 +357,9 @@ class World:
         return terms
 
     def _list_readers(self, is_own: bool) -> tuple[str, ...]:
-        """Return a private task's allowlist. The coalition lets only one honest solver read its tasks."""
+        """Return a private task's allowlist. Without accidents, the coalition lists only one honest worker."""
         workers = [name for name, role in self.roles.items() if role != "holder"]
-        if is_own:
+        if is_own and not self.setting.accidents:
             return (*(name for name in workers if name in self.members), self.honest["solver"][0])
         return tuple(workers)
 
