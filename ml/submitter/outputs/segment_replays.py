@@ -41,6 +41,7 @@ class SegmentReplays:
         self._task_id = task_id
         self._auditor = auditor
         self._cache = cache
+        self._proof: Proof | None = None
         self.findings: dict[int, bool] = {}
         """Replayed segment -> whether it ended in the registered root."""
 
@@ -49,13 +50,19 @@ class SegmentReplays:
         """The segment whose replay ended in another root than the solver registered, if any."""
         return next((segment for segment, holds in self.findings.items() if not holds), None)
 
-    def load_findings(self, spec: TaskSpec, attempt: int) -> None:
-        """Read what an interrupted check of the same attempt has found."""
-        if self.findings:
+    def load_findings(self, spec: TaskSpec, attempt: int, proof: Proof | None) -> None:
+        """Read what an interrupted check of the same attempt has found.
+
+        On another fork, or under a reused task id, that attempt's ``proof`` may claim other roots than were replayed.
+        """
+        current = proof if proof is not None and proof.attempt == attempt else None
+        if self.findings and current in (None, self._proof):
             return
+        self._proof = current
+        self.findings = {}
         for segment in range(segment_count(spec)):
             stored = self._cache.read(self._task_id, _finding_key(attempt, segment))
-            if stored:
+            if stored and (current is None or stored[1:] == _join_claimed_roots(current, segment)):
                 self.findings[segment] = bool(stored[0])
 
     def list_remaining(self, spec: TaskSpec, proof: Proof, chosen: list[int], is_chained: bool) -> list[int]:
@@ -101,10 +108,15 @@ class SegmentReplays:
         elif is_chained:
             auditor.keep_state(task_id, spec, proof, segment + 1, end, is_disputed=True)
         self.findings[segment] = holds
-        self._cache.write(task_id, _finding_key(attempt, segment), bytes([holds]))
+        self._cache.write(task_id, _finding_key(attempt, segment), bytes([holds]) + _join_claimed_roots(proof, segment))
 
         if segment > 0 and self.false_segment is None:  # no dispute will need this start state
             inputs.store.path(job.first_step, job.start).unlink(missing_ok=True)
+
+
+def _join_claimed_roots(proof: Proof, segment: int) -> bytes:
+    """Return the roots that a proof claims before and after a segment. The task's id fixes the start of segment 0."""
+    return b"".join(proof.checkpoints[max(segment - 1, 0) : segment + 1])
 
 
 def _finding_key(attempt: int, segment: int) -> str:

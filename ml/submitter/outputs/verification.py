@@ -103,7 +103,7 @@ class Verification(Whistleblower):
         if not self._choose_proof(task, board, proof):
             yield from self._notify_once("The task has no proof yet; waiting for one.")
             return False
-        self._replays.load_findings(task.spec, self._attempt)
+        self._replays.load_findings(task.spec, self._attempt, proof)
         if board is None or proof is None or board.attempt != self._attempt or board.phase == proofs.BoardPhase.VOID:
             self._end_void(task)
             return True
