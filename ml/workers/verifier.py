@@ -70,8 +70,8 @@ class Verifier(HasStrategy):
         self.profiling = Auditor(session)
         """Measures tolerant tasks before they are trained."""
         self._attempts = Attempts()
-        self._to_move: set[bytes] = set()
-        """The tasks with a dispute in which it is this worker's turn."""
+        self._urgent: set[bytes] = set()
+        """The tasks in which other replays must give way (`_is_urgent`)."""
         self.strategy = strategy
         session.reservations.unload = self._unload
 
@@ -94,7 +94,7 @@ class Verifier(HasStrategy):
     def _forget(self, current_ids: set[bytes]) -> None:
         self.auditor.forget(current_ids)
         self.profiling.forget(current_ids)
-        self._to_move &= current_ids
+        self._urgent &= current_ids
         for task_id in set(self._drawn) - current_ids:
             self._drawn.pop(task_id, None)
 
@@ -119,14 +119,24 @@ class Verifier(HasStrategy):
         if audit.status not in DUE:
             return
         work = partial(self._work, task_id, audit.status)
-        open_disputes = list_open_disputes(self.session, task_id) if task.status == tasks.TaskStatus.DISPUTED else ()
-        if any(disputes.is_turn_of(dispute, self.session.account) for dispute in open_disputes):
-            self._to_move.add(task_id)
+        if self._is_urgent(task_id, task, audit):
+            self._urgent.add(task_id)
             agenda.add(task_id, work, URGENT)
         else:
-            self._to_move.discard(task_id)
+            self._urgent.discard(task_id)
             deadline = URGENT if audit.status in (DISPUTING, ACCUSING) else audit.deadline
             agenda.add(task_id, work, deadline, heavy=audit.status == OPENED and self._may_queue(task_id, audit))
+
+    def _is_urgent(self, task_id: bytes, task: Task, audit: Audit) -> bool:
+        """Return whether it is this worker's turn in a dispute, or the time to expose a witness that it has at hand."""
+        open_disputes = list_open_disputes(self.session, task_id) if task.status == tasks.TaskStatus.DISPUTED else ()
+        if any(disputes.is_turn_of(dispute, self.session.account) for dispute in open_disputes):
+            return True
+        if self.session.chain.read(proofs.AUDITS, task_id).phase != REVEALING:
+            return False
+        proof: Proof = self.session.chain.read(proofs.PROOFS, task_id)
+        checked = self._checked(task_id, task, audit)
+        return all(self.auditor.has_replayed(task_id, task.spec, proof, segment) for segment in checked)
 
     def _may_queue(self, task_id: bytes, audit: Audit | None = None) -> bool:
         """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
@@ -194,15 +204,15 @@ class Verifier(HasStrategy):
         def recovering(duty: Work) -> Work:
             return partial(self.auditor.recovering, self.demander, task.spec, proof, duty)
 
-        def between_moves(work: Work) -> Work:
-            return partial(do_unless, lambda: task_id in self._to_move, work)
+        def giving_way(work: Work) -> Work:
+            return partial(do_unless, lambda: task_id in self._urgent, work)
 
         defend = recovering(partial(self._defend, task_id, task, proof))
-        restore = between_moves(recovering(partial(self._restore, task_id, task, proof, audit)))
+        restore = giving_way(recovering(partial(self._restore, task_id, task, proof, audit)))
         if audit.status == OPENED:  # one that has taken over a share may still be defending its earlier pass
             with downloading_before(self.session, audit.deadline):
                 give_verdict = partial(self._give_verdict, task_id, task, proof, audit, secret)
-                return do_first([defend, between_moves(give_verdict)])
+                return do_first([defend, giving_way(give_verdict)])
         if audit.status == SEALED:
             return do_first([defend, restore])
         if audit.status == CALLED:

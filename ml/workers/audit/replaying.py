@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from solvent.ml.training.cancellation import ReplayCancelled
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.hashing import hash_tensors
@@ -162,7 +163,11 @@ class Replayer:
             raise StateLost(segment)
         nearest, state = self._find_earlier_state(task_id, spec, proof, segment)
         for earlier in range(nearest, segment):
-            end = recompute_end(self.session, spec, proof, earlier, self.runner(task_id, spec, earlier), state)
+            try:
+                end = recompute_end(self.session, spec, proof, earlier, self.runner(task_id, spec, earlier), state)
+            except ReplayCancelled:  # the next try begins here
+                self.keep_state(task_id, spec, proof, earlier, state, is_disputed=True)
+                raise
             if end is None:
                 self._irreproducible.add(key)
                 raise StateLost(segment)
