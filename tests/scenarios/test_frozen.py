@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -288,6 +289,24 @@ def test_a_result_with_uploaded_frozen_weights_is_whole_if_an_early_release_subm
     assert (last.blob in market.chain.blobs) == is_released
     if is_released:
         assert FROZEN in decode_state(client.get_blob(last.blob, last.size), layout, task.final_root)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_private", [False, True])
+def test_a_replaced_solver_restores_the_same_partial_files(bundle: Bundle, market: Market, is_private: bool) -> None:
+    solver = market.solver("//Solver1")
+    solver.uploader.at_once = 0
+    market.verifier("//Verifier1")
+    name = submit(market, bundle, FOR_SOME if is_private else ())
+    market.run_until(name, "proved", "auditing")
+    files = {path: path.read_bytes() for path in solver.session.folder.glob("*/step-*")}
+    shutil.rmtree(solver.session.folder)
+    replacement = market.solver("//Solver1")
+    while replacement.turn():
+        pass
+    assert "state_recomputed" in replacement.session.log.names()
+    assert {path: path.read_bytes() for path in files} == files
+    assert not market.run_until(name, "settled").slashes
 
 
 @pytest.mark.extended

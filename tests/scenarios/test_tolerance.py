@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -192,6 +193,18 @@ class OverstatingStrategy(SolverStrategy):
 
     def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         return MisstatingTracer(ruler, job, state, magnitude)
+
+
+@pytest.mark.extended
+def test_a_challenge_of_a_magnitude_is_revealed_from_an_empty_folder(market: Market) -> None:
+    verifier = market.verifier("//Verifier1")
+    market.solver("//Mallory").strategy = OverstatingStrategy()
+    name = market.submit(long_task())
+    market.run(lambda: "challenge_committed" in verifier.session.log.names())
+    shutil.rmtree(verifier.session.folder)
+    market.verifier("//Verifier1")
+    market.run(lambda: bool(market.slashes(name)))
+    assert (market.dispute().kind, set(market.slashes(name))) == (disputes.MAGNITUDE, {MALLORY})
 
 
 def test_a_verifier_challenges_the_magnitude_of_a_segment_that_it_found_to_be_trained(market: Market) -> None:

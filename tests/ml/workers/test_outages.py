@@ -6,6 +6,7 @@ import io
 import itertools
 import json
 import random
+import shutil
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -211,6 +212,20 @@ def test_a_restarted_solver_gives_its_proof_to_a_node_that_lacks_it(proxied: Pro
     proxied.turn()
     assert uploaded.count(stored) == 1
     assert len(uploaded) > 1, "and the model"
+
+
+@pytest.mark.extended
+def test_a_replaced_solver_answers_a_demand_for_a_state_that_its_node_never_had(proxied: ProxiedSolver) -> None:
+    proxied.solver.uploader.at_once = 0
+    name = proxied.assign(1)
+    proxied.turn()
+    proxied.turn()
+    shutil.rmtree(proxied.work_dir)
+    proxied.start()
+    assert proxied.direct.submit_and_wait(ALICE, "disputes", disputes.DemandState(name, 3, b"")).ok
+    proxied.until(lambda: proxied.turn() or proxied.events("state_placed"))
+    assert [event["segment"] for event in proxied.events("state_recomputed")][:3] == [1, 2, 3]
+    assert proxied.events("refused") == []
 
 
 @pytest.mark.extended
