@@ -6,6 +6,7 @@ in time. A task that the node does not know may be one of another chain, so its 
 
 What is left then only saves transfers, and is kept for `KEPT_SECONDS`: the solver's final state, from which it starts a
 task that continues this one, and the downloads that another task may use. The node has its own copy of the final state.
+These files go early once a later part of the same run has settled here, or a run would leave them for each part.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -32,7 +34,7 @@ from solvent.ml.workers.resources.task_folders import (
 from solvent.ml.workers.service.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.service.wakeups import WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog
-from solvent.runtime.pallets import disputes, tasks, workers
+from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import LIVE, OVER, SETTLED
 
@@ -44,6 +46,8 @@ RETRY_SECONDS = 5.0
 """The time until the next sweep while an ended task waits for finality, or for one of its jobs."""
 LAST_SWEEP_SECONDS = 10.0
 """The longest that a stopping worker sweeps."""
+MOST_ANCESTORS = 64
+"""How many of a task's ancestors are searched for one with files. Anybody can submit a longer lineage."""
 JOB = b"sweep"
 
 Read = Callable[[Any, Any], Any]
@@ -96,6 +100,23 @@ def close_ended(folder: Path, account: bytes, task: Task) -> int:
     return close_task_folder(folder, [final_state] if is_own_result else [])
 
 
+def list_superseded(read: Read, task_id: bytes, has_folder: Callable[[bytes], bool]) -> set[bytes]:
+    """Return a task's nearest ancestors of which this worker has files. Others may have worked on those between."""
+    superseded = set()
+    lineage = [task_id]
+    for heir_id in islice(lineage, MOST_ANCESTORS):  # the list grows as bases are found
+        heir: Task | None = read(tasks.TASKS, heir_id)
+        if heir is None:
+            continue
+        bases = {heir.spec.base, *(origin.base for origin in read(proofs.ORIGINS, heir_id) or ())}
+        for base_id in sorted(bases - {b"", *lineage}):
+            if has_folder(base_id):
+                superseded.add(base_id)
+            else:
+                lineage.append(base_id)
+    return superseded
+
+
 def awaits_finality(chain: Chain, account: bytes, task_id: bytes) -> bool:
     """Return whether a task that ``account`` has left on the best chain could still return to it on another fork."""
     read_finalized = _reading_at(chain, chain.finalized_hash())
@@ -124,6 +145,8 @@ class Sweeper:
         self._session = session
         self._held: set[bytes] = set()
         """The tasks that the worker has had since the last sweep began."""
+        self._superseded: set[bytes] = set()
+        """The tasks with files from which a settled one descends. A restart leaves them to `KEPT_SECONDS`."""
         self._due = -math.inf
         self._complaint = ""
 
@@ -169,7 +192,23 @@ class Sweeper:
                     is_complete = False
             except OSError as error:
                 self._complain(folder, error)
+        for task_id in self._superseded.difference(held):
+            self._delete_superseded(task_id)
         return is_complete
+
+    def _delete_superseded(self, task_id: bytes) -> None:
+        """Delete a superseded task's folder once it is closed: a part may settle before the one that it continues."""
+        folder = self._session.folder / task_id.hex()
+        try:
+            if read_end_time(folder) is not None:
+                self._delete(folder, delete_task_folder)
+        except OSError as error:
+            self._complain(folder, error)
+        if not self._has_folder(task_id):
+            self._superseded.discard(task_id)
+
+    def _has_folder(self, task_id: bytes) -> bool:
+        return (self._session.folder / task_id.hex()).is_dir()
 
     def _sweep_folder(self, folder: Path) -> bool:
         """Delete what is due of one task. Return False if more will be due soon."""
@@ -187,6 +226,8 @@ class Sweeper:
         # Such as the upload of a checkpoint that the submitter has asked for just before the end.
         if isinstance(session.jobs, ThreadedJobs) and session.jobs.has_job(task_id):
             return False
+        if task.status == SETTLED:
+            self._superseded |= list_superseded(read_finalized, task_id, self._has_folder)
         self._delete(folder, partial(close_ended, account=session.account, task=task))
         return True
 
