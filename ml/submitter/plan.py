@@ -145,7 +145,7 @@ class Plan(ABC):
     is_scored: ClassVar[bool] = True
     """Whether each model is scored on the test set."""
     keeps_states: ClassVar[bool] = False
-    """Whether the final states of all rounds stay on this machine, and not only those of the last."""
+    """Whether the final states of all rounds stay on this machine until the caller deletes them."""
 
     @abstractmethod
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:

@@ -135,6 +135,19 @@ def test_a_task_is_continued_from_the_kept_state_or_else_from_the_node(market: S
     assert (checkpoints(solver), downloads(solver) & start) == ([final_state(market, task_id)], set())
 
 
+def test_a_part_leaves_no_files_once_the_next_one_has_settled(market: SweptMarket) -> None:
+    solver = market.solver("//Solver1")
+    base = market.settle(market.submit(first_part()))
+    task_id = market.submit(last_part(market, base))
+    market.run_until(task_id, "auditing")
+    assert checkpoints(solver, base) == [final_state(market, base)]
+
+    market.settle(task_id)
+    for worker in market.workers.values():
+        assert [folder.name for folder in list_task_folders(worker.session.folder)] == [task_id.hex()]
+    assert market.task(task_id).spec.data_blob in downloads(solver)
+
+
 def test_files_stay_until_the_settlement_is_final_even_if_the_disk_is_full(tmp_path: Path) -> None:
     market = Market(tmp_path, LaggingFinality(BALANCES, rules=system.RULES_VERSION))
     market.pass_block()

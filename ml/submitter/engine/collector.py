@@ -29,6 +29,8 @@ REPORT_SECONDS = 2.0
 """The interval between two reports of a task that does not change."""
 DOWNLOAD_POLLS = 64
 """A settled task counts as lost if its final state is still missing after this many polls."""
+UNREAD_CHECKPOINTS = "unread"
+"""The key in `Journal.extras` of how many of the first `Job.checkpoints` nobody will read."""
 
 
 class _Report(NamedTuple):
@@ -184,7 +186,8 @@ class Collector:
         end = find_end(context.client, entry.task)
         if end is not None:
             final = context.builder.fetch(entry.task, end)
-            if context.builder.open_checkpoints(final).download(job.checkpoints):
+            unread = int(context.journal.extras.get(UNREAD_CHECKPOINTS, 0))
+            if context.builder.open_checkpoints(final).download(job.checkpoints[unread:]):
                 self._with_checkpoints.add((entry.task, attempt))
 
     def _replace_lost_tasks(

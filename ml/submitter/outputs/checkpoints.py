@@ -26,6 +26,7 @@ from solvent.ml.submitter.outputs.results import kept_folder
 from solvent.ml.training.atomic_files import delete_abandoned
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing
+from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import compute_state_root, note_root
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job
@@ -127,6 +128,11 @@ class TaskCheckpoints:
     def first_step(self) -> int:
         """The number of the schedule's steps before the task."""
         return self._spec.first_step
+
+    @property
+    def last_step(self) -> int:
+        """The number of the schedule's steps at the task's end."""
+        return self._spec.first_step + self._spec.steps
 
     def replay(self, step: int) -> Tensors:
         """Compute the state after any step, from the nearest checkpoint or the state that the last call computed.
@@ -251,6 +257,15 @@ class TaskCheckpoints:
         job, inputs = local_job(self._bundle, check_bytes(self._bundle.record.train), self._spec.seed)
         job = codec.replace(job, first_step=first_step, data=self._spec.data)
         return JobInputs(job, inputs.arrays, inputs.table)
+
+
+def forget_checkpoint(task_id: bytes, step: int) -> None:
+    """Delete what is kept of the state after one of a task's steps, from whichever attempt."""
+    for folder in (kept_folder() / task_id.hex()).glob("attempt-*"):
+        store = CheckpointStore(folder, layout={})
+        root = store.roots().get(step)
+        if root is not None:
+            store.path(step, root).unlink(missing_ok=True)
 
 
 @contextmanager

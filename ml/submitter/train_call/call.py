@@ -179,7 +179,7 @@ class TrainingCall:
         self.certified.finish(self.payer.client, self.model, self.origin)
 
 
-def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> Trained:
+def await_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> None:
     """Show a run's progress until round ``number`` has its model. Nothing is paid for a later round.
 
     :param validate: is called after each event, and may raise before the run pays for anything else.
@@ -187,6 +187,12 @@ def follow_round(run: Run, number: int, display: TrainingBar, validate: Callable
     with explaining_interruption(run):
         if len(run.journal.rounds) <= number:
             _run_until_round(run, number, display, validate)
+
+
+def follow_round(run: Run, number: int, display: TrainingBar) -> Trained:
+    """Do as `await_round`, and return the round's model."""
+    await_round(run, number, display)
+    with explaining_interruption(run):
         best = run.journal.rounds[number].ranking[0]
         final = patiently(run.client, partial(run.builder.read_end, best))
         return replace(run.trained(best), state=final.view_end())  # with the roots from its download

@@ -15,6 +15,7 @@ from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
 from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.model_origin import is_state_deleted
 from solvent.ml.submitter.train_call.optimizer_state import (
     digest_optimizer_roots,
     digest_optimizer_state,
@@ -88,7 +89,7 @@ def _compile_for_cheapest_start(call: TrainingCall, objects: UserObjects) -> Com
     requested_start = call.payer.request.start
 
     # A task has both the weights and the optimizer state: continue it, and upload nothing.
-    if full_state_task is not None:
+    if full_state_task is not None and not is_state_deleted(full_state_task):
         start = Start(continues=full_state_task, first_step=0)
         bundle = _compile_continuation(call, inheriting, start, full_state_task)
         if bundle is not None:
@@ -100,7 +101,7 @@ def _compile_for_cheapest_start(call: TrainingCall, objects: UserObjects) -> Com
         return CompiledTraining(bundle, requested_start, optimizer_digest)
 
     # A task has the weights: take them from there.
-    if call.origin.task is not None:
+    if call.origin.task is not None and not is_state_deleted(call.origin.task):
         start = Start(fine_tunes=call.origin.task) if requested_start == FRESH else requested_start
         return CompiledTraining(inheriting.compile(call.folder), start, optimizer_digest)
 

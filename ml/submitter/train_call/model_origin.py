@@ -30,6 +30,8 @@ OPTIMIZER_FILE = "optimizer.txt"
 """The file in a task's folder with the digest of the optimizer state that was loaded from the task."""
 INTERIM_ROOT_FILE = "interim-root.txt"
 """The file in a task's folder with the final state root of the proof that was loaded, if that could be refuted."""
+DELETED_FILE = "deleted.txt"
+"""The file in a task's folder that says that its final state was deleted, since its trainer did not keep it."""
 SEED_MODULUS = 2**63
 _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
@@ -74,6 +76,21 @@ class Origin:
 def remember_interim_root(task_id: bytes, root: bytes) -> None:
     """Store the final state root of the proof that `remember_result` was called for, before that proof has settled."""
     write_atomically(tasks_folder() / task_id.hex() / INTERIM_ROOT_FILE, root.hex().encode())
+
+
+def remember_deleted(task_id: bytes) -> None:
+    """Store that a task's final state is no longer kept."""
+    write_atomically(tasks_folder() / task_id.hex() / DELETED_FILE, b"")
+
+
+def remember_restored(task_id: bytes) -> None:
+    """Undo `remember_deleted`."""
+    (tasks_folder() / task_id.hex() / DELETED_FILE).unlink(missing_ok=True)
+
+
+def is_state_deleted(task_id: bytes) -> bool:
+    """Return whether this machine has deleted a task's final state. Nodes need not have it either."""
+    return (tasks_folder() / task_id.hex() / DELETED_FILE).exists()
 
 
 def _was_refuted(task_id: bytes, settled: tasks.Task) -> bool:

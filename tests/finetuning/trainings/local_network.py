@@ -132,7 +132,7 @@ class _Network:
     def open(self, call: Any, requested: Any) -> Any:
         """Return as much of a run of one task as the later stages read."""
         bundle = requested.identity.bundle
-        finished = SimpleNamespace(job=SimpleNamespace(is_interim=False, checkpoints=()))
+        finished = SimpleNamespace(task=bytes(32), job=SimpleNamespace(is_interim=False, checkpoints=()))
         return SimpleNamespace(
             name=requested.name,
             client=call.payer.client,

@@ -56,8 +56,10 @@ from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, re
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate, OnStartRead
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method, WrapperGuard
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
-from solvent.ml.capture.frontends.trainers.patching import restore, surrounding
+from solvent.ml.capture.frontends.trainers.patching import assigning, restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
+from solvent.ml.capture.frontends.trainers.recorded_draws import recording_draws, repeating_draws
+from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, MetricTables, StopHistory
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
@@ -143,6 +145,8 @@ class LibraryLoop(ABC):
         self._streams = RandomStreams()
         self._before_save: BeforeSave = lambda _: None
         self._before_end: Callable[[], None] = lambda: None
+        self._history = StopHistory()
+        self._is_evaluating = False
         self._wrappers = WrapperGuard(self._list_stepping_methods)
         self._latest_loss = 1.0
         self._warned_hooks: set[str] = set()
@@ -174,6 +178,14 @@ class LibraryLoop(ABC):
     def may_alter_model(self) -> bool:
         """Return whether `replay` may run code of the user's that changes a layer or setting, such as at its end."""
         return True
+
+    @abstractmethod
+    def read_keep_policy(self) -> KeepPolicy:
+        """Return which checkpoints the trainer keeps. Not for a running loop."""
+
+    @abstractmethod
+    def _list_best_checkpoints(self) -> list[Path]:
+        """Return the checkpoints that the running loop keeps for their metrics."""
 
     @abstractmethod
     def find_checkpoint(self) -> Any:
@@ -326,17 +338,69 @@ class LibraryLoop(ABC):
         ):
             yield
 
-    @contextmanager
-    def _saving(self, checkpoint: Path | None) -> Iterator[None]:
-        """Let the library save a checkpoint of the replay in this block."""
+    @property
+    def _is_at_stop(self) -> bool:
+        """Whether the replay has just made the last update of a part."""
+        return 0 < self._updates == self._loaded_updates
+
+    def _evaluate(
+        self,
+        evaluate: Callable[[], Any],
+        recording: AbstractContextManager[MetricTables],
+        repeat: Callable[[MetricTables], Any],
+    ) -> Any:
+        """Run the library's evaluation within ``recording``, or ``repeat`` what that has yielded in an earlier call."""
+        if self._is_at_stop and self._guard.is_in_hook:
+            self._guard.read_stop()
+        if not self._is_at_stop or self._guard.is_in_hook or self._is_evaluating:
+            return evaluate()
+        recalled = self._history.recall_evaluation()
+        if recalled is not None:
+            with repeating_draws(self._streams.borrowed, recalled.draws):
+                return repeat(recalled.tables)
+
+        self._guard.load_skipped()
+        with (
+            assigning(self, _is_evaluating=True),
+            recording as tables,
+            recording_draws(self._streams.borrowed) as draws,
+        ):
+            result = evaluate()
+        self._history.note_evaluation(Evaluation(tables, draws))
+        return result
+
+    def _save(self, save: Callable[[], None], path: Path | None, is_last: bool, is_uploaded: bool = False) -> None:
+        """Let the library save a checkpoint of the replay, unless its stop is skipped.
+
+        :param path: None if it is not on this machine.
+        :param is_last: whether the loop ends here, so that the trainer keeps the checkpoint.
+        """
+        if self._is_at_stop:
+            if path is None or self._guard.is_in_hook:
+                self._guard.read_stop()
+            else:
+                if is_last:
+                    self._guard.load_skipped()
+                self._history.note_checkpoint(path)
+            if self._history.is_skipped:
+                return
         with self._guard.paused():
-            self._before_save(checkpoint)
+            self._before_save(None if is_uploaded else path)
+        with self._guard.paused() if self._is_at_stop else nullcontext():
+            save()
+
+    @contextmanager
+    def _choosing_result(self) -> Iterator[None]:
+        """Have the last weights in the model, and the best checkpoints on disk, in this block."""
+        if self._is_at_stop:
+            self._history.require_written(self._list_best_checkpoints())
+            self._guard.load_skipped()
         yield
 
     @contextmanager
     def _ending(self) -> Iterator[None]:
         """Let the library call the hooks of the end of training in this block, which often export the model."""
-        with self._guard.paused():
+        with self._choosing_result(), self._guard.paused():
             self._before_end()
         yield
 
@@ -638,6 +702,7 @@ class LibraryLoop(ABC):
         before_end: Callable[[], None] = lambda: None,
         load_update: LoadUpdate | None = None,
         on_start_read: OnStartRead = lambda *_: None,
+        history: StopHistory | None = None,
     ) -> Any:
         """Run the loop with its callbacks, logging, evaluation and saving, and return what the library returns.
 
@@ -645,6 +710,7 @@ class LibraryLoop(ABC):
         ``before_end`` is called after the last update, before the hooks of the end of training.
         ``load_update`` is called if a hook reads the weights within a part, and then again for the part's end.
         ``on_start_read`` is called if a hook reads them before the first part, when they are still the script's.
+        ``history`` says whether ``advance`` has skipped the weights. ``load_update`` is then called if they are needed.
 
         :raises UnsupportedTrainer: at the first update that is not the task's. If that begins a part, ``advance`` has
             not been called for it.
@@ -656,6 +722,7 @@ class LibraryLoop(ABC):
         self._loaded_updates = 0
         self._before_save = before_save
         self._before_end = before_end
+        self._history = history or StopHistory()
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)
@@ -683,7 +750,7 @@ class LibraryLoop(ABC):
                     with guard.paused():
                         losses.extend(advance(find_stop()))
                     self._loaded_updates = len(losses)
-                    weights.begin_part(len(losses))
+                    weights.begin_part(len(losses), self._history.is_skipped)
             self._latest_loss = losses[self._updates] / observed.weights[self._updates]
             return self._as_loss(self._latest_loss, guard.on_backward)
 
@@ -695,6 +762,7 @@ class LibraryLoop(ABC):
 
         watching = guard.watching_replay(self.optimizer, load_update, on_start_read)
         with self._placing_model(), torch.enable_grad(), self._noting_clipping(), watching as weights:
+            weights.on_stop_read = self._history.note_read
             result = self._run(step, end_update, is_quiet=False)
         if self._updates < len(losses):
             raise UnsupportedTrainer(STOPPED.format(asked=self._updates, trained=len(losses)))

@@ -51,6 +51,8 @@ class RandomStreams:
         """How far each generator has yet to advance, outside of the loop's stream."""
         self._seeded_states: dict[int, Any] = {}
         """By their position, the states that the loop's generators are to continue from."""
+        self.borrowed: list[torch.Generator] = []
+        """The generators of the current `borrowing` block."""
         self.seeder = ""
         """The latest hook that has seeded a generator of the running loop."""
 
@@ -125,7 +127,8 @@ class RandomStreams:
     def borrowing(self, generators: Iterable[torch.Generator]) -> Iterator[None]:
         """Note how far this block advances some of the loop's ``generators``, which the caller then resets."""
         states = {generator: generator.get_state() for generator in generators}
-        yield
+        with assigning(self, borrowed=list(states)):
+            yield
         for generator, state in states.items():
             self._owed_words[generator] += _count_words(state, generator.get_state())
 
@@ -142,9 +145,9 @@ def _count_words(before: Tensor, after: Tensor) -> int:
     """Return how many 32-bit words a CPU generator has drawn between two states; 0 if it was seeded meanwhile."""
     if torch.equal(before, after):
         return 0
-    next_words = _draw_words(torch.Generator().set_state(after), 4)
+    next_words = draw_words(torch.Generator().set_state(after), 4)
     for count in SEARCHED_WORDS:
-        offset = _draw_words(torch.Generator().set_state(before), count).find(next_words)
+        offset = draw_words(torch.Generator().set_state(before), count).find(next_words)
         if offset >= 0:
             return offset // 4
     return 0
@@ -152,10 +155,11 @@ def _count_words(before: Tensor, after: Tensor) -> int:
 
 def _skip_words(generator: torch.Generator, count: int) -> None:
     for start in range(0, count, SEARCHED_WORDS[-1]):
-        _draw_words(generator, min(count - start, SEARCHED_WORDS[-1]))
+        draw_words(generator, min(count - start, SEARCHED_WORDS[-1]))
 
 
-def _draw_words(generator: torch.Generator, count: int) -> bytes:
+def draw_words(generator: torch.Generator, count: int) -> bytes:
+    """Return the next 32-bit words of a CPU generator."""
     return torch.empty(count, dtype=torch.int32, device="cpu").random_(generator=generator).numpy().tobytes()
 
 

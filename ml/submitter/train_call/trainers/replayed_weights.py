@@ -21,6 +21,7 @@ from solvent.ml.submitter.outputs.checkpoints import TaskCheckpoints
 from solvent.ml.submitter.outputs.results import Trained, load_weights
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, without_state
+from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.pallets import tasks
 
@@ -93,6 +94,7 @@ class ReplayedWeights:
         final = builder.read_end(finished)
         if self.round_number == 0:
             return builder.open_checkpoints(final)
+        restore_state(self.run, self.round_number - 1)
         start = builder.read_end(rounds[self.round_number - 1].ranking[0])
         assert self.result.bundle is not None  # that of a cut part has only its own batches
         return TaskCheckpoints(self.run.client, finished.task, self.result.bundle, final.end, start.end)

@@ -10,7 +10,7 @@ import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any
 
@@ -29,10 +29,12 @@ from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
-from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
+from solvent.ml.submitter.train_call.call import TrainingCall, await_round, follow_round
 from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
+from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights
 from solvent.ml.submitter.train_call.trainers.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainers.trainer_checkpoints import InterruptedRuns, Position
@@ -159,7 +161,12 @@ class TrainerAdapter(Adapter):
         with _undoing_on_error(self._loop), closing(unsettled):
             try:
                 result = self._loop.replay(
-                    parts.train_until, unsettled.before_save, unsettled.settle, parts.load_update, parts.warn_if_drawn
+                    parts.train_until,
+                    unsettled.before_save,
+                    unsettled.settle,
+                    parts.load_update,
+                    parts.warn_if_drawn,
+                    parts.kept,
                 )
             except Exception as error:
                 # Solvent's other errors say themselves how the run continues.
@@ -167,6 +174,8 @@ class TrainerAdapter(Adapter):
                     _explain_payment(error, run)
                 raise
             unsettled.finish()
+            if parts.kept:
+                parts.kept.prune()
         return result
 
     def finish(self, run: Run, objects: UserObjects) -> None:
@@ -205,8 +214,25 @@ def _require_settled(client: Client, loop: LibraryLoop, checkpoint: Any) -> None
         )
 
 
+@dataclass(frozen=True)
+class _Part:
+    """The updates up to one ``stop`` of the loop. They follow ``first_step`` of the run's schedule."""
+
+    index: int
+    """Its position among all parts of the run, also those before a checkpoint."""
+    round_number: int
+    stop: int
+    first_step: int
+    last_step: int
+    steps: Mapping[int, int]
+    """As in `ReplayedWeights`."""
+
+
 class _PartTrainer:
     """Trains the next part of a run whenever the library's loop needs it. Mutable."""
+
+    _part: _Part
+    """The latest part."""
 
     def __init__(self, call: TrainingCall, loop: LibraryLoop, start: Position) -> None:
         self.loaded_parts = 0
@@ -221,46 +247,36 @@ class _PartTrainer:
         self._replayed: ReplayedWeights | None = None
         """The states within the latest part."""
         self.unsettled = UnsettledParts(start.run, self._bar)
+        self.kept = KeptStates(start.run, loop.read_keep_policy()) if isinstance(start.run.plan, Stops) else None
 
     def train_until(self, stop: int) -> Sequence[float]:
         """Load the result of the part that ends after ``stop`` updates, and return the loss of each of its updates."""
         loop = self._loop
         run = self._start.run
-        part_index = loop.stops.index(stop)
         self._replayed = None  # which frees its states
         if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
 
-        # The steps of the run's schedule with which the part's updates end, after the step at which it begins.
-        first_update = self._start.updates + [0, *loop.stops][part_index]
-        steps_after = [0, *run.builder.bundle.update_ends]
-        first_step, *update_ends = steps_after[first_update : self._start.updates + stop + 1]
-        is_one_task = isinstance(run.plan, CheckpointStops)
-
-        round_number = 0 if is_one_task else self._start.parts + part_index
-        has_tasks = not is_one_task and isinstance(run.plan, Stops)
+        part = self._part = self._locate_part(stop)
+        has_tasks = isinstance(run.plan, Stops) and not isinstance(run.plan, CheckpointStops)
         if has_tasks:
-            self._bar.begin_task(first_step, f"part {round_number + 1} of {self._start.parts + len(loop.stops)}")
+            self._bar.begin_task(part.first_step, f"part {part.index + 1} of {self._start.parts + len(loop.stops)}")
         self.unsettled.check()
-        trained = follow_round(run, round_number, self._bar, self.unsettled.validate)
-        finished = run.journal.rounds[round_number].ranking[0]
+        if self.kept:
+            self.kept.prune()
+        await_round(run, part.round_number, self._bar, self.unsettled.validate)
+        finished = run.journal.rounds[part.round_number].ranking[0]
         if finished.job.is_interim or (has_tasks and stop != loop.stops[-1]):
             self._bar.clear()  # the trainer prints its logs now, and the bar continues below them
-        last_step = update_ends[-1]
-        if last_step in finished.job.checkpoints:
-            trained = run.read_checkpoint(finished, last_step)
-            self._call.load_checkpoint(trained, last_step, loop.optimizer, stop)
-        else:
-            self._call.load(trained, loop.optimizer, stop)
-        self.unsettled.note_loaded(round_number, finished)
+        if self.kept:
+            self.kept.begin(part.index)
+        if not self._is_skipped:
+            self._load_result()
+        self.unsettled.note_loaded(part.round_number, finished)
         self.loaded_parts += 1
 
-        steps_before_task = 0 if is_one_task else first_step
-        task_steps = [step - steps_before_task for step in (first_step, *update_ends)]
-        steps_by_update = dict(enumerate(task_steps, first_update - self._start.updates))
-        self._replayed = ReplayedWeights(run, loop, self._call.carried, round_number, steps_by_update, trained)
-
-        losses, is_complete = read_losses(run.client, trained.name, task_steps[1:])
+        _, *task_steps = part.steps.values()
+        losses, is_complete = read_losses(run.client, finished.task, task_steps)
         if not is_complete and loop.monitored_loss:
             raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
         if not is_complete and not self._has_reported_sparse_losses:
@@ -268,14 +284,69 @@ class _PartTrainer:
             print_line(SPARSE)
         return losses
 
+    def _locate_part(self, stop: int) -> _Part:
+        start = self._start
+        position = self._loop.stops.index(stop)
+        first_update = [0, *self._loop.stops][position]
+        steps_after = [0, *start.run.builder.bundle.update_ends]
+        steps = steps_after[start.updates + first_update : start.updates + stop + 1]
+        is_one_task = isinstance(start.run.plan, CheckpointStops)
+        steps_before_task = 0 if is_one_task else steps[0]
+        return _Part(
+            index=start.parts + position,
+            round_number=0 if is_one_task else start.parts + position,
+            stop=stop,
+            first_step=steps[0],
+            last_step=steps[-1],
+            steps={update: step - steps_before_task for update, step in enumerate(steps, first_update)},
+        )
+
+    @property
+    def _is_skipped(self) -> bool:
+        return self.kept is not None and self.kept.is_skipped
+
+    def _open_part(self) -> ReplayedWeights:
+        """Return the states of the latest part, and read its result unless that has been done."""
+        if self._replayed is not None:
+            return self._replayed
+        run = self._start.run
+        part = self._part
+        finished = run.journal.rounds[part.round_number].ranking[0]
+        if self.kept:
+            restore_state(run, part.round_number)
+            run.builder.release(run.journal.rounds[: part.round_number + 1])  # a repeated call reads them all
+        trained = follow_round(run, part.round_number, self._bar)
+        if part.last_step in finished.job.checkpoints:
+            trained = run.read_checkpoint(finished, part.last_step)
+        self._replayed = ReplayedWeights(run, self._loop, self._call.carried, part.round_number, part.steps, trained)
+        return self._replayed
+
+    def _load_result(self) -> None:
+        part = self._part
+        trained = self._open_part().result
+        finished = self._start.run.journal.rounds[part.round_number].ranking[0]
+        if part.last_step in finished.job.checkpoints:
+            self._call.load_checkpoint(trained, part.last_step, self._loop.optimizer, part.stop)
+        else:
+            self._call.load(trained, self._loop.optimizer, part.stop)
+        if self.kept:
+            self.kept.note_loaded()
+
     def load_update(self, update: int, caller: str) -> None:
         """Load the state after an update of the latest part, for a ``caller`` that reads the weights there."""
-        assert self._replayed is not None
+        replayed = self._open_part()
+        if update == self._part.stop:
+            replayed.load(update)  # into the very tensors that a hook may hold
+            if self._is_skipped:
+                self._load_result()
+            return
         if not self._has_reported_replay:
-            self._replayed.validate(update, caller)
+            replayed.validate(update, caller)
             self._has_reported_replay = True
-            print_line(self._replayed.describe_cost(update, caller))
-        self._replayed.load(update)
+            print_line(replayed.describe_cost(update, caller))
+        if self.kept:
+            self.kept.note_replayed()
+        replayed.load(update)
 
     def warn_if_drawn(self, name: str, caller: str) -> None:
         """Warn once if the tensor that a ``caller`` reads before the first part is not what the task starts from."""

@@ -124,6 +124,11 @@ class Guard:
         """Whether the next batch begins an update that is not paid yet."""
         return self._weights is not None and not (self._weights.is_mid_part or self._weights.is_mid_update)
 
+    @property
+    def is_in_hook(self) -> bool:
+        """Whether a hook of the user's is running."""
+        return self._weights is not None and self._weights.is_in_hook
+
     # -- The runs -----------------------------------------------------------------------------------------------------
 
     @contextmanager
@@ -296,9 +301,19 @@ class Guard:
         assert isinstance(self._weights, ReplayWeightGuard)
         self._weights.lend(caller, refusal)
 
+    def load_skipped(self) -> None:
+        """Between two parts: give the model its weights, if they were skipped."""
+        assert isinstance(self._weights, ReplayWeightGuard)
+        self._weights.load_skipped()
+
+    def read_stop(self) -> None:
+        """Do as `load_skipped`, for code that a repeated call has to run again."""
+        assert isinstance(self._weights, ReplayWeightGuard)
+        self._weights.read_stop()
+
     def running_hook(self) -> AbstractContextManager[None]:
         """Run a hook of the user's in this block, which may read the weights after any update."""
-        return assigning(self._weights, is_in_hook=True) if self._weights else nullcontext()
+        return self._weights.running_hook() if self._weights else nullcontext()
 
     def evaluating(self) -> AbstractContextManager[None]:
         """Run an evaluation in this block. Between two parts it may use the weights, and is not slowed down."""

@@ -57,6 +57,8 @@ MID_PART = (
     "{caller} uses {name} in update {update}, in the middle of a task, where only the worker has it: a callback can "
     "read the weights after any update, but no gradient"
 )
+NOT_LOADED = -1
+"""The update whose result the tensors hold while a part is skipped."""
 MADE_UP_CHANGE = 1 - 2**-7
 """The factor that stands for training in the dry run. It changes a bfloat16 too, and keeps zeros and bounds."""
 
@@ -165,6 +167,10 @@ class WeightGuard(TorchFunctionMode, ABC):
                 stack.enter_context(_pop_mode_temporarily())  # or it would still slow every function down
             yield
 
+    def running_hook(self) -> AbstractContextManager[None]:
+        """Run a hook of the user's in this block, which may read the weights after any update."""
+        return assigning(self, is_in_hook=True)
+
     def rehearsing(self, caller: str, optimizer: Optimizer) -> AbstractContextManager[None]:
         """Refuse in this block what would be refused in an update of a paid part, and forget what it does."""
         trained = _find_groups(optimizer)
@@ -214,14 +220,12 @@ class WeightGuard(TorchFunctionMode, ABC):
     # -- Watching functions -------------------------------------------------------------------------------------------
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        function_name = getattr(func, "__name__", "")
         if self._is_paused:
             pass
         elif func in (GET_GRADIENT, SET_GRADIENT):
             self._on_gradient(args[0], is_cleared=args[1:] != () and args[1] is None)
-        elif function_name not in WITHOUT_VALUES:
-            arguments = args[:1] if function_name in CONVERSIONS else (*args, *(kwargs or {}).values())
-            for tensor in _find_tensors(arguments):
+        else:
+            for tensor in _list_used(func, args, kwargs):
                 if name := self._names.get(_identify(tensor)):
                     self._nodes.clear()
                     self._report_use(name)
@@ -357,6 +361,9 @@ class ReplayWeightGuard(WeightGuard):
         self._checksums = self._compute_checksums()
         self._loaded_update = 0
         """The update whose result the tensors hold."""
+        self.on_stop_read: Callable[[], None] = lambda: None
+        """Is called when other code than the library's evaluation and saving reads a part's result."""
+        self._is_stop_read = False
         self._has_lent = False
         """Whether code has used the weights in the middle of a part, since they were last checked."""
         self._used_constants: set[str] = set()
@@ -368,7 +375,9 @@ class ReplayWeightGuard(WeightGuard):
             if name not in self._used_constants:
                 super()._report_use(name)
         elif not self.is_mid_part:
-            if self.is_in_hook and not self._updates:
+            if self._updates:
+                self._report_stop_read()
+            elif self.is_in_hook:
                 self._on_start_read(name, name_caller() or "A hook")
         elif self._loaded_update == self._updates and self._is_replayable(name):
             self._has_lent = True
@@ -382,6 +391,35 @@ class ReplayWeightGuard(WeightGuard):
             self.lend(caller, refusal)
         else:
             raise make_refusal(refusal)
+
+    def _report_stop_read(self) -> None:
+        if not self._is_stop_read and (self.is_in_hook or name_caller()):
+            self.read_stop()
+
+    def read_stop(self) -> None:
+        """Between two parts: let code read the weights that a repeated call has to run again."""
+        self._is_stop_read = True  # first, since loading uses the tensors too
+        self.load_skipped()
+        self.on_stop_read()
+
+    @contextmanager
+    def running_hook(self) -> Iterator[None]:
+        with ExitStack() as stack:
+            stack.enter_context(super().running_hook())
+            if self._is_paused and self._updates and not self.is_mid_part:  # within an evaluation, or saving
+                stack.enter_context(_ReadWatcher(self._on_unguarded_use))
+            yield
+
+    def _on_unguarded_use(self, tensor: Tensor) -> None:
+        name = self._names.get(_identify(tensor))
+        if name and not self._is_constant(name):
+            self._report_stop_read()
+
+    def load_skipped(self) -> None:
+        """Between two parts: load the result of the first, if it was skipped."""
+        if not self.is_mid_part:
+            with keeping_errors():
+                self._load_latest_update(caller="")
 
     def lend(self, caller: str, refusal: str) -> None:
         """Give the tensors the values of the latest update, or raise the ``refusal`` if they cannot be computed."""
@@ -434,17 +472,19 @@ class ReplayWeightGuard(WeightGuard):
         """Stop watching the optimizer's state, so that its memory is freed as the next part's is loaded."""
         self._names = _name_by_storage(self._tensors)
 
-    def begin_part(self, last_update: int) -> None:
-        """Note that a part's result has been loaded."""
+    def begin_part(self, last_update: int, is_skipped: bool = False) -> None:
+        """Note that a part's result has been loaded or, if the part ``is_skipped``, has to be before any use."""
         with self.paused():
-            self._note_loaded(last_update)
+            self._note_loaded(NOT_LOADED if is_skipped else last_update)
+        self._is_stop_read = False
         self.is_mid_part = True
 
     def end_part(self) -> None:
         """Raise `UnsupportedTrainer` if the tensors were written to. From now on they are the part's result."""
         self.is_mid_part = False
         self.validate_values()
-        self._load_latest_update(caller="")
+        if self._loaded_update != NOT_LOADED:
+            self._load_latest_update(caller="")
 
     def validate_values(self) -> None:
         """Raise `UnsupportedTrainer` if a weight, a buffer or the optimizer's state has been written to or hooked."""
@@ -469,6 +509,27 @@ class ReplayWeightGuard(WeightGuard):
 
     def _compute_checksums(self) -> dict[str, tuple[Any, ...]]:
         return {name: _compute_checksum(tensor) for name, tensor in self._list_with_state().items()}
+
+
+class _ReadWatcher(TorchFunctionMode):
+    """Reports each tensor whose values a function is about to use, and refuses nothing."""
+
+    def __init__(self, on_use: Callable[[Tensor], None]) -> None:
+        super().__init__()
+        self._on_use = on_use
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        for tensor in _list_used(func, args, kwargs):
+            self._on_use(tensor)
+        return func(*args, **(kwargs or {}))
+
+
+def _list_used(function: Any, args: Any, kwargs: Any) -> Iterable[Tensor]:
+    """Return the arguments whose values a call of a PyTorch function reads or writes."""
+    name = getattr(function, "__name__", "")
+    if name in WITHOUT_VALUES:
+        return ()
+    return _find_tensors(args[:1] if name in CONVERSIONS else (*args, *(kwargs or {}).values()))
 
 
 def _is_handled_by_user(error: BaseException | None) -> bool:

@@ -23,7 +23,7 @@ from transformers import (
     TrainerControl,
     trainer_callback,
 )
-from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR, align_special_tokens, get_last_checkpoint
+from transformers.trainer_utils import align_special_tokens, get_last_checkpoint
 
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
@@ -53,6 +53,12 @@ from solvent.ml.capture.frontends.trainers.libraries.cross_encoders import (
     supplying_tokens,
     tokenize_pairs,
 )
+from solvent.ml.capture.frontends.trainers.libraries.hugging_face_stops import (
+    name_checkpoint,
+    read_keep_policy,
+    recording_evaluation,
+    repeat_evaluation,
+)
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     OF_THE_LOOP,
     has_intervening_code,
@@ -76,6 +82,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     surrounding,
     without_scaling,
 )
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.user_step.side_effects import UnreadItem
@@ -164,10 +171,45 @@ class TransformersLoop(LibraryLoop):
             checkpoint = get_last_checkpoint(folder) if Path(folder).is_dir() else None
         return Path(checkpoint) if checkpoint else None
 
-    def _saving_checkpoint(self) -> AbstractContextManager[None]:
-        arguments = self.trainer.args
-        folder = Path(arguments.output_dir, f"{PREFIX_CHECKPOINT_DIR}-{self.trainer.state.global_step}")
-        return self._saving(None if arguments.push_to_hub else folder)
+    def read_keep_policy(self) -> KeepPolicy:
+        return read_keep_policy(self.trainer)
+
+    def _list_best_checkpoints(self) -> list[Path]:
+        step = self.trainer.state.best_global_step
+        return [name_checkpoint(self.trainer, step)] if step else []
+
+    @contextmanager
+    def _following_stops(self) -> Iterator[None]:
+        """Send the trainer's evaluations and checkpoints through `_evaluate` and `_save` in this block."""
+        trainer = self.trainer
+        own_evaluate = trainer.evaluate
+        own_save = trainer._save_checkpoint
+        own_on_save = trainer.callback_handler.on_save
+
+        @functools.wraps(own_evaluate)
+        def evaluate(*args: Any, **kwargs: Any) -> Any:
+            recording = recording_evaluation(trainer, lambda: self._guard.is_in_hook)
+            repeat = functools.partial(repeat_evaluation, trainer)
+            return self._evaluate(lambda: own_evaluate(*args, **kwargs), recording, repeat)
+
+        @functools.wraps(own_save)
+        def save(*args: Any, **kwargs: Any) -> None:
+            folder = name_checkpoint(trainer, trainer.state.global_step)
+            is_last = trainer.control.should_training_stop
+            self._save(lambda: own_save(*args, **kwargs), folder, is_last, trainer.args.push_to_hub)
+
+        def on_save(arguments: Any, state: Any, control: Any) -> Any:
+            if not self._history.is_skipped:
+                return own_on_save(arguments, state, control)
+            control.should_save = False  # callbacks would look for a checkpoint that is not there
+            return control
+
+        with (
+            assigning(trainer, evaluate=evaluate, _save_checkpoint=save),
+            assigning(trainer.callback_handler, on_save=on_save),
+            surrounding(trainer, "_load_best_model", self._choosing_result),
+        ):
+            yield
 
     def prepare_undo(self) -> Callable[[], None]:
         scheduler = self.trainer.lr_scheduler
@@ -255,6 +297,7 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(assigning(trainer, _get_grad_norm=lambda *_, **__: None))
             stack.enter_context(assigning(trainer, _maybe_log_save_evaluate=self._with_current_weights()))
             stack.enter_context(surrounding(trainer, "_maybe_log_save_evaluate", self._streams.of_script))
+            stack.enter_context(self._following_stops())
             stack.enter_context(surrounding(trainer, "evaluate", self._evaluating))
             # As in the dry run: workers that persist draw other random numbers, and checkpointing changes the forward.
             as_recorded = functools.partial(assigning, trainer.args, dataloader_persistent_workers=False)
@@ -265,7 +308,6 @@ class TransformersLoop(LibraryLoop):
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
             stack.enter_context(surrounding(handler, "on_train_end", self._ending))
-            stack.enter_context(surrounding(trainer, "_save_checkpoint", self._saving_checkpoint))
             stack.callback(self._make_history_plain)
             stack.enter_context(self._following_wrappers())
             for callback in handler.callbacks:

@@ -80,10 +80,11 @@ def has_intervening_code(trainer: Any) -> bool:
     """Return whether anything that runs between two updates may stop or change the training, or choose its result."""
     if _list_unknown_callbacks(trainer) or any(list_local_features(trainer).values()):
         return True
-    return _has_hook_between_updates(trainer)
+    return has_hook_between_updates(trainer)
 
 
-def _has_hook_between_updates(trainer: Any) -> bool:
+def has_hook_between_updates(trainer: Any) -> bool:
+    """Return whether the user has overridden one of the methods that log, evaluate or save."""
     return any(is_users_hook(trainer, name) for name in BETWEEN_UPDATES if hasattr(trainer, name))
 
 
@@ -92,7 +93,7 @@ def has_users_code(trainer: Any) -> bool:
     if _list_unknown_callbacks(trainer) or trainer.compute_metrics or trainer.preprocess_logits_for_metrics:
         return True
     classes = type(trainer).__mro__
-    if any(is_users(kind.__module__) for kind in classes) or _has_hook_between_updates(trainer):
+    if any(is_users(kind.__module__) for kind in classes) or has_hook_between_updates(trainer):
         return True
     return any(_may_be_users_function(member) for owner in (trainer, *classes) for member in vars(owner).values())
 

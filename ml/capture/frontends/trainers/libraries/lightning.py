@@ -33,6 +33,12 @@ from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, re
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import BatchLoss, IncompleteLogs, reveal_loss
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
 from solvent.ml.capture.frontends.trainers.keywords import name_arguments
+from solvent.ml.capture.frontends.trainers.libraries.lightning_stops import (
+    list_savers,
+    read_keep_policy,
+    recording_validation,
+    repeat_validation,
+)
 from solvent.ml.capture.frontends.trainers.libraries.lightning_support import (
     DECIDING,
     OF_THE_LOOP,
@@ -55,6 +61,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
     surrounding,
     without_scaling,
 )
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.runtime.errors import SolventError
@@ -137,6 +144,13 @@ class LightningLoop(LibraryLoop):
         # The module's hooks run in the dry run too, but without a validation or real metrics to decide by.
         hooks = list_overridden(self.module, self.library.LightningModule)
         return bool(self.list_local()) or any(is_users_hook(self.module, hook) for hook in hooks)
+
+    def read_keep_policy(self) -> KeepPolicy:
+        return read_keep_policy(self.library, self.module, self._list_callbacks())
+
+    def _list_best_checkpoints(self) -> list[Path]:
+        savers = list_savers(self.library, self.trainer.callbacks)
+        return [Path(path) for saver in savers for path in (*saver.best_k_models, saver.best_model_path) if path]
 
     def find_checkpoint(self) -> Any:
         # The quiet runs have no ModelCheckpoint, which knows what "last" and "best" are.
@@ -239,6 +253,7 @@ class LightningLoop(LibraryLoop):
         """Keep the trainer's side effects, but apart from its batches and its loss, until ``stack`` is closed."""
         trainer = self.trainer
         stack.enter_context(without_scaling(getattr(trainer.precision_plugin, "scaler", None)))
+        stack.enter_context(self._following_stops())
         stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
         stack.enter_context(surrounding(trainer, "_run_sanity_check", self._checking_sanity))
         stack.enter_context(self._metrics.hiding_updated_metrics())
@@ -249,19 +264,30 @@ class LightningLoop(LibraryLoop):
         for owner in (self.module, *self.data) if trainer.strategy.root_device.type != "cpu" else ():
             if hasattr(owner, "on_after_batch_transfer") and is_users_hook(owner, "on_after_batch_transfer"):
                 stack.enter_context(self._transforming_on_cpu(owner))
-        save = trainer.save_checkpoint
-
-        def save_checkpoint(filepath: Any, *args: Any, **kwargs: Any) -> None:
-            with self._saving(self.locate_checkpoint(filepath)):
-                save(filepath, *args, **kwargs)
-
-        stack.enter_context(assigning(trainer, save_checkpoint=save_checkpoint))
         bar = trainer.progress_bar_callback
         if bar is not None and not is_users(type(bar).__module__) and bar.is_enabled:
             # It would stand still while the network trains.
             bar.disable()
             stack.callback(bar.enable)
             stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._printing_metrics))
+
+    @contextmanager
+    def _following_stops(self) -> Iterator[None]:
+        """Send the trainer's validations and checkpoints through `_evaluate` and `_save` in this block."""
+        trainer = self.trainer
+        validation = trainer.fit_loop.epoch_loop.val_loop
+        own_run = validation.run
+        own_save = trainer.save_checkpoint
+
+        def run() -> Any:
+            return self._evaluate(own_run, recording_validation(validation), partial(repeat_validation, validation))
+
+        def save(filepath: Any, *args: Any, **kwargs: Any) -> None:
+            is_last = trainer.should_stop and trainer.fit_loop._can_stop_early
+            self._save(lambda: own_save(filepath, *args, **kwargs), self.locate_checkpoint(filepath), is_last)
+
+        with assigning(validation, run=run), assigning(trainer, save_checkpoint=save):
+            yield
 
     @contextmanager
     def _printing_metrics(self) -> Iterator[None]:

@@ -16,6 +16,7 @@ _OF_TRANSFORMERS = """
     compute_loss training_step get_batch_samples get_train_dataloader evaluate log floating_point_ops _get_grad_norm
     _maybe_log_save_evaluate _run_epoch _save_checkpoint _load_from_checkpoint _load_scaler
     callback_handler.on_step_begin callback_handler.on_substep_end callback_handler.on_log callback_handler.on_train_end
+    _load_best_model callback_handler.on_evaluate callback_handler.on_save
 """
 _OF_ACCELERATE = """
     accelerator.clip_grad_norm_ accelerator.gather_for_metrics accelerator.prepare_model accelerator.native_amp
@@ -26,6 +27,7 @@ _OF_LIGHTNING = """
     save_checkpoint _run_sanity_check fit_loop.setup_data fit_loop.on_run_end fit_loop.epoch_loop.run
     fit_loop.epoch_loop.val_loop.run strategy.on_train_batch_start strategy.training_step strategy.optimizer_step
     strategy.load_model_state_dict strategy.precision_plugin.backward
+    fit_loop.epoch_loop.val_loop._on_evaluation_end fit_loop.epoch_loop.val_loop._results.metrics
 """
 OF_TRAINERS = (
     # A trainer's base class by package and name, the library that has the names, and their paths from the trainer.

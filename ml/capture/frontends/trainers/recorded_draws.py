@@ -1,0 +1,108 @@
+"""Recording how an evaluation advances the random generators, so that a call which skips it can do the same.
+
+A script may draw the data or the weights of its next training from them. With other numbers, it would pay again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import random
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+import numpy as np
+import torch
+
+from solvent.ml.capture.frontends.trainers.random_streams import draw_words
+
+LOADER_WORDS = 8
+"""So many words decide no result: each `DataLoader` draws two for its workers' seed, whether it has any or not."""
+
+
+@dataclass
+class Draws:
+    """What a block has drawn. The fields' names are stored. Mutable."""
+
+    next_states: dict[str, str] = field(default_factory=dict)
+    """The state after it of each generator that it advanced, by the digest of the state before."""
+    sources: list[str] = field(default_factory=list)
+    """Those of the digests on which its results may depend."""
+
+
+class _Generator(NamedTuple):
+    """Access to the state of any library's generator, as text."""
+
+    read: Callable[[], str]
+    write: Callable[[str], object]
+
+
+@contextmanager
+def recording_draws(own: Iterable[torch.Generator]) -> Iterator[Draws]:
+    """Record what this block draws from the global generators, and from the data's ``own``."""
+    draws = Draws()
+    generators = _digest_generators(own)
+    loader_words = _peek_words(LOADER_WORDS + 4)
+    yield draws
+    for position, (before, generator) in enumerate(generators.items()):
+        state = generator.read()
+        if _digest(position, state) == before:
+            continue
+        draws.next_states[before] = state
+        has_only_seeded_loaders = position == 0 and _peek_words(4) in loader_words
+        if not has_only_seeded_loaders:
+            draws.sources.append(before)
+
+
+@contextmanager
+def repeating_draws(own: Iterable[torch.Generator], draws: Draws) -> Iterator[None]:
+    """Let each generator that enters this block as it did the recorded one also leave it so."""
+    generators = _digest_generators(own)
+    yield
+    for before in generators.keys() & draws.next_states.keys():
+        generators[before].write(draws.next_states[before])
+
+
+def _digest_generators(own: Iterable[torch.Generator]) -> dict[str, _Generator]:
+    """Return the generators by the digests of their states, PyTorch's global one first."""
+    of_torch = (torch.default_generator, *own)
+    generators = [_Generator(partial(_read_torch, source), partial(_write_torch, source)) for source in of_torch]
+    generators += [_Generator(_read_numpy, _write_numpy), _Generator(_read_python, _write_python)]
+    return {_digest(position, generator.read()): generator for position, generator in enumerate(generators)}
+
+
+def _digest(position: int, state: str) -> str:
+    return hashlib.blake2b(f"{position} {state}".encode(), digest_size=16).hexdigest()
+
+
+def _peek_words(count: int) -> bytes:
+    return draw_words(torch.Generator().set_state(torch.get_rng_state()), count)
+
+
+def _read_torch(generator: torch.Generator) -> str:
+    return b64encode(generator.get_state().numpy().tobytes()).decode()
+
+
+def _write_torch(generator: torch.Generator, state: str) -> None:
+    generator.set_state(torch.frombuffer(bytearray(b64decode(state)), dtype=torch.uint8))
+
+
+def _read_numpy() -> str:
+    return json.dumps(np.random.get_state(legacy=False), default=np.ndarray.tolist)
+
+
+def _write_numpy(state: str) -> None:
+    np.random.set_state(json.loads(state))
+
+
+def _read_python() -> str:
+    return json.dumps(random.getstate())
+
+
+def _write_python(state: str) -> None:
+    version, words, next_gaussian = json.loads(state)
+    random.setstate((version, tuple(words), next_gaussian))
