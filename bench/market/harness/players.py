@@ -79,6 +79,7 @@ class Conduct:
     """The runtime version that it declares in place of its own; with 0 it declares none."""
     ignores: Collection[bytes] = ()
     """Tasks on which it does no work."""
+    solver: SolverStrategy | None = None
     matmul_blocks: int = 0
     """The blocks that each matmul takes it (`slow_jobs`). With 0, a job ends in the turn that starts it."""
 
@@ -94,7 +95,7 @@ class Conduct:
         """Return what replaces the strategy of a worker in this role, or None."""
         deviates = self.false_segments or not (self.trains and self.delivers)
         return {
-            SOLVER: Skipping(self) if deviates else None,
+            SOLVER: Skipping(self) if deviates else self.solver,
             VERIFIER: self.verifier,
             WHISTLEBLOWER: self.whistleblower,
             HOLDER: LYING if self.signs_blindly else None,

@@ -3,6 +3,7 @@
 Each job has a thread, as in a real worker, and pauses inside the kernels while blocks pass. So the worker takes turns
 and starts other jobs in the middle of a replay. Either the market or one job runs at a time, never both, and no wall
 clock decides their order. Each job has a core of its own, and transfers take no time.
+The threads with which a training writes and uploads its checkpoints are not paused.
 """
 
 from __future__ import annotations

@@ -19,7 +19,8 @@ from solvent.bench.market.profit.strategies import LOST_FOLDER, LOST_MACHINE, TI
 from solvent.bench.market.profit.world import WHISTLEBLOWER, World
 from solvent.bench.report import Progress
 from solvent.ml.workers.resources.limits import Limits
-from solvent.runtime.pallets import disputes, profiles, proofs, tasks, workers
+from solvent.runtime.pallets import blobs, disputes, profiles, proofs, system, tasks, workers
+from solvent.runtime.pallets.blobs.storage import DRAWING
 from solvent.runtime.pallets.proofs.storage import CALLED, OPENED
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.storage import TRAINING
@@ -32,6 +33,8 @@ OCCASIONS = {
 """The events after which a worker of their task may have an accident, and how many chances each gives."""
 SPARE_BLOCKS = 40
 """What a deadline must leave beyond the computing: the blocks for all moves of a dispute."""
+UPLOAD_BLOCKS = 5
+"""The blocks from a solver's restart to a receipt, if computing takes no time."""
 
 
 class Accident(NamedTuple):
@@ -113,6 +116,9 @@ class Accidents:
         if how in (LOST_FOLDER, LOST_MACHINE):
             if task.spec.mode != tasks.EXACT or task_id in self.world.damaged_keys:
                 return False
+            if how == LOST_MACHINE and task.solver == account(name):
+                # A committee may still have to fetch an answer from its node. That takes no moves.
+                blocks_left += [blocks + SPARE_BLOCKS - UPLOAD_BLOCKS for blocks in self._list_fetch_times(task_id)]
             can_fetch_all = how == LOST_FOLDER and task.solver == account(name)
             if proofs.PROOFS.contains(self.market.state, task_id) and not can_fetch_all:
                 # The shortest deadline that may begin at any moment.
@@ -145,6 +151,18 @@ class Accidents:
                 yield dispute.deadline - clock
             else:
                 yield dispute.defender_blocks if dispute.defender == who else dispute.challenger_blocks
+
+    def _list_fetch_times(self, task_id: bytes) -> Iterator[int]:
+        """Yield the blocks that are left for fetching each answered demand."""
+        state = self.market.state
+        for key, demand in disputes.DEMANDS.items(state):
+            placement = blobs.PLACEMENTS.get(state, demand.placement)
+            if key.task != task_id or not demand.open or placement is None:
+                continue
+            if placement.status == DRAWING:
+                yield system.parameters(state).blobs.placement_blocks
+            else:
+                yield placement.deadline - self.market.clock
 
     def _list_jobs(self, name: str) -> Sequence[bytes]:
         if name == WHISTLEBLOWER:  # it checks every proof that its verifiers have passed

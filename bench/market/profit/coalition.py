@@ -22,6 +22,7 @@ from solvent.bench.market.profit.draws import DRAWS, drawn_by
 from solvent.bench.market.profit.mixed_play import MixedPlay
 from solvent.bench.market.profit.strategies import CHEATS, HIDDEN_SEGMENT, LAST_SEGMENT, Duty, Strategy, Tactic
 from solvent.bench.market.profit.world import LEADER, World
+from solvent.ml.adversaries.cheats import Corrupt
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
 from solvent.runtime.codec import Record
@@ -89,6 +90,7 @@ class Coalition:
         self.generator = Generator(self.rng, list(world.accounts), others)
         self.mixed = MixedPlay(world, strategy)
         self.is_mixed = strategy.is_mixed
+        self.reuses_ids = any(tactic.kind == "reuse" for tactic in self.tactics)
         self.duties: set[Duty] = set()
         """Calls that the members' workers wanted to send."""
         self.defects: set[str] = set()
@@ -117,6 +119,8 @@ class Coalition:
                 conduct |= CONDUCTS[cheat]
         if role == "solver" and self.does(LAST_SEGMENT):
             conduct["false_segments"] = {*conduct.get("false_segments", ()), self.world.setting.segments}
+        if role == "solver" and self.reuses_ids:  # all later segments then hold, from other states than the true ones
+            conduct["solver"] = Corrupt(step=1)
         if role == "verifier" and conduct:
             conduct = {"verifier": VerifierStrategy(**conduct)}
         self.market.set_conduct(name, filter=self._filter, **conduct)

@@ -64,7 +64,6 @@ class Game:
         self.judge = Judge(self.world, self.coalition)
         self._accidents = Accidents(self.world, strategy, self.judge.checks.counts, log)
         self._forger = Forger(self.world, strategy, self.judge.checks.counts)
-        self._reuses_ids = any(tactic.kind == "reuse" for tactic in strategy.tactics)
         self._reusable: dict[bytes, Order] = {}
         """The coalition's tasks that it cancels once a proof is refuted, to submit them again."""
         self.seen: set[str] = set()
@@ -150,7 +149,7 @@ class Game:
             self.judge.starts[task_id] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
         if who == SUBMITTER:
             self.judge.honest_tasks.add(task_id)
-        elif self._reuses_ids:
+        elif self.coalition.reuses_ids:
             self._reusable[task_id] = order
         self._block([(who, call) for call in order.calls], wait=False)
 

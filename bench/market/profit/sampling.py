@@ -306,8 +306,12 @@ def draw_accidents(seed: int) -> Strategy:
         most_solvers=True,
     )
     tactics = [Tactic("cheat", how=cheat)]
-    if cheat == "no training":
-        tactics.append(Tactic("reuse"))
+    if "tolerant" in setting.tasks[0]:
+        setting = setting._replace(fee=100)  # or its stake would exceed every bond
+    elif cheat == "no training" and rng.random() < 0.6:
+        # In a full audit, one verifier refutes the proof while the other replays from its false states.
+        setting = setting._replace(full_audit=True, verifiers=2, undercuts=True)
+        tactics = [Tactic("reuse")]
     tactics += [Tactic("accident", how=how, size=rng.choice((10, 30))) for how in rng.sample(ACCIDENTS, 2)]
     if "private" in setting.tasks[0]:
         how = rng.choices(list(COPIES), [3 if copy.boxes == "copied" else 1 for copy in COPIES.values()])[0]

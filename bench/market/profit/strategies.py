@@ -131,7 +131,7 @@ class Setting(NamedTuple):
     """If not 0, the game begins on the previous runtime version, and upgrades after this many executed blocks."""
 
     accidents: bool = False
-    """Whether the network is made for `MISHAPS`: few workers share the tasks, deadlines are ten times shorter, and the
+    """Whether the network is made for `MISHAPS`: few workers share all tasks, deadlines are ten times shorter, and the
     honest submitter's private tasks have secret samples."""
     matmul_blocks: int = 0
     """With ``accidents``, the blocks that a matmul takes an honest worker. The chain requires half of that speed."""
@@ -156,7 +156,7 @@ class Tactic(NamedTuple):
     - ``accident``: after an event of its task, an honest worker suffers ``how`` with a chance of ``size`` percent.
     - ``copy``: after ``trigger``, the coalition submits fields of an honest private task as its own (`COPIES`).
     - ``rotate``: after ``trigger``, it rotates the keys of a private task of its own (`ROTATIONS`).
-    - ``reuse``: it cancels a task whose proof was refuted, and submits it again once its id is pruned.
+    - ``reuse``: its solvers err once. It cancels a refuted task, and submits it again when its id is pruned.
 
     Bursts, repeats and floods follow the event ``trigger``, or come in the last block before it if they are ``early``.
     An empty trigger is any event.

@@ -330,11 +330,12 @@ class World:
 
     def _terms(self, kind: str, is_own: bool) -> TaskTerms:
         setting = self.setting
-        terms = self.plain_terms()._replace(price_limit=self.ask if is_own else self.price)
+        is_for_members = is_own and not setting.accidents
+        terms = self.plain_terms()._replace(price_limit=self.ask if is_for_members else self.price)
         if "shard" not in setting.tasks + setting.own_tasks:  # the harness traces only one tensor back to a shard
             terms = terms._replace(tensors=setting.tensors)
         if "private" in kind and self.rules.version > 1:
-            terms = terms._replace(readers=self._list_readers(is_own))
+            terms = terms._replace(readers=self._list_readers(is_for_members))
             if setting.accidents and not is_own:
                 terms = terms._replace(dataset=SECRET_DATASET)
         if "tolerant" in kind:
@@ -356,10 +357,10 @@ class World:
             return terms._replace(value=price_successor(self.rules, self.market.state, terms))
         return terms
 
-    def _list_readers(self, is_own: bool) -> tuple[str, ...]:
-        """Return a private task's allowlist. Without accidents, the coalition lists only one honest worker."""
+    def _list_readers(self, is_for_members: bool) -> tuple[str, ...]:
+        """Return a private task's allowlist. That of a task for members has only one honest solver."""
         workers = [name for name, role in self.roles.items() if role != "holder"]
-        if is_own and not self.setting.accidents:
+        if is_for_members:
             return (*(name for name in workers if name in self.members), self.honest["solver"][0])
         return tuple(workers)
 
