@@ -47,7 +47,7 @@ from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_bytes, tensor_root
-from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
@@ -272,7 +272,8 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
     stake = lock.amount if lock else 0
     session.reservations.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
-    single_use = _list_inherited(start, program, init_program) if start and spec.base else set()
+    is_continued = bool(spec.base or (start and session.chain.read(proofs.ORIGINS, task_id)))
+    single_use = _list_inherited(start, program, init_program) if start and is_continued else set()
     downloads = TaskDownloads(reusable=tuple(sorted(set(blobs) - single_use)), single_use=tuple(sorted(single_use)))
     open_task_folder(session.folder / task_id.hex(), downloads)
 
