@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -22,8 +23,9 @@ from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, Traini
 import solvent
 from solvent.client import BlobFailed
 from solvent.ml.submitter import Request
-from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.errors import BudgetExceeded, NoResult
 from solvent.ml.submitter.outputs import checkpoints, results
+from solvent.ml.submitter.train_call import disk_space
 from solvent.ml.submitter.train_call.model_origin import is_state_deleted
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
@@ -249,6 +251,35 @@ def test_a_run_without_records_is_pruned_when_it_is_repeated(notebook: Notebook,
     solvent.train(build("out", **BEST), **notebook.terms)
     assert list_kept_parts(notebook) == [1, 3, 6]
     assert not local_training.called
+
+
+@pytest.mark.thorough(except_cases=["limited"])
+@pytest.mark.parametrize(
+    ("settings", "parts", "gigabytes"),
+    [
+        pytest.param(EVALUATED, " in 6 parts", [14, 8, 6, 20], id="limited"),
+        pytest.param({"save_total_limit": None}, "", [24, 12, 12, 20], id="unlimited"),
+    ],
+)
+def test_large_states_are_announced_before_paying_and_not_piled_up_in_one_task(
+    settings: dict[str, Any],
+    parts: str,
+    gigabytes: list[int],
+    notebook: Notebook,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    for module in (disk_space, division):
+        monkeypatch.setattr(module, "measure_run", lambda _: mock.Mock(result=2 * 10**9))
+    usage = shutil.disk_usage(".")._replace(free=20 * 10**9)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    monkeypatch.setattr("builtins.input", lambda _: "no")
+    with pytest.raises(BudgetExceeded, match="nothing was submitted"):
+        solvent.train(build("out", **settings), **notebook.terms | {"limit": None})
+    output = capsys.readouterr().out
+    assert f"){parts} cost at most" in output
+    assert [float(size) for size in re.findall(r"([\d.]+) GB", output)] == gigabytes
+    assert ("Free some space" in output) == (gigabytes[0] > 20)
 
 
 class LitSlope(lightning.LightningModule):  # type: ignore[misc]

@@ -49,13 +49,13 @@ def short_parts(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
 @contextmanager
 def before_each_part(action: Callable[[int], object]) -> Iterator[None]:
     """Act before a part is submitted. Unlike a callback, this does not change how the loop is divided."""
-    follow_round = trainer_adapter.follow_round
+    await_round = trainer_adapter.await_round
 
     def act_and_follow(run: Any, number: int, *others: Any) -> Any:
         action(number)
-        return follow_round(run, number, *others)
+        return await_round(run, number, *others)
 
-    with mock.patch.object(trainer_adapter, "follow_round", act_and_follow):
+    with mock.patch.object(trainer_adapter, "await_round", act_and_follow):
         yield
 
 

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, NamedTuple
 
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining
@@ -62,6 +63,10 @@ class Adapter(ABC):
     def may_intervene(self) -> bool:
         """Return whether the user's code may stop or change the training at one of the `stops`."""
         return False
+
+    def read_keep_policy(self) -> KeepPolicy:
+        """Return which checkpoints the user's code keeps."""
+        return KeepPolicy()
 
     @property
     def stops(self) -> Sequence[int]:

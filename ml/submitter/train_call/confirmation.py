@@ -20,7 +20,9 @@ from solvent.terminal import print_line
 FULL_ASSURANCE = 'request=Request(assurance="full")'
 
 
-def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | None) -> tuple[int, bool]:
+def confirm_price(
+    run: Run, cap: Cap, public_name: str, allowlist: Allowlist | None, disk_note: str = ""
+) -> tuple[int, bool]:
     """Show the price, and ask for confirmation if there is no cap.
 
     :returns: The limit for `Run.start`, and whether it covers fees.
@@ -43,6 +45,7 @@ def confirm_price(run: Run, cap: Cap, public_name: str, allowlist: Allowlist | N
         offer.needs.base_model,
         offer.needs.int8_advice,
         offer.bundle.unpadding_note,
+        disk_note,
         describe_obstacle(offer),
     )
     for note in notes:

@@ -7,12 +7,13 @@ the task is sent, so the search also finds the task of a call that crashed while
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.submitter.engine.task_names import Note, read_notes
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict
@@ -90,6 +91,7 @@ class RequestedTraining:
     """Whether a trainer may stop or change the training where it reads the weights."""
     optional_stops: Sequence[int] = ()
     """The updates after which a trainer saves the weights only if a part ends there anyway."""
+    keep_policy: KeepPolicy = field(default_factory=KeepPolicy)
 
     @cached_property
     def earlier_task(self) -> EarlierTask | None:

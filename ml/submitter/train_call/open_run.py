@@ -40,6 +40,7 @@ from solvent.ml.submitter.train_call.deduplication import (
     is_first_part,
     read_live_task,
 )
+from solvent.ml.submitter.train_call.disk_space import describe_disk
 from solvent.ml.submitter.train_call.fingerprint import (
     UNKNOWN_WEIGHTS,
     read_fingerprint,
@@ -194,7 +195,8 @@ def _confirm(run: Run, payer: Payer, requested: RequestedTraining) -> _Consent:
     """Show a run's price, and return what the user has agreed to. Raises as `confirm_price`."""
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
-    limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist)
+    disk_note = describe_disk(run, requested.keep_policy)
+    limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist, disk_note)
     return _Consent(limit, covers_fees, public_name)
 
 

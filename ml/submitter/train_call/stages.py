@@ -73,11 +73,14 @@ def _identify(adapter: Adapter, described: UserObjects) -> RequestedTraining:
         return shuffled
     call = adapter.call
     may_intervene = adapter.may_intervene()
+    keep_policy = adapter.read_keep_policy()
 
     def compile_and_identify(objects: UserObjects) -> RequestedTraining:
         compiled = compile_training(call, objects)
         requested = identify_training(call, objects, compiled, adapter.default_name, adapter.stops)
-        return replace(requested, may_intervene=may_intervene, optional_stops=adapter.optional_stops)
+        return replace(
+            requested, may_intervene=may_intervene, optional_stops=adapter.optional_stops, keep_policy=keep_policy
+        )
 
     task_ends = adapter.stops if may_intervene else ()
     return identify_within_budget(call.payer, described, compile_and_identify, task_ends)

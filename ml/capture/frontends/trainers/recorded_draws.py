@@ -19,6 +19,7 @@ import numpy as np
 import torch
 
 from solvent.ml.capture.frontends.trainers.random_streams import draw_words
+from solvent.ml.samples.gpu_generators import list_gpu_generators
 
 LOADER_WORDS = 8
 """So many words decide no result: each `DataLoader` draws two for its workers' seed, whether it has any or not."""
@@ -69,7 +70,7 @@ def repeating_draws(own: Iterable[torch.Generator], draws: Draws) -> Iterator[No
 
 def _digest_generators(own: Iterable[torch.Generator]) -> dict[str, _Generator]:
     """Return the generators by the digests of their states, PyTorch's global one first."""
-    of_torch = (torch.default_generator, *own)
+    of_torch = (torch.default_generator, *own, *list_gpu_generators())
     generators = [_Generator(partial(_read_torch, source), partial(_write_torch, source)) for source in of_torch]
     generators += [_Generator(_read_numpy, _write_numpy), _Generator(_read_python, _write_python)]
     return {_digest(position, generator.read()): generator for position, generator in enumerate(generators)}

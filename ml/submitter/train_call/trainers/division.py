@@ -22,6 +22,7 @@ from itertools import pairwise
 from solvent.amounts import show_amount
 from solvent.ml.submitter.engine.cost_cap import Cap, quote_maximum
 from solvent.ml.submitter.engine.interim_parts import InterimStops
+from solvent.ml.submitter.engine.node_space import measure_run
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
@@ -47,6 +48,8 @@ MAX_ADDED_STOPS = 100
 """Each task has fees and a deposit of its own, so a very long loop gets longer parts instead of more."""
 MAX_PARTS = 500
 """The most tasks into which length alone divides a loop. Their certificate must stay within its readers' limits."""
+MAX_SURPLUS_BYTES = 4 * 1024**3
+"""What one task's states may take beyond those that its trainer keeps. They all exist until it settles."""
 
 
 def has_stops_of(plan: Plan, wanted: Plan) -> bool:
@@ -82,7 +85,7 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, c
 
     # Only an exact checkpoint can be computed again, if its solver does not serve it.
     may_merge = sent is None and not requested.may_intervene and not is_divided_by_gas and request.mode == tasks.EXACT
-    if may_merge and _try_one_task(run, parts.steps):
+    if may_merge and not _saves_disk_in_parts(run, requested, cap, name) and _try_one_task(run, parts.steps):
         return
     run.replan(InterimStops(parts.steps), request)
     if not _can_start_unsettled(run, sent, cap, name):
@@ -108,6 +111,16 @@ def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: st
         print_line(f"To see logs and checkpoints along the way, in {len(stops):,} tasks, allow a budget of {budget}.")
     run.replan(own_plan, run.request)
     return False
+
+
+def _saves_disk_in_parts(run: Run, requested: RequestedTraining, cap: Cap, name: str) -> bool:
+    """Return whether one task would pile up large states that the trainer does not keep, and parts are affordable."""
+    stops = len(_get_stops(run))
+    kept = requested.keep_policy.checkpoints
+    if kept is None or stops > MAX_PARTS:
+        return False
+    surplus = (stops - max(kept, 1)) * measure_run(run.quote).result
+    return surplus > MAX_SURPLUS_BYTES and _is_within(cap, quote_maximum(run, name))
 
 
 def _get_stops(run: Run) -> tuple[int, ...]:

@@ -18,6 +18,7 @@ from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release
@@ -139,6 +140,9 @@ class TrainerAdapter(Adapter):
 
     def may_intervene(self) -> bool:
         return self._loop.may_intervene()
+
+    def read_keep_policy(self) -> KeepPolicy:
+        return self._loop.read_keep_policy()
 
     @property
     def stops(self) -> Sequence[int]:
