@@ -88,9 +88,9 @@ class LazyUploader:
         absent = {tensor.name for tensor in task_inputs.left_out}
         size = sum(tensor_bytes(*kind) for name, kind in task_inputs.layout.items() if name not in absent)
         size *= len(checkpoint_steps(task_inputs.spec))
-        if size <= min(self.at_once, AT_ONCE_SHARE * self._quota) or not (
-            parameters.blobs.receipts or parameters.block.instant_finality
-        ):
+        is_small = size <= min(self.at_once, AT_ONCE_SHARE * self._quota)
+        can_be_requested = parameters.blobs.receipts or parameters.block.instant_finality
+        if is_small or not can_be_requested:
             return False
         try:
             self._session.chain.wanted_blobs(())
