@@ -25,6 +25,8 @@ RECENT_SECONDS = 3600.0
 """How long an upload waits for a task to name it."""
 IDLE_SECONDS = 600.0
 """How long an unread checkpoint waits for whoever wanted it."""
+AWAITED_SECONDS = 24 * 3600.0
+"""How long one of a submitter's newest task stays while there is room. A trainer evaluates them one by one."""
 CHECKPOINTS_SHARE = 1 / 20
 """The part of the capacity that superseded states may take, even while there is room."""
 MODELS_SHARE = 1 / 2
@@ -99,6 +101,10 @@ class Retention(EvictionPolicy):
     def _is_idle(self, root: bytes) -> bool:
         return self._store.now() - self._entries[root].used_at >= IDLE_SECONDS
 
+    def _is_abandoned(self, root: bytes) -> bool:
+        patience = AWAITED_SECONDS if root in self._usage.awaited else IDLE_SECONDS
+        return self._store.now() - self._entries[root].used_at >= patience
+
     def _may_evict(self, root: bytes, purpose: Purpose, uploader: str) -> bool:
         usage = self._usage
         if self._is_claimed(root):
@@ -148,6 +154,9 @@ class Retention(EvictionPolicy):
                 await self.tidy()
             except OSError as error:
                 logger.warning("cannot delete superseded blobs: %s", error)
+            except Exception:  # it reads what solvers wrote, which must not stop the node
+                logger.exception("the blob catalog could not be updated; please report this bug")
+                await trio.sleep(SWEEP_SECONDS)
             await trio.sleep(min(PAUSE_FACTOR * (time.thread_time() - began), MAX_PAUSE_SECONDS))
             await bell.wait(heard)
 
@@ -169,8 +178,8 @@ class Retention(EvictionPolicy):
         for root in self.list_evictable(Purpose.PAID, CACHED):
             finished[usage.get_worth(root)].append(root)
 
-        idle = [root for root in finished[Worth.CHECKPOINT] if self._is_idle(root)]
-        states = [*finished[Worth.SUPERSEDED], *idle, *finished[Worth.EARLIER_MODEL]]
+        abandoned = filter(self._is_abandoned, finished[Worth.CHECKPOINT])
+        states = [*finished[Worth.SUPERSEDED], *abandoned, *finished[Worth.EARLIER_MODEL]]
         self._store.evict(self._list_excess(states, CHECKPOINTS_SHARE))
         if self._store.follows_disk:  # nothing else would evict them until the disk is full
             self._store.evict(self._list_excess([*finished[Worth.INPUT], *finished[Worth.UNKNOWN]], 1 - MODELS_SHARE))

@@ -67,8 +67,9 @@ class BlobStore:
 
     def _load_entry(self, path: Path, size: int, used: int) -> Entry:
         owner_path = path.with_suffix(OWNER_SUFFIX)
+        used_at = path.stat().st_mtime if path.exists() else self.now()  # a bucket may have the only copy
         try:
-            return Entry(size, owner_path.read_text(), used, offered_at=owner_path.stat().st_mtime, used_at=self.now())
+            return Entry(size, owner_path.read_text(), used, offered_at=owner_path.stat().st_mtime, used_at=used_at)
         except OSError:
             return Entry(size, CACHED, used)
 

@@ -43,6 +43,10 @@ class Usage:
         """Blob of models -> the latest `TaskBlobs.ended` among them."""
         self.accounts: dict[str, str] = {}
         """A submitter's address or proxy key -> its account."""
+        by_age = sorted(records.values(), key=lambda record: record.first_seen)
+        newest = {record.submitters[0]: record for record in by_age}
+        self.awaited = {root for record in newest.values() for root in record.checkpoints}
+        """The inner checkpoints of each submitter's newest task."""
 
         continued = set[bytes]()
         replaced = set[bytes]()

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import random
 import shutil
+from collections.abc import AsyncIterator
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,7 +19,7 @@ from solvent.formats.state_files import LISTING, Elsewhere, Listing, Manifest, S
 from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
 from solvent.node.blobs.manifests import read_manifests, read_omitted
 from solvent.node.blobs.pins import find_pinned
-from solvent.node.blobs.retention import IDLE_SECONDS, RECENT_SECONDS, Retention
+from solvent.node.blobs.retention import AWAITED_SECONDS, IDLE_SECONDS, RECENT_SECONDS, Retention
 from solvent.node.blobs.store import BlobStore
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
@@ -274,8 +276,16 @@ def test_a_requested_checkpoint_counts_until_it_is_read(site: Site, is_encrypted
     trio.run(download, checkpoint)
     trio.run(download, final)
     assert site.charged(SOLVER) // STATE == 1
-    site.advance(IDLE_SECONDS)
+    site.advance(AWAITED_SECONDS)
     assert site.has(checkpoint, final) == [False, True]
+
+
+def test_a_trainer_can_read_checkpoints_long_after_settlement_until_it_submits_again(site: Site) -> None:
+    _, uploaded = site.train(ALICE)
+    site.advance(10 * IDLE_SECONDS)
+    assert site.has(uploaded.checkpoint) == [True]
+    site.begin(ALICE)
+    assert site.has(uploaded.checkpoint) == [False]
 
 
 def test_a_task_is_open_until_its_end_is_finalized(site: Site, market: Market) -> None:
@@ -318,3 +328,29 @@ def test_a_malformed_file_names_no_blobs(site: Site, offsets: object) -> None:
     root = site.upload(SOLVER, build_file({LISTING: {"data_offsets": offsets}}, bytes(20)))
     assert trio.run(read_omitted, site.store, root) == set()
     assert trio.run(read_manifests, site.store, root) == {}
+
+
+def test_no_damage_to_a_manifest_or_state_file_makes_its_reader_raise(site: Site) -> None:
+    frozen = site.upload(ALICE)
+    _, final, manifest = site.prove(site.begin(ALICE, frozen), frozen)
+    originals = [site.store.path(root).read_bytes().rstrip() for root in (final, manifest)]
+    generator = random.Random(0)
+    content = bytearray()
+
+    async def pieces(root: bytes, start: int, end: int) -> AsyncIterator[bytes]:
+        assert 0 <= start < end <= len(content)
+        yield bytes(content[start:end])
+
+    store = cast(BlobStore, SimpleNamespace(size=lambda root: len(content), pieces=pieces))
+
+    async def read_damaged() -> set[tuple[int, int]]:
+        outcomes = set()
+        for _ in range(2000):
+            content[:] = generator.choice(originals)
+            for _ in range(generator.randint(1, 3)):
+                start = generator.randrange(len(content))
+                content[start : start + generator.randrange(3)] = generator.randbytes(generator.randrange(3))
+            outcomes.add((len(await read_omitted(store, final)), len(await read_manifests(store, manifest))))
+        return outcomes
+
+    assert trio.run(read_damaged) == {(0, 0), (1, 0), (0, 1)}
