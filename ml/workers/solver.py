@@ -98,6 +98,8 @@ class Solver(HasStrategy):
         """The tasks that have their reservations. These inputs may lack the samples."""
         self._fetching: dict[bytes, threading.Lock] = {}
         self._stores: dict[bytes, ProofStore] = {}
+        self._deliveries: dict[bytes, dict[bytes, str]] = {}
+        """Task -> the ``uploads`` of `deliver`."""
         self._attempts = Attempts()
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
@@ -498,7 +500,8 @@ class Solver(HasStrategy):
         return do_first([partial(self._once_restored, play), partial(self._answer, task_id, task)])
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
-        return deliver(self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task))
+        uploads = self._deliveries.setdefault(task_id, {})
+        return deliver(self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task), uploads)
 
     def _shared(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
@@ -541,7 +544,7 @@ class Solver(HasStrategy):
         return ExecutorTracer(magnitude_meter.runner, job, state)
 
     def _forget(self, current_ids: set[bytes]) -> None:
-        for by_task in (self._task_inputs, self._admitted, self._fetching, self._stores):
+        for by_task in (self._task_inputs, self._admitted, self._fetching, self._stores, self._deliveries):
             for task_id in set(by_task) - current_ids:
                 del by_task[task_id]
         self._published.intersection_update(current_ids)

@@ -17,6 +17,7 @@ from functools import partial
 
 import numpy as np
 
+from solvent.caching import CachingClient
 from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
 from solvent.connection.blobs import limit_downloads
 from solvent.errors import ExtrinsicExpired, FetchFailed, WaitTimedOut
@@ -360,11 +361,21 @@ class Demander:
         return has_challenged
 
 
-def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: CheckpointStore) -> bool:
+def deliver(
+    session: Session,
+    shared: Blobs,
+    task_id: bytes,
+    task: Task,
+    store: CheckpointStore,
+    uploads: dict[bytes, str] | None = None,
+) -> bool:
     """Place a task's demanded states, and return whether there was one. ``shared`` receives the blobs.
 
     Holders fetch one state at a time across all the solver's tasks, or all might arrive too late. Only a demand that
     must be answered soon never waits, and none waits for a state that is still to be restored.
+
+    :param uploads: placement -> the node that this process gave its blobs; it is updated. With it, an answered state is
+        uploaded again after a restart or failover, since its committee may not have fetched it yet.
     """
     own_tasks = {task_id}
     record = session.metrics.record
@@ -373,20 +384,35 @@ def deliver(session: Session, shared: Blobs, task_id: bytes, task: Task, store: 
     demands = {
         key: demand for key, demand in session.chain.items(disputes.DEMANDS) if key.task in own_tasks and demand.open
     }
+    node = session.chain.active_url if isinstance(session.chain, CachingClient) else ""
+
+    def place(key: disputes.DemandKey) -> bool:
+        _place(session, shared, task.spec, store, key, demands[key])
+        if uploads is not None:
+            uploads[demands[key].placement] = node
+        return True
+
+    due = []
+    if uploads is not None:
+        due = [key for key, demand in demands.items() if demand.answered and uploads.get(demand.placement) != node]
+    due += _list_due_answers(session, demands)
+    return do_all(partial(place, key) for key in due if key.task == task_id and demands[key].attempt == task.attempt)
+
+
+def _list_due_answers(session: Session, demands: dict[disputes.DemandKey, disputes.Demand]) -> list[disputes.DemandKey]:
+    """Return those of a solver's open demands that it should answer now."""
     unanswered = [key for key, demand in demands.items() if not demand.answered]
     if not unanswered:
-        return False
+        return []
     unanswered.sort(key=lambda key: (demands[key].deadline, key.segment))
     are_holders_busy = len(unanswered) < len(demands)
     soon = session.clock() + session.chain.read(system.PARAMETERS).blobs.answer_blocks
-    deliveries = []
+    due = []
     for key in unanswered:
-        demand = demands[key]
-        is_due = not are_holders_busy or demand.deadline <= soon
-        if is_due and key.task == task_id and demand.attempt == task.attempt:
-            deliveries.append(partial(_place, session, shared, task.spec, store, key, demand))
+        if not are_holders_busy or demands[key].deadline <= soon:
+            due.append(key)
         are_holders_busy = are_holders_busy or _is_on_disk(session, key)
-    return do_all(deliveries)
+    return due
 
 
 def _is_on_disk(session: Session, key: disputes.DemandKey) -> bool:
@@ -409,14 +435,16 @@ def _place(
     store: CheckpointStore,
     key: disputes.DemandKey,
     demand: disputes.Demand,
-) -> bool:
+) -> None:
+    """Upload a demanded state, and answer its demand unless that was done."""
     step = checkpoint_steps(spec)[key.segment - 1]
     state = store.load(step, store.roots()[step])
     contents = (tensor_content(state[tensor]) for tensor in sorted(state))
     roots = list_roots(state)
-    session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
-    session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(roots))
-    return True
+    answer = _hand_over(session, shared, key, demand.placement, contents, roots)
+    if not demand.answered:
+        session.call("disputes", answer)
+        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(roots))
 
 
 def _hand_over(
@@ -434,7 +462,8 @@ def _hand_over(
             shared.put_blob(content, session.secret_key, root)
         return disputes.PlaceState(key.task, key.segment, roots)
     plain = shared.blobs if isinstance(shared, SealedBlobs) else shared
-    secret_key = derive_holders_secret(keys)
+    answered: disputes.Sealed | None = session.chain.read(disputes.SEALED, placement)  # maybe before a rotation
+    secret_key = derive_holders_secret(keys) if answered is None else find_holders_secret(keys, answered.public)
     sealed = (seal_tensor(secret_key, placement, item, content) for item, content in enumerate(contents))
     stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)
     return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(secret_key))

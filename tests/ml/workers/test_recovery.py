@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -12,8 +11,9 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.bench.market.harness.rules import VALIDATORS, Rules
+from solvent.bench.market.harness.tasks import TaskTerms, key_of
+from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.audit.auditor import Auditor
@@ -24,7 +24,7 @@ from solvent.ml.workers.resources.limits import Limits
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import disputes, jackpot, proofs, system, tasks
+from solvent.runtime.pallets import disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -64,9 +64,7 @@ class Market(PalletMarket):
         return board.phase if board else ""
 
     def replace_machine(self, name: str) -> None:
-        shutil.rmtree(self.workers[name].session.folder, ignore_errors=True)
-        self._restart(name)
-        self.wake(name)
+        self.restart(name, loses_folder=True)
 
     def replace_at_every_stage(self, name: str, task_id: bytes, until: Callable[[], bool], is_served: bool) -> None:
         """Play, and replace a worker's machine at each new status or phase, and at every eighth move."""
@@ -179,6 +177,23 @@ def test_a_replaced_solver_uploads_requested_states_without_a_demand(market: Mar
     market.await_window(task_id)
     assert market.logged(SOLVER, "state_recomputed")
     assert market.logged(SOLVER, "state_brought")
+
+
+@pytest.mark.parametrize("terms", [EXACT, PRIVATE], ids=["public", "rotated"])
+def test_an_answered_state_is_uploaded_again_if_its_node_is_lost(market: Market, terms: TaskTerms) -> None:
+    task_id = market.await_window(market.begin(terms))
+    market.set_conduct(VALIDATORS[0], offline=True)
+    assert market.step([(SUBMITTER, disputes.DemandState(task_id, 2, b""))])[0].ok
+    market.run(lambda: bool(market.logged(SOLVER, "state_placed")))
+    if terms.readers:
+        keys = (key_of(SUBMITTER), tag_key(bytes(32), account(SUBMITTER)))
+        readers = [box.account for box in groups.READERS.get(market.state, task_id).keys]
+        rotation = groups.ChangeKeys(task_id, seal_keys(keys, readers), public_keys(keys)[-1])
+        assert market.step([(SUBMITTER, rotation)])[0].ok
+    market.restart(SOLVER, loses_folder=True, loses_blobs=True)
+    market.set_conduct(VALIDATORS[0], offline=False)
+    market.run(partial(market.has_ended, task_id))
+    assert (market.task(task_id).status, market.slashes(task_id)) == ("settled", {})
 
 
 def test_a_damaged_checkpoint_is_recomputed_from_the_one_before_it(market: Market) -> None:
