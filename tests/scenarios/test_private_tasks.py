@@ -28,7 +28,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.inputs.private_tasks import can_read
+from solvent.ml.workers.inputs.private_tasks import UntaggedKeys, can_read
+from solvent.ml.workers.inputs.task_inputs import admit_task
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
@@ -40,6 +41,7 @@ from tests.scenarios.test_continued_tasks import first_part, last_part
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.chain import account, secret_key_of
+from tests.support.copied_tasks import copy_task
 
 CHOSEN = ("//Solver1", "//Mallory", "//Verifier1", "//Verifier2")
 STRANGERS = ("//Solver2", "//Whistle", "//Holder1")
@@ -323,8 +325,14 @@ def test_continuing_a_private_task_does_not_make_it_public(market: Market) -> No
 
     state = fetch_final_state(cast(Client, market.chain), name)
     later = submit_for(market, last_part(market, name), state)
+    copy, call = copy_task(market.chain, later)
     market.run(lambda: {market.task(one).status for one in (whole, later)} == {"settled"})
     assert market.task(later).final_root == market.task(whole).final_root
+
+    market.chain.chain.submit("//Whistle", call)
+    admitted = admit_task(market.workers["//Solver1"].session, copy, market.task(copy).spec, True, is_taken=False)
+    with pytest.raises(UntaggedKeys):
+        admitted.start()
 
 
 class Forging(SolverStrategy):
