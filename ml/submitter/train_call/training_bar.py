@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import IO
 
@@ -29,12 +29,17 @@ class TrainingBar(Display):
         self._update_ends = update_ends
         self._first_step = 0
         self._label = ""
-        self._latest: Snapshot | None = None
+        self._earlier_tasks: Collection[str] = ()
+        self._latest: TaskProgress | None = None
         self._shown_at = time.monotonic()
         self._lock = threading.RLock()
 
-    def begin_task(self, first_step: int, label: str) -> None:
-        """Count the following reports from a step of the schedule, and describe them by a ``label``."""
+    def begin_task(self, first_step: int, label: str, earlier_tasks: Collection[str] = ()) -> None:
+        """Count the following reports from a step of the schedule, and describe them by a ``label``.
+
+        :param earlier_tasks: the names of the tasks that this one may wait for. Their steps are counted already.
+        """
+        self._earlier_tasks = earlier_tasks
         self._first_step = first_step
         self._label = label
         self._latest = None
@@ -43,13 +48,19 @@ class TrainingBar(Display):
         with self._lock:
             self._shown_at = time.monotonic()
             if isinstance(event, TaskProgress):
-                self._latest = event.snapshot
-                self.show(self._name, event.snapshot, ": ".join(filter(None, (self._label, event.snapshot.stage))))
+                self._latest = event
+                label = f"{self._label} waits for an earlier one" if self._is_waiting else self._label
+                self.show(self._name, event.snapshot, ": ".join(filter(None, (label, event.snapshot.stage))))
             else:
                 super().__call__(event)
 
+    @property
+    def _is_waiting(self) -> bool:
+        return self._latest is not None and self._latest.name in self._earlier_tasks
+
     def count(self, snapshot: Snapshot) -> tuple[int, int]:
-        return bisect_right(self._update_ends, self._first_step + snapshot.steps_done), len(self._update_ends)
+        steps_done = 0 if self._is_waiting else snapshot.steps_done
+        return bisect_right(self._update_ends, self._first_step + steps_done), len(self._update_ends)
 
     @contextmanager
     def ticking(self) -> Iterator[None]:
@@ -75,7 +86,7 @@ class TrainingBar(Display):
             if is_showing_stage():  # such as the upload, which has the last line and is no wait for the network
                 self._shown_at = now
             elif self._latest is not None:
-                self(TaskProgress(self._name, "", self._latest))
+                self(self._latest)
             elif now - self._shown_at >= QUIET_SECONDS:
                 self._shown_at = now
                 self.print(f"{self._name}: waiting for the network")

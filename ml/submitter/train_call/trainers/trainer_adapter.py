@@ -264,7 +264,9 @@ class _PartTrainer:
         part = self._part = self._locate_part(stop)
         has_tasks = isinstance(run.plan, Stops) and not isinstance(run.plan, CheckpointStops)
         if has_tasks:
-            self._bar.begin_task(part.first_step, f"part {part.index + 1} of {self._start.parts + len(loop.stops)}")
+            label = f"part {part.index + 1} of {self._start.parts + len(loop.stops)}"
+            earlier_tasks = {entry.name for entry in run.journal.entries if entry.round < part.round_number}
+            self._bar.begin_task(part.first_step, label, earlier_tasks)
         self.unsettled.check()
         if self.kept:
             self.kept.prune()
