@@ -87,11 +87,13 @@ class DevWorker:
         failure = self._describe_death()
         if not failure and general_problem:
             failure = f"cannot work: {general_problem}"
+        is_new = not self._has_started and time.time() < self._began + SILENT_SECONDS
+        is_resuming = workers.PAUSED.contains(state, (self.account, self.role))  # it renews that ask by itself
         reasons = problems | self._status.get("declined", {})
         return {
             "role": self.role,
             "account": to_ss58(self.account),
-            "isStarting": not self._has_started and not failure and time.time() < self._began + SILENT_SECONDS,
+            "isStarting": (is_new or is_resuming) and not failure,
             "failure": failure or None,
             "failedTasks": {f"0x{task}": reason for task, reason in reasons.items()},
         }

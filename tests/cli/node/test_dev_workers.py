@@ -72,6 +72,8 @@ def test_what_a_killed_worker_has_left_does_not_count_for_the_next(machine: Mach
     assert machine.report()["isStarting"]
     machine.register(bond=900_900)
     assert not machine.report()["isStarting"]
+    workers.PAUSED.put(machine.state, (machine.worker.account, "solver"), 1)
+    assert machine.report()["isStarting"], "a submitter waits for it, and is not refused"
 
 
 def test_a_frozen_or_killed_worker_has_failed_and_gets_no_more_time(machine: Machine) -> None:
