@@ -134,7 +134,7 @@ class Setting(NamedTuple):
     """Whether the network is made for `MISHAPS`: few workers share all tasks, deadlines are ten times shorter, and the
     honest submitter's private tasks have secret samples."""
     matmul_blocks: int = 0
-    """With ``accidents``, the blocks that a matmul takes an honest worker. The chain requires half of that speed."""
+    """With ``accidents``, the blocks that a matmul takes an honest worker. The chain allows about twice as many."""
 
 
 class Tactic(NamedTuple):

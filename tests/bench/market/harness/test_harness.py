@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from typing import Any
 
@@ -155,3 +156,53 @@ def test_calls_cost_fees_unless_they_are_dry_runs_and_a_fork_changes_nothing() -
     assert (failed.code, unpaid.code, unpaid.fee) == ("InsufficientBalance", "unaffordable", 0)
     assert chain.wealth(SUBMITTER) == 10 * TOKEN - failed.fee < 10 * TOKEN
     rules.check(chain.state)
+
+
+# --- time and accidents
+
+MATMUL_BLOCKS = 10
+SEGMENT_BLOCKS = 4 * 2 * MATMUL_BLOCKS
+"""A segment has four steps of two matmuls."""
+
+
+def begin_slow_training(market: PalletMarket) -> bytes:
+    """Return a task of two segments, whose training has begun in the last block."""
+    market.set_conduct(SOLVER, matmul_blocks=MATMUL_BLOCKS)
+    task = market.submit(SUBMITTER, TaskTerms(segments=2, audits=1, training_blocks=1_000))
+    market.run(lambda: market.players[SOLVER].heavy == 1)
+    return task
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("accident", "segments_left"), [("none", 0.5), ("restart", 1), ("loss", 2)])
+def test_a_slow_training_takes_the_blocks_of_the_steps_that_are_not_on_disk(
+    accident: str, segments_left: float
+) -> None:
+    with open_market() as market:
+        task = begin_slow_training(market)
+        market.play(lambda: False, SEGMENT_BLOCKS * 3 // 2)
+        if accident != "none":
+            market.restart(SOLVER, loses_folder=accident == "loss")
+            market.step()
+        began = market.number
+        market.run_to_status(task, "proved")
+        assert market.number - began == segments_left * SEGMENT_BLOCKS
+
+
+def test_a_closed_market_leaves_no_job_behind() -> None:
+    with open_market() as market:
+        begin_slow_training(market)
+        threads = [thread for thread in threading.enumerate() if thread.name == "slow job"]
+    assert threads
+    for thread in threads:
+        thread.join(60)
+        assert not thread.is_alive()
+
+
+def test_a_lost_node_takes_only_the_blobs_that_nobody_else_has() -> None:
+    with open_market() as market:
+        own, shared = (market.connection(SOLVER).put_blob(blob, b"") for blob in (b"own", b"shared"))
+        market.connection(SUBMITTER).put_blob(b"shared", b"")
+        market.restart(SOLVER, loses_blobs=True)
+        assert not market.connection(WATCHER).is_served(own)
+        assert market.connection(WATCHER).is_served(shared)
