@@ -232,11 +232,15 @@ class BlobStore:
             return
         idle = self._list_evictable(purpose, uploader, self._held())
         lacking = missing - sum(self._entries[root].size for root in idle)
+        if lacking > 0 and self.follows_disk:
+            raise BlobQuotaExceeded(
+                f"the blob cannot be stored: No space left on device, which lacks {lacking} of its {size} bytes; "
+                "wait for open tasks to end, or free space on the node's disk"
+            )
         if lacking > 0:
-            remedy = "free space on the node's disk" if self.follows_disk else "raise the node's --blob-capacity"
             raise BlobQuotaExceeded(
                 f"no room for {size} bytes: the store keeps at most {self.limit()}, which is {lacking} too few; "
-                f"wait for open tasks to end, or {remedy}"
+                "wait for open tasks to end, or raise the node's --blob-capacity"
             )
         for root in idle:
             if missing <= 0:
