@@ -16,10 +16,16 @@ from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.dev_admission import wait_for_admission
 from solvent.ml.submitter.engine.placement import require_placeable
 from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, MarketBusy
+from solvent.ml.submitter.errors import ChainRefused, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
 from solvent.ml.submitter.inputs.key_rotation import KeyWatch, rescue_task
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, find_proxies, keep_keys, list_remaining_workers
+from solvent.ml.submitter.inputs.private_tasks import (
+    Allowlist,
+    find_proxies,
+    keep_keys,
+    list_remaining_workers,
+    require_public,
+)
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.inputs.task_files import locate
 from solvent.ml.submitter.outputs.results import locate_end
@@ -30,7 +36,7 @@ from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.proxies import batch_all
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
-from solvent.runtime.pallets import blobs, groups, system, tasks
+from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import Location, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS
@@ -192,10 +198,8 @@ def cancel_task(client: Client, secret_key: bytes, task_id: bytes) -> int:
 
 def require_kept_private(client: Client, spec: TaskSpec, allowlist: Allowlist | None) -> None:
     """Raise `InvalidRequest` if a public task would start from the state of a private one."""
-    if allowlist is None and spec.base and client.read(groups.READERS, spec.base) is not None:
-        raise InvalidRequest(
-            f"task 0x{spec.base.hex()} is private, and a public task would reveal its model: give `readers`"
-        )
+    if allowlist is None and spec.base:
+        require_public(client, spec.base)
 
 
 def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:

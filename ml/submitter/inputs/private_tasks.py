@@ -198,6 +198,14 @@ def require_readers(client: Client, task_id: bytes) -> groups.Readers:
     return readers
 
 
+def require_public(client: Client, task_id: bytes) -> None:
+    """Raise `InvalidRequest` unless a public task may start from this task's model."""
+    if client.read(groups.READERS, task_id) is not None:
+        raise InvalidRequest(
+            f"task 0x{task_id.hex()} is private, and a public task would reveal its model: give `readers`"
+        )
+
+
 def readable_blobs(client: Client, task_id: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:
     """Return a task's blob store, by default the node's, as its readers see it, decrypted."""
     from solvent.ml.privacy.blobs import SealedBlobs

@@ -27,7 +27,7 @@ from solvent.ml.submitter.engine.retry import wait_until
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
+from solvent.ml.submitter.inputs.private_tasks import require_public, resolve_allowlist
 from solvent.ml.submitter.inputs.task_files import as_compiled, tasks_folder
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.run import Run
@@ -68,7 +68,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     """Return an earlier call's run, or start one if the price is accepted. A new run's journal keeps the ``extras``.
 
     :raises BudgetExceeded: if the price is above the call's cap, or the user declines it.
-    :raises InvalidRequest: if it is unclear whether an earlier task is this training.
+    :raises InvalidRequest: if it is unclear whether an earlier task is this training, or a private model would leak.
     """
     payer = call.payer
     if requested.objects.config.arrangement:  # a repeated call records its batches under the same seed
@@ -79,6 +79,11 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     task: tasks.Task | None = payer.client.read(tasks.TASKS, earlier.task_id) if earlier else None
     if earlier is not None and task is not None and task.status not in LOST:
         return _open_paid_run(payer, requested, earlier, task.status, extras)
+
+    # Weights that are uploaded again have no base in their spec, so only their origin shows that they are private.
+    source_task = requested.request.start.base or call.origin.task
+    if source_task is not None and not requested.request.readers:
+        require_public(payer.client, source_task)
 
     run = _create_run(payer, requested, sent=earlier if task is None else None)
     first_spec = run.quote.rounds[0][0].offer.spec
