@@ -132,7 +132,11 @@ def leave(group: str, sending: Sending) -> None:
 @GROUP
 @sending_options
 def delete(group: str, sending: Sending) -> None:
-    """Delete a GROUP that you own, and get the deposit back."""
+    """Delete a GROUP that you own, and get the deposit back.
+
+    Anybody can then take its name, and read what is submitted for it afterwards, even the later parts of an unfinished
+    run. While a script or run may still name GROUP, remove its members instead.
+    """
     sending.send("groups", groups.Disband(group), f"the deletion of {group!r}")
 
 

@@ -302,7 +302,7 @@ def _strategy_options(role: str) -> Callable[[Any], Any]:
     "--states-url",
     default="",
     help="Announce that you serve this worker's folder (logged at startup) at this URL. Verifiers then fetch "
-    "checkpoints from it, and only models are uploaded.",
+    "checkpoints from it, and only models are uploaded. Never serve a folder that has held a private task.",
 )
 @click.option(
     "--corrupt-step",
