@@ -13,7 +13,7 @@ SELECTIONS = {
     "one-trainer": ["simulated_gpu/trainers.py", "-k", "best_checkpoint"],
     "trainers": ["simulated_gpu/trainers.py", "simulated_gpu/lightning_modules.py", "-k", "not best_checkpoint"],
     "models": ["simulated_gpu/plain_models.py", "simulated_gpu/scores_and_certificates.py"],
-    "examples": ["test_examples.py"],
+    "examples": ["test_examples.py", "-p", "tests.finetuning.simulated_gpu.examples"],
 }
 
 
