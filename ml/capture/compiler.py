@@ -44,6 +44,7 @@ from solvent.ml.capture.saving import describe_format, describe_unsaved_training
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import using_idle_cores
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
+from solvent.ml.capture.trace.program_size import ProgramTooLarge
 from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop, as_loop
 from solvent.ml.capture.user_step.float32_models import as_float32
@@ -376,9 +377,10 @@ class _Capture:
         steps = MicroSteps.of([[1] * pass_count] * config.steps, bool(config.arrangement))
         split = self._capture(training, train, size, NO_EVALUATION, steps)
         if fits(unroll_roughly(split.train, pass_count)):
-            whole = self._trace_loop(loop, train)
-            if fits(whole.train):
-                return loop, whole, train, test
+            with suppress(ProgramTooLarge):
+                whole = self._trace_loop(loop, train)
+                if fits(whole.train):
+                    return loop, whole, train, test
         self.batch_size = size
         with restoring_state(loop):
             evaluation = evaluation_program(loop, train.layout, self.evaluation_batch)

@@ -34,6 +34,7 @@ from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_
 from solvent.ml.capture.optim.updates import Group
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
 from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
+from solvent.ml.capture.trace.program_size import validate_size
 from solvent.ml.capture.trace.tracer import (
     STATE_DTYPES,
     TORCH_DTYPES,
@@ -98,6 +99,7 @@ class CapturedTask:
 
     def check(self) -> tuple[CheckedProgram, CheckedProgram, CheckedProgram]:
         """(train, init, evaluation) as the chain sees them."""
+        validate_size(self.train)
         return check_program(self.train), check_program(self.init), check_program(self.evaluation)
 
 

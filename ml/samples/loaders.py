@@ -16,6 +16,7 @@ from torch.utils.data import DataLoader, IterableDataset, default_collate
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.every_row import is_every_row_fixed
+from solvent.ml.samples.forecast import Expected, has_reliable_length
 from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.ml.samples.sample_fields import Array, fields_of
@@ -53,9 +54,12 @@ def _resized(loader: DataLoader[Any], batch_size: int | None) -> DataLoader[Any]
     return resized
 
 
-def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs: float | None) -> tuple[Recording, int]:
+def record_loader(
+    loader: DataLoader[Any], seed: int, steps: int | None, epochs: float | None, is_held_out: bool = False
+) -> tuple[Recording, int]:
     """Record so many ``steps`` or ``epochs`` of a loader, one batch per update. Raises `DataMalformed`.
 
+    :param is_held_out: such batches may never be stored as samples, so their size refuses nothing.
     :returns: the recording, and the number of batches in an epoch.
     """
     try:
@@ -64,6 +68,8 @@ def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs:
         epoch = 0
     steps = steps or math.ceil((epochs or 0) * epoch) or None
     with repeatable(loader, seed), Recorder(steps) as recorder:
+        is_certain = epochs is None or has_reliable_length(loader)
+        recorder.expect(Expected(steps, is_certain and not is_held_out))
         for done in count(1):
             before = len(recorder)
             for batch in (batches := read_batches(loader)):

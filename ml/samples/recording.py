@@ -16,6 +16,7 @@ import numpy as np
 import torch
 
 from solvent.ml.progress import stage
+from solvent.ml.samples.forecast import Expected, Forecast
 from solvent.ml.samples.gpu_generators import get_gpu_states, list_gpu_generators, set_gpu_states
 from solvent.ml.samples.sample_fields import Array, as_array
 from solvent.ml.training.datasets.errors import DataMalformed
@@ -82,6 +83,7 @@ class Recorder:
 
     def __init__(self, total: int | None = None) -> None:
         self._total, self._size = total, 0
+        self._forecast = Forecast(Expected(total))
         self._open: list[tuple[dict[str, _Place], float]] = []
         self._updates: list[tuple[list[tuple[dict[str, _Place], float]], tuple[float, ...], tuple[Any, ...]]] = []
         self._first: tuple[dict[str, tuple[str, int]], dict[str, Any]] | None = None
@@ -99,6 +101,10 @@ class Recorder:
     def __len__(self) -> int:
         return len(self._updates)
 
+    def expect(self, expected: Expected) -> None:
+        """Say how long the recording will be. If that is certain, `end_update` may raise `RecordingTooLarge`."""
+        self._forecast.expected = expected
+
     def add(self, batch: Mapping[str, Any], weight: float = 1.0) -> None:
         """Add a micro-batch to the current update. Raises `DataMalformed` if it is unlike the first."""
         arrays, constants = split_fields(batch)
@@ -112,6 +118,7 @@ class Recorder:
                         f"{first.get(name)!r:.60} in the first: every batch needs the same fields, each a tensor of "
                         "one dtype and number of dimensions, or a constant"
                     )
+        self._forecast.add_batch(arrays)
         self._open.append(({name: self._write(array) for name, array in arrays.items()}, float(weight)))
 
     def _write(self, array: Array) -> _Place:
@@ -129,7 +136,7 @@ class Recorder:
         momenta = tuple(group["betas"][0] if "betas" in group else group.get("momentum") for group in groups)
         self._updates.append((self._open, tuple(float(group["lr"]) for group in groups), momenta))
         self._open = []
-        self._advance(len(self), f"{self._size / 1e6:,.1f} MB")
+        self._advance(len(self), self._forecast.end_update(len(self), self._size))
 
     def finish(self, own_loop: OwnLoop | None = None) -> Recording:
         """Return the updates that have ended. Raises `DataMalformed` if there are none."""

@@ -19,6 +19,7 @@ from torch.nn import functional
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection, broadcast_mask
+from solvent.ml.capture.decompose.unrolling import RECURRENT, SequenceLoop, count_unrolled, extend_outputs
 
 Hidden = tuple[Tensor, ...]
 """What a layer carries from step to step: of an LSTM, its output and its cell."""
@@ -55,7 +56,7 @@ def packing(selecting: Selecting) -> Iterator[None]:
         return Selection.of(steps.flatten(0, 1), going.flatten(), key), Lengths(going)
 
     own = {"_pack_padded_sequence": pack, "_pad_packed_sequence": _pad}
-    own |= {name: _recurrent(getattr(_VF, name), cell) for name, cell in CELLS.items()}
+    own |= {name: _recurrent(getattr(_VF, name), cell, RECURRENT[name]) for name, cell in CELLS.items()}
     with ExitStack() as stack:
         for name, function in own.items():
             stack.enter_context(mock.patch.object(_VF, name, function))
@@ -104,7 +105,7 @@ CELLS: dict[str, Cell] = {"lstm": _lstm, "gru": _gru, "rnn_tanh": _tanh, "rnn_re
 """Recurrent cells by PyTorch's name. Each takes the input's and the last output's gate terms, and the state."""
 
 
-def _recurrent(original: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
+def _recurrent(original: Callable[..., Any], cell: Cell, kind: str) -> Callable[..., Any]:
     """A recurrent layer that takes packed sequences, too."""
 
     def run(data: Any, lengths: Any, *args: Any) -> Any:
@@ -121,6 +122,10 @@ def _recurrent(original: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
         if weights_per_cell != (4 if has_bias else 2):
             raise Refused("an LSTM with proj_size is not supported for packed sequences; use a linear layer after it")
         steps, last = _by_step(data, lengths), list[Hidden]()
+        length = len(steps)
+        unrolled = count_unrolled(SequenceLoop(kind, length, layers * ways))
+        if unrolled < length:
+            steps = steps[:unrolled]
         for layer in range(layers):
             outputs = []
             for way in range(ways):
@@ -132,6 +137,7 @@ def _recurrent(original: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
                 outputs.append(layer_output)
                 last.append(hidden)
             steps = torch.cat(outputs, 2)
+        steps = extend_outputs(steps, length)
         return data.like(steps.flatten(0, 1)), *(torch.stack(states) for states in zip(*last, strict=True))
 
     return run

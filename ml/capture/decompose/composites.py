@@ -20,6 +20,7 @@ from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.selections import Selection
 from solvent.ml.capture.decompose.gamma import draw_dirichlet, draw_gamma
 from solvent.ml.capture.decompose.quantiles import Float32Quantiles
+from solvent.ml.capture.decompose.unrolling import SequenceLoop, count_unrolled
 
 POOLS = "max_pool", "avg_pool", "adaptive_avg_pool", "adaptive_max_pool"
 NEVER = -1e30
@@ -195,7 +196,7 @@ def ctc_loss(
     is_other = (labels != blank) & (labels != _late(labels, 2, blank))
     place = torch.arange(labels.shape[1])
     ways = torch.where((place < 2) & (place <= 2 * sizes.unsqueeze(1)), label_log_probs[0], NEVER)
-    for step in range(1, steps):
+    for step in range(1, count_unrolled(SequenceLoop("CTC loss", steps))):
         near = torch.logaddexp(ways, _late(ways, 1, NEVER))
         new = torch.logaddexp(near, torch.where(is_other, _late(ways, 2, NEVER), NEVER)) + label_log_probs[step]
         ways = torch.where((step < inputs).unsqueeze(1), new, ways)

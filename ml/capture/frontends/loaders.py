@@ -120,7 +120,7 @@ def record_source(
 
 def _load_held_out(source: Any, seed: int) -> Recording | Dataset | None:
     if isinstance(source, DataLoader):
-        recording, _ = record_loader(source, seed, None, 1)
+        recording, _ = record_loader(source, seed, None, 1, is_held_out=True)
         return recording
     if source is None or (isinstance(source, dict) and not source):
         return None

@@ -12,7 +12,8 @@ import operator
 import re
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -41,12 +42,14 @@ from solvent.ml.capture.init.initializers import list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
+from solvent.ml.capture.trace.program_size import LongLoops, stopping_at_long_loops, validate_loops
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.rewinding import refusing_rewinds
 from solvent.ml.capture.trace.source_lines import explain_error, keeping_whole_stacks, locate, locate_error
 from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.progress import stage
-from solvent.runtime.vm.program import Input
+from solvent.runtime.vm.program import Input, Program
 
 TORCH_DTYPES = {"f32": torch.float32, "i32": torch.int32, "u8": torch.uint8}
 DTYPE_NAMES = {dtype: name for name, dtype in TORCH_DTYPES.items()}
@@ -72,14 +75,56 @@ def lower_function(  # noqa: PLR0913 - the function, its inputs, and whose it is
     If the fast trace fails or rejects something, the thorough trace runs, which records the user's lines.
 
     :param objects: the user's objects that the function runs besides the model, such as the loss.
+    :raises ProgramTooLarge: if its recurrent layers or its CTC loss cannot fit into a program.
     """
-    arguments = [numbers[f"model.{name}"] for name in sorted(tensors)] + [numbers[source.name] for source in batch]
-    before = copy.deepcopy(vars(builder))
-    try:
-        return Walk(model, builder, _trace_quickly(model, function, tensors, trained, batch)).run(arguments)
-    except UnsupportedOperator:
-        vars(builder).update(before)
-    return Walk(model, builder, trace_function(model, function, tensors, trained, batch, objects)).run(arguments)
+    lowering = Lowering(model, function, tensors, trained, batch, numbers, objects)
+    variables = PythonState([model, *objects]).read()
+    with suppress(LongLoops):
+        return lowering.run(builder, stopping_at_long_loops)
+    for place, before in variables.items():  # a layer may have cached a tensor of the abandoned trace
+        place.restore(before)
+    lowering.validate_loops(builder)
+    return lowering.run(builder)
+
+
+@dataclass(frozen=True)
+class Lowering:
+    """A function to lower, with the arguments of `lower_function`."""
+
+    model: nn.Module
+    function: Callable[..., list[Tensor]]
+    tensors: Mapping[str, Tensor]
+    trained: Sequence[str]
+    batch: Sequence[Input]
+    numbers: Mapping[str, Ref]
+    objects: Sequence[Any] = ()
+
+    def run(self, builder: Builder, around: Callable[[], AbstractContextManager[Any]] = nullcontext) -> list[Ref]:
+        """Lower it into ``builder``. The fast trace and the thorough one each run in a context from ``around``."""
+        names = [*(f"model.{name}" for name in sorted(self.tensors)), *(source.name for source in self.batch)]
+        arguments = [self.numbers[name] for name in names]
+        traced = (self.model, self.function, self.tensors, self.trained, self.batch)
+        before = copy.deepcopy(vars(builder))
+        try:
+            with around():
+                return Walk(self.model, builder, _trace_quickly(*traced)).run(arguments)
+        except UnsupportedOperator:
+            vars(builder).update(before)
+        with around():
+            return Walk(self.model, builder, trace_function(*traced, self.objects)).run(arguments)
+
+    def validate_loops(self, builder: Builder) -> None:
+        """Raise `ProgramTooLarge` if its loops cannot fit into a program. The builder is not changed."""
+
+        def build_program() -> Program:
+            trial = copy.deepcopy(builder)
+            with PythonState([self.model, *self.objects]).restoring():
+                results = self.run(trial)
+            values = {str(number): result.value for number, result in enumerate(results)}
+            return trial.program({}, values)
+
+        with stage("measuring the program"), suppress(UnsupportedOperator):  # the whole trace reports that
+            validate_loops(build_program)
 
 
 def trace_function(

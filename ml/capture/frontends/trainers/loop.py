@@ -31,6 +31,7 @@ from torch._subclasses.fake_tensor import is_fake
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.data_dependent.idle_branches import refuse_idle_branches
+from solvent.ml.capture.decompose.unrolling import SequenceLoop, unrolling
 from solvent.ml.capture.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
@@ -55,6 +56,7 @@ from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate, OnStartRead
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method, WrapperGuard
+from solvent.ml.capture.frontends.trainers.long_loops import validate_last_update
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
 from solvent.ml.capture.frontends.trainers.patching import assigning, restore, surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
@@ -64,8 +66,10 @@ from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.trace.program_size import may_be_too_long
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.progress import stage
+from solvent.ml.samples.forecast import Expected
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 
 Step = Callable[[Any, Callable[[], Tensor]], Tensor]
@@ -98,6 +102,10 @@ class _Observations:
     """For each parameter group, the options at the first update that no schedule may change."""
     weights: list[float] = field(default_factory=list)
     """For each update, the sum of the factors of its losses."""
+    loops: set[SequenceLoop] = field(default_factory=set)
+    """The recurrent layers and CTC losses of the current batch."""
+    is_cut_short: bool = False
+    """Whether the dry run has stopped early, since its loops may be too long for a program."""
 
 
 class LibraryLoop(ABC):
@@ -117,6 +125,7 @@ class LibraryLoop(ABC):
     checkpoint: Any = None
     """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
     _is_checkpoint_loaded = False
+    _are_loops_measured = False
     _loaded_updates = 0
     """In the replay, the last update of the latest part."""
     _has_batch_losses = True
@@ -250,6 +259,10 @@ class LibraryLoop(ABC):
     def _find_monitored_loss(self) -> str | None:
         """Return the value of ``monitored_loss``, or raise `UnsupportedTrainer` for a metric that is not known."""
         return None
+
+    def _expect_updates(self) -> Expected:
+        """Return how many updates the running loop has yet to make."""
+        return Expected()
 
     def _observing(self) -> AbstractContextManager[Any]:
         """Return a context with what else the dry run has to observe or refuse in this library."""
@@ -520,6 +533,10 @@ class LibraryLoop(ABC):
         with on_cpu(self.model), torch.enable_grad():
             with stage("observing the trainer's loop"):
                 recording = self._record()
+            if self._observed.is_cut_short:
+                validate_last_update(recording, self.model, self.loss, self.optimizer)
+                self._are_loops_measured = True
+                return self.record(seed, order_seed, **settings)
             if self.checkpoint is None:  # a checkpoint sets the options itself
                 validate_restored_options(self.optimizer, self._observed.options, recording)
             self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)
@@ -556,10 +573,12 @@ class LibraryLoop(ABC):
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             counters = self._read_counters()
             if not observed.counters:
+                recorder.expect(self._expect_updates())
                 observed.first_batch = batch
                 observed.modes = [layer.training for layer in self.model.modules()]
                 guard.has_users_loss = bool(counters) or _has_users_code(self.model)
             observed.counters.append(counters)
+            observed.loops.clear()
             fields = flatten(batch)
             guard.on_batch(fields, self.optimizer, self._read_settings())
             guard.note_length(self._read_length())
@@ -579,8 +598,15 @@ class LibraryLoop(ABC):
             guard.on_update(self.optimizer, observed.clip_norm)
             observed.clip_norms.add(observed.clip_norm)
             observed.clip_norm = None
+            if observed.is_cut_short:
+                self._stop()
 
-        with Recorder() as recorder, self._observing(), self._noting_clipping():
+        def note_loop(loop: SequenceLoop) -> int:
+            observed.loops.add(loop)
+            observed.is_cut_short |= not self._are_loops_measured and may_be_too_long(observed.loops)
+            return loop.length
+
+        with Recorder() as recorder, self._observing(), self._noting_clipping(), unrolling(note_loop):
             with guard.watching_dry_run(lambda: self._list_stops(self._updates)):
                 self._run(step, end_update)
             return recorder.finish(self.run_own)

@@ -87,6 +87,7 @@ from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.samples.forecast import Expected, has_reliable_length
 
 COUNT = "num_items_in_batch"
 ACCUMULATED = "current_gradient_accumulation_steps"
@@ -515,6 +516,11 @@ class TransformersLoop(LibraryLoop):
             "gradient_accumulation_steps": trainer.args.gradient_accumulation_steps,
             "should_training_stop": trainer.control.should_training_stop,
         }
+
+    def _expect_updates(self) -> Expected:
+        trainer = self.trainer
+        is_certain = not is_users(type(trainer).__module__) and all(map(has_reliable_length, self._list_loaders()))
+        return Expected(trainer.state.max_steps - trainer.state.global_step, is_certain)
 
     def _read_length(self) -> Length:
         state = self.trainer.state

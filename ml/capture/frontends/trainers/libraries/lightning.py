@@ -64,6 +64,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.user_step.python_state import PythonState
+from solvent.ml.samples.forecast import Expected
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 
@@ -578,6 +579,11 @@ class LightningLoop(LibraryLoop):
             "accumulate_grad_batches": trainer.accumulate_grad_batches,
             "should_stop": trainer.should_stop and trainer.fit_loop._can_stop_early,
         }
+
+    def _expect_updates(self) -> Expected:
+        """It is never certain, since the module may stop the training."""
+        remaining = self._running.estimated_stepping_batches - self._running.global_step
+        return Expected(int(remaining) if 0 < remaining < float("inf") else None)
 
     def _read_length(self) -> Length:
         trainer = self._running

@@ -1,0 +1,89 @@
+"""Programs that unroll too many steps are refused from short traces, and no program that fits is."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
+
+from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
+from solvent.ml.capture.trace import program_size
+from solvent.ml.capture.trace.program_size import ProgramTooLarge
+from solvent.runtime.codec import encode
+from solvent.runtime.vm.job import Field
+
+pytestmark = pytest.mark.extended
+
+
+def run_ctc(_: nn.Module, x: Tensor) -> Tensor:
+    lengths = torch.full((len(x),), x.shape[1])
+    labels = (x[:, 0] > 0).long() + 1
+    return nn.functional.ctc_loss(x.log_softmax(-1).transpose(0, 1), labels, lengths, (labels > 0).sum(1))
+
+
+def run_packed(layer: nn.Module, x: Tensor) -> Tensor:
+    lengths = (x[..., 0] > 0).sum(1).clamp(min=1)
+    return pad_packed_sequence(layer(pack_padded_sequence(x, lengths, True, enforce_sorted=False))[0])[0]
+
+
+USES = {
+    "ctc": (nn.RNN, {}, run_ctc),
+    "rnn": (nn.RNN, {}, lambda layer, x: layer(x)[0]),
+    "lstm": (nn.LSTM, {}, lambda layer, x: layer(x)[0][:, -1]),
+    "packed": (nn.GRU, {}, run_packed),
+    "one-direction-read": (nn.RNN, {"bidirectional": True}, lambda layer, x: layer(x)[1][0]),
+    "first-outputs-read": (nn.RNN, {}, lambda layer, x: layer(x)[0][:, :30].detach()),
+    "repeated": (nn.RNN, {}, lambda layer, x: layer(x)[0] + layer(x)[0]),
+    "two-lengths": (nn.RNN, {}, lambda layer, x: layer(x[:, :30], layer(x)[1])[0]),
+    "unused": (nn.RNN, {}, lambda layer, x: (layer(x), x)[1]),
+}
+
+
+class Model(nn.Module):
+    def __init__(self, use: str) -> None:
+        super().__init__()
+        kind, options, self.run = USES[use]
+        self.first = nn.Linear(4, 4)
+        self.layer = kind(4, 4, batch_first=True, **options)
+
+    def forward(self, x: Tensor) -> Any:
+        x = self.first(x)
+        return self.run(self.layer, x).square().mean() + x.mean()
+
+
+def capture(use: str, length: int) -> CapturedTask:
+    model = Model(use)
+    fields = [Field(name="x", dtype="f32", shape=(length, 4))]
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    return capture_task(model, None, optimizer, fields, batch_size=2, steps=1, evaluation_batch=NO_EVALUATION)
+
+
+@pytest.mark.thorough(except_cases=["rnn"])
+@pytest.mark.parametrize("use", ["rnn", "lstm", "ctc", "packed"])
+def test_a_long_sequence_is_refused_with_a_length_that_fits(use: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(program_size, "MAX_NODES", 800)
+    with pytest.raises(ProgramTooLarge, match=r"at least [\d,]+ nodes.* over 100,000 steps") as refusal:
+        capture(use, 100_000)
+    advised = int(re.search(r"about (\d+) steps would fit", str(refusal.value))[1])
+    assert 600 < len(capture(use, advised).train.nodes) <= 800
+
+
+@pytest.mark.thorough(except_cases=["rnn"])
+@pytest.mark.parametrize("use", USES)
+def test_a_program_at_the_limits_is_measured_and_stays_the_same(use: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    program = capture(use, 60).train
+    monkeypatch.setattr(program_size, "MAX_NODES", len(program.nodes))
+    monkeypatch.setattr(program_size, "MAX_PROGRAM_BYTES", len(encode(program)))
+    monkeypatch.setattr(program_size, "may_be_too_long", lambda _: True)
+    assert capture(use, 60).train == program
+
+
+def test_a_program_that_no_bound_refuses_gets_its_cause_and_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    captured = capture("rnn", 4)
+    monkeypatch.setattr(program_size, "MAX_PROGRAM_BYTES", len(encode(captured.train)) // 2)
+    with pytest.raises(ProgramTooLarge, match=r"bytes, more than the limit.*Python loop: use at most about 45%"):
+        captured.check()
