@@ -5,18 +5,16 @@ A few rows do not show the augmentation of a rare class, or a ``collate_fn`` tha
 
 from __future__ import annotations
 
-import random
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from time import monotonic
 from typing import Any
 
 import numpy as np
-import torch
 from torch.utils.data import ConcatDataset, DataLoader, Subset
 
 from solvent.ml.samples.collating import Collated
-from solvent.ml.samples.gpu_generators import get_gpu_states
+from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.samples.hugging_face import is_stored
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, fields_of
@@ -82,10 +80,10 @@ class _Reader:
 
 
 def _read_generators() -> tuple[Any, ...]:
-    numpy_state: Any = np.random.get_state()
-    _, words, *position = numpy_state
-    torch_states = (torch.get_rng_state(), *get_gpu_states().values())
-    return [state.numpy().tobytes() for state in torch_states], words.tobytes(), position, random.getstate()
+    states = GeneratorStates.read()
+    _, words, *position = states.numpy
+    torch_states = (states.cpu, *states.gpus.values())
+    return [state.numpy().tobytes() for state in torch_states], words.tobytes(), position, states.python
 
 
 def _is_same_in_batch(samples: Any, rows: list[int], alone: list[Fields]) -> bool:

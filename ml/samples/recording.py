@@ -17,7 +17,7 @@ import torch
 
 from solvent.ml.progress import stage
 from solvent.ml.samples.forecast import Expected, Forecast
-from solvent.ml.samples.gpu_generators import get_gpu_states, list_gpu_generators, set_gpu_states
+from solvent.ml.samples.global_generators import GeneratorStates, list_gpu_generators
 from solvent.ml.samples.sample_fields import Array, as_array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import GrowingArray
@@ -167,7 +167,7 @@ def _is_numeric(value: Any) -> bool:
 @contextmanager
 def seeded(seed: int) -> Iterator[None]:
     """Seed the random numbers of PyTorch, NumPy and Python in this block, and restore their states after it."""
-    states = torch.get_rng_state(), np.random.get_state(), random.getstate(), get_gpu_states()
+    states = GeneratorStates.read()
     for generator in (torch.default_generator, *list_gpu_generators()):
         generator.manual_seed(seed)
     np.random.seed(seed % 2**32)
@@ -175,7 +175,4 @@ def seeded(seed: int) -> Iterator[None]:
     try:
         yield
     finally:
-        torch.set_rng_state(states[0])
-        np.random.set_state(states[1])
-        random.setstate(states[2])
-        set_gpu_states(states[3])
+        states.restore()

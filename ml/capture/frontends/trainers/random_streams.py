@@ -24,7 +24,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.frontends.trainers.patching import assigning
-from solvent.ml.samples.gpu_generators import get_gpu_states, set_gpu_states
+from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.samples.recording import seeded
 
 SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
@@ -39,9 +39,9 @@ class RandomStreams:
     """Switches the global generators of PyTorch, NumPy and Python between two states. Mutable."""
 
     def __init__(self) -> None:
-        self._script_state: tuple[Any, ...] | None = None
+        self._script_state: GeneratorStates | None = None
         """The state of the script's own stream, while the loop's is in use."""
-        self._marks: dict[Hashable, tuple[Any, ...]] = {}
+        self._marks: dict[Hashable, GeneratorStates] = {}
         self._reached: set[Hashable] = set()
         """The marks that the current run has passed."""
         self._loop_start = torch.get_rng_state()
@@ -62,14 +62,14 @@ class RandomStreams:
         self._is_quiet = is_quiet
         self._reached.clear()
         self.seeder = ""
-        self._script_state = _get_state()
+        self._script_state = GeneratorStates.read()
         try:
             with seeded(seed):
                 self._loop_start = torch.get_rng_state()
                 yield
                 self._note_loop_draws()
         finally:
-            _set_state(self._script_state)
+            self._script_state.restore()
             self._script_state = None
             while self._owed_words:
                 _skip_words(*self._owed_words.popitem())
@@ -82,7 +82,7 @@ class RandomStreams:
         if mark not in self._reached and not self.seeder:
             self._reached.add(mark)
             self._note_loop_draws()
-            self._switch_to_loop(self._marks.setdefault(mark, _get_state()))
+            self._switch_to_loop(self._marks.setdefault(mark, GeneratorStates.read()))
 
     @contextmanager
     def of_script(self) -> Iterator[None]:
@@ -91,15 +91,15 @@ class RandomStreams:
             yield
             return
         self._note_loop_draws()
-        loop_state = _get_state()
-        _set_state(self._script_state)
+        loop_state = GeneratorStates.read()
+        self._script_state.restore()
         self._script_state = None
         try:
             yield
         finally:
-            self._script_state = _get_state()
+            self._script_state = GeneratorStates.read()
             states = [self._seeded_states.pop(position, state) for position, state in enumerate(loop_state)]
-            self._switch_to_loop(tuple(states))
+            self._switch_to_loop(GeneratorStates(*states))
 
     @contextmanager
     def following_seeds(self, hook: str) -> Iterator[None]:
@@ -110,7 +110,7 @@ class RandomStreams:
             note()
             return original(*args, **kwargs)
 
-        before = _get_state()
+        before = GeneratorStates.read()
         with ExitStack() as stack:
             for functions, note in ((SEEDING, positions.add), (RESTORING, positions.discard)):
                 for position, module, name in functions:
@@ -118,7 +118,7 @@ class RandomStreams:
                     stack.enter_context(assigning(module, **{name: noting}))
             yield
         for position in positions:
-            state = _get_state()[position]
+            state = GeneratorStates.read()[position]
             if not _is_same_state(state, before[position]):  # or the block has restored it in another way
                 self._seeded_states[position] = state
                 self.seeder = hook
@@ -132,9 +132,9 @@ class RandomStreams:
         for generator, state in states.items():
             self._owed_words[generator] += _count_words(state, generator.get_state())
 
-    def _switch_to_loop(self, state: tuple[Any, ...]) -> None:
-        _set_state(state)
-        self._loop_start = state[0]
+    def _switch_to_loop(self, state: GeneratorStates) -> None:
+        state.restore()
+        self._loop_start = state.cpu
 
     def _note_loop_draws(self) -> None:
         if not self._is_quiet:
@@ -163,22 +163,7 @@ def draw_words(generator: torch.Generator, count: int) -> bytes:
     return torch.empty(count, dtype=torch.int32, device="cpu").random_(generator=generator).numpy().tobytes()
 
 
-def _get_state() -> tuple[Any, ...]:
-    return torch.get_rng_state(), np.random.get_state(), random.getstate(), get_gpu_states()
-
-
 def _is_same_state(first: Any, second: Any) -> bool:
     if isinstance(first, Tensor):
         return torch.equal(first, second)
     return all(map(np.array_equal, first, second))
-
-
-def _set_state(state: tuple[Any, ...]) -> None:
-    torch.set_rng_state(state[0])
-    numpy_state = state[1]
-    if isinstance(numpy_state, tuple):  # NumPy reads the words one by one, and several times as fast from a list
-        algorithm, words, *rest = numpy_state
-        numpy_state = (algorithm, words.tolist(), *rest)
-    np.random.set_state(numpy_state)
-    random.setstate(state[2])
-    set_gpu_states(state[3])
