@@ -125,7 +125,6 @@ class LibraryLoop(ABC):
     checkpoint: Any = None
     """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
     _is_checkpoint_loaded = False
-    _are_loops_measured = False
     _loaded_updates = 0
     """In the replay, the last update of the latest part."""
     _has_batch_losses = True
@@ -522,21 +521,12 @@ class LibraryLoop(ABC):
         self.order_seed = order_seed
         if seed is not None:
             self.seed = seed
-        self._observed = _Observations()
-        self._reads = set()
-        self.optional_stops = set()
-        self._epoch_starts = set()
-        self._last_update = 0
-        self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
-        self._streams = RandomStreams()
-        self._has_batch_losses = True
         with on_cpu(self.model), torch.enable_grad():
             with stage("observing the trainer's loop"):
-                recording = self._record()
-            if self._observed.is_cut_short:
-                validate_last_update(recording, self.model, self.loss, self.optimizer)
-                self._are_loops_measured = True
-                return self.record(seed, order_seed, **settings)
+                recording = self._record(stops_at_long_loops=True)
+                if self._observed.is_cut_short:
+                    validate_last_update(recording, self.model, self.loss, self.optimizer)
+                    recording = self._record()
             if self.checkpoint is None:  # a checkpoint sets the options itself
                 validate_restored_options(self.optimizer, self._observed.options, recording)
             self._guard.validate_traced(recording, partial(self.loss, self.model), self._traced_counters)
@@ -566,7 +556,15 @@ class LibraryLoop(ABC):
         epoch_starts = () if is_compiling_as_0_5() else self._epoch_starts
         return tuple(sorted({updates, *self._reads, *epoch_starts} - {0}))
 
-    def _record(self) -> Recording:
+    def _record(self, stops_at_long_loops: bool = False) -> Recording:
+        self._observed = _Observations()
+        self._reads = set()
+        self.optional_stops = set()
+        self._epoch_starts = set()
+        self._last_update = 0
+        self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
+        self._streams = RandomStreams()
+        self._has_batch_losses = True
         observed = self._observed
         guard = self._guard
 
@@ -603,7 +601,7 @@ class LibraryLoop(ABC):
 
         def note_loop(loop: SequenceLoop) -> int:
             observed.loops.add(loop)
-            observed.is_cut_short |= not self._are_loops_measured and may_be_too_long(observed.loops)
+            observed.is_cut_short |= stops_at_long_loops and may_be_too_long(observed.loops)
             return loop.length
 
         with Recorder() as recorder, self._observing(), self._noting_clipping(), unrolling(note_loop):
