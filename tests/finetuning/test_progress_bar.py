@@ -7,6 +7,7 @@ import re
 import time
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import lightning
 import pytest
@@ -15,7 +16,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.ml.progress import transferring
-from solvent.ml.submitter.events import CURSOR_TO_PREVIOUS_LINE
+from solvent.ml.submitter.events import CURSOR_TO_PREVIOUS_LINE, TaskProgress
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from tests.finetuning.test_parts import EVERY_TWO, Lit, Reporter, X, Y, make
 from tests.support.notebook import Notebook
@@ -51,6 +52,19 @@ def test_one_bar_counts_the_updates_of_all_parts_and_overwrites_no_log(
     assert sum("'loss'" in line for line in lines) == 4
     assert sum("'eval_loss'" in line for line in lines) == 2
     assert "/4 [" not in capsys.readouterr().err  # the trainer's own bar
+
+
+def test_a_part_that_waits_for_an_earlier_one_counts_none_of_its_own_updates() -> None:
+    bar = TrainingBar("net", range(1, 5), output := io.StringIO())
+    bar.begin_task(2, "part 2 of 2", ["net.1"])
+    snapshot = mock.Mock(steps_done=2, has_training_loss=False, stage="auditing", time_left="")
+    with mock.patch("solvent.ml.submitter.events._describe_cost", return_value=""):
+        for name in ("net.1", "net.2"):
+            bar(TaskProgress(name, "", snapshot))
+    assert output.getvalue().splitlines() == [
+        "net: 2/4  part 2 of 2 waits for an earlier one: auditing",
+        "net: 4/4  part 2 of 2: auditing",
+    ]
 
 
 @pytest.mark.parametrize("bar_class", [TQDMProgressBar, RichProgressBar])
