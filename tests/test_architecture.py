@@ -53,7 +53,12 @@ ON_DEMAND = {
 
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
-    "msgspec": {"ml/submitter/engine/journal.py", "runtime/codec.py", "rpc/encoding.py"},
+    "msgspec": {
+        "ml/submitter/engine/journal.py",
+        "ml/submitter/train_call/trainers/kept_states.py",
+        "runtime/codec.py",
+        "rpc/encoding.py",
+    },
     "plyvel": {"chain/storage/db.py"},
     "torch": {"ml"},
     "numpy": {"ml"},
@@ -66,6 +71,7 @@ HOMES: dict[str, set[str]] = {
     "PIL": {"ml/samples/images.py"},
     "transformers": {
         "ml/capture/frontends/trainers/libraries/hugging_face.py",
+        "ml/capture/frontends/trainers/libraries/hugging_face_stops.py",
         "ml/capture/frontends/trainers/libraries/hugging_face_support.py",
         "ml/certificates/loading.py",
         "ml/generation/prompts.py",
