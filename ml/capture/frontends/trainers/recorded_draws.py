@@ -19,7 +19,7 @@ import numpy as np
 import torch
 
 from solvent.ml.capture.frontends.trainers.random_streams import draw_words
-from solvent.ml.samples.gpu_generators import list_gpu_generators
+from solvent.ml.samples.global_generators import list_gpu_generators
 
 LOADER_WORDS = 8
 """So many words decide no result: each `DataLoader` draws two for its workers' seed, whether it has any or not."""
