@@ -151,7 +151,7 @@ class Catalog:
             task = tasks.require_task(state, task_id)
             if known is not None and task.status in tasks.OVER:
                 continue
-            if uploaders.isdisjoint(_list_keys(state, task.submitter) + _list_keys(state, task.solver)):
+            if uploaders.isdisjoint(list_keys(state, task.submitter) + list_keys(state, task.solver)):
                 continue
             record = _read_task(state, task_id, TaskBlobs(first_seen=self._now(), solver_since=self._now()))
             if record.is_accepted:  # the node has missed its beginning
@@ -246,8 +246,8 @@ def _read_task(state: State, task_id: bytes, record: TaskBlobs) -> TaskBlobs:
     return replace(
         record,
         status=task.status,
-        submitters=_list_keys(state, task.submitter),
-        solvers=_list_keys(state, task.solver) or record.solvers,
+        submitters=list_keys(state, task.submitter),
+        solvers=list_keys(state, task.solver) or record.solvers,
         continues=_join(continues),
         inputs=_join((spec.data_blob, spec.scalars_blob)),
         start=start,
@@ -265,7 +265,7 @@ def _has_ended(best: State, finalized: State, task_id: bytes) -> bool:
     return task.status in tasks.OVER
 
 
-def _list_keys(state: State, account: bytes) -> tuple[str, ...]:
+def list_keys(state: State, account: bytes) -> tuple[str, ...]:
     """Return the addresses that sign an account's uploads; none for the solver of a task that has none."""
     if not account:
         return ()

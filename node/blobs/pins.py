@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from solvent.node.blobs.catalog import list_keys
 from solvent.node.blobs.eviction import CACHED
-from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs, proofs, tasks
 from solvent.runtime.pallets.proofs.demands import BACKLOG
 from solvent.runtime.state import State
@@ -43,5 +43,5 @@ def find_delivered(state: State) -> set[bytes]:
 
 
 def owes_states(state: State, address: str) -> bool:
-    """Return whether a demand for a state is open against an account."""
-    return any(to_ss58(solver) == address for solver in BACKLOG.keys(state))
+    """Return whether a demand for a state is open against an account, or against one whose proxy it is."""
+    return any(address in list_keys(state, solver) for solver in BACKLOG.keys(state))

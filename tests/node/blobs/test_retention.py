@@ -6,6 +6,7 @@ import json
 import random
 import shutil
 from collections.abc import AsyncIterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,14 +19,15 @@ from solvent.chain.ledger import Ledger
 from solvent.formats.state_files import LISTING, Elsewhere, Listing, Manifest, StoredState
 from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
 from solvent.node.blobs.manifests import read_manifests, read_omitted
-from solvent.node.blobs.pins import find_pinned
+from solvent.node.blobs.pins import find_pinned, owes_states
 from solvent.node.blobs.retention import AWAITED_SECONDS, IDLE_SECONDS, RECENT_SECONDS, Retention
 from solvent.node.blobs.store import BlobStore
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, proofs, tasks
+from solvent.runtime.pallets import balances, caps, proofs, tasks
 from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.proofs.demands import BACKLOG
 from solvent.runtime.pallets.proofs.lineage import Origin
 from solvent.runtime.pallets.tasks.accounting import escrow_reason
 from solvent.runtime.state import State
@@ -70,7 +72,8 @@ class Site:
         return self.finalized_state
 
     def restart(self) -> None:
-        self.store = BlobStore(self.folder, CAPACITY, CAPACITY // 2, lambda owners: find_pinned(self._state, owners))
+        pinned = partial(find_pinned, self._state)
+        self.store = BlobStore(self.folder, CAPACITY, CAPACITY // 2, pinned, partial(owes_states, self._state))
         self.store.now = lambda: self.time
         self.retention = Retention(self.store, cast(Ledger, self))
         self.store.policy = self.retention
@@ -196,6 +199,17 @@ def test_an_upload_waits_an_hour_for_its_task_also_across_a_restart(site: Site) 
         site.upload(CAROL)
     site.advance(RECENT_SECONDS)
     assert site.store.room() == CAPACITY
+
+
+@pytest.mark.parametrize("key", [SOLVER, CAROL], ids=["own key", "proxy"])
+def test_a_demanded_state_is_exempt_from_the_quota(site: Site, key: bytes) -> None:
+    caps.PROXIES.put(site.state(), SOLVER, (caps.Proxy(CAROL, caps.WORKER, cap=1, lost=0),))
+    with pytest.raises(BlobQuotaExceeded):
+        site.upload(key, 6 * STATE)
+    BACKLOG.put(site.state(), SOLVER, 1)
+    with pytest.raises(BlobQuotaExceeded):
+        site.upload(BOB, 6 * STATE)
+    assert site.has(site.upload(key, 6 * STATE)) == [True]
 
 
 def test_the_uploaders_finished_work_goes_first(site: Site) -> None:
