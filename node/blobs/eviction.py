@@ -41,7 +41,7 @@ class Purpose(Enum):
     PAID = auto()
     """An upload by the submitter or solver of an accepted task."""
     OWED = auto()
-    """A demanded state, on which a stake depends."""
+    """A demanded state or a training's result, without which its solver is slashed or fined."""
 
 
 class EvictionPolicy:
@@ -61,6 +61,14 @@ class EvictionPolicy:
     def has_paid_work(self, owner: str) -> bool:
         """Return whether an account is the submitter or solver of an accepted task."""
         return False
+
+    def owes_result(self, owner: str) -> bool:
+        """Return whether an account is the solver of an accepted task that has no proof yet."""
+        return False
+
+    def list_requested(self, owner: str) -> list[bytes]:
+        """Return the checkpoints that a solver has uploaded on request and that wait for a reader, idlest first."""
+        return []
 
     def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
         """Return the uploaded blobs that may make room, in the order in which they go."""

@@ -73,6 +73,16 @@ class Retention(EvictionPolicy):
         self._follow_chain()
         return owner in self._usage.working
 
+    def owes_result(self, owner: str) -> bool:
+        self._follow_chain()
+        return owner in self._usage.training
+
+    def list_requested(self, owner: str) -> list[bytes]:
+        self._follow_chain()
+        requested = {root for root, entry in self._entries.items() if entry.owner == owner and entry.was_requested}
+        checkpoints = (requested & self._usage.parties.keys()) - self._usage.essential
+        return sorted(filter(self._is_claimed, checkpoints), key=lambda root: self._entries[root].used)
+
     def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
         self._follow_chain()
         uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)

@@ -179,18 +179,30 @@ class BlobStore:
         kept = self.partial_size(root)
         if offset not in (0, kept) or offset > size:
             raise BlobOffsetMismatch(kept, f"the upload is at byte {kept}, not at {offset}")
+        if self._is_result(root, owner):
+            self._evict_requested(owner, size)
         if owner != CACHED:
             self._check_account(owner, size)
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
-        self._make_room(size - offset, self.incoming_path(root), self._find_purpose(owner), owner)
+        self._make_room(size - offset, self.incoming_path(root), self._find_purpose(root, owner), owner)
         upload = self._uploads[root] = Upload(self.incoming_path(root), root, size, owner, self._on_upload_end)
         return upload
 
-    def _find_purpose(self, owner: str) -> Purpose:
+    def _is_result(self, root: bytes, owner: str) -> bool:
+        return self.policy.owes_result(owner) and not self.wanted.among([root])
+
+    def _evict_requested(self, owner: str, size: int) -> None:
+        """Make room for a solver's result among its requested checkpoints, which anybody can cause and never read."""
+        for root in self.policy.list_requested(owner):
+            if size <= min(self.quota() - self.charged(owner), self.room()):
+                return
+            self.evict([root])
+
+    def _find_purpose(self, root: bytes, owner: str) -> Purpose:
         if owner == CACHED:
             return Purpose.FETCH
-        if self._is_owing(owner):
+        if self._is_owing(owner) or self._is_result(root, owner):
             return Purpose.OWED
         return Purpose.PAID if self.policy.has_paid_work(owner) else Purpose.UNPAID
 

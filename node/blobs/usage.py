@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum, auto
 
 from solvent.node.blobs.catalog import TaskBlobs
-from solvent.runtime.pallets.tasks.storage import SETTLED
+from solvent.runtime.pallets.tasks.storage import SETTLED, TRAINING
 
 
 class Worth(IntEnum):
@@ -36,6 +36,8 @@ class Usage:
         """The blobs of open tasks other than inner checkpoints."""
         self.working: set[str] = set()
         """The submitters and solvers of accepted tasks."""
+        self.training: set[str] = set()
+        """The solvers of accepted tasks that have no proof yet."""
         self.worth: dict[bytes, Worth] = {}
         self.buyers: dict[bytes, set[str]] = {}
         """Blob of models -> the accounts that paid for them."""
@@ -79,6 +81,8 @@ class Usage:
         self.essential.update(record.inputs, record.start, record.summaries, record.final)
         if record.is_accepted:
             self.working |= parties
+        if record.status == TRAINING:
+            self.training.update(record.solvers)
 
     def _add_ended(self, record: TaskBlobs, is_continued: bool, is_replaced: bool) -> None:
         self._raise(record.roots, Worth.SUPERSEDED if is_continued else Worth.CHECKPOINT)

@@ -180,12 +180,13 @@ def test_an_open_task_keeps_its_own_blobs_however_old_but_not_its_solvers_others
     task_id = site.begin(ALICE, start)
     early = site.upload(SOLVER)
     site.advance(10 * RECENT_SECONDS)
-    site.upload(BOB, 5 * STATE)
+    other_id = site.begin(BOB, site.upload(BOB, 5 * STATE))
     site.upload(SOLVER, 3 * STATE)
     assert site.has(start, early, finished.final) == [True, True, False]
     with pytest.raises(BlobQuotaExceeded, match="no room"):
         site.upload(SOLVER)
     site.end(task_id, "failed")
+    site.end(other_id, "failed")
     assert site.charged(SOLVER) == 0
 
 
@@ -210,6 +211,33 @@ def test_a_demanded_state_is_exempt_from_the_quota(site: Site, key: bytes) -> No
     with pytest.raises(BlobQuotaExceeded):
         site.upload(BOB, 6 * STATE)
     assert site.has(site.upload(key, 6 * STATE)) == [True]
+
+
+def test_a_result_evicts_unpaid_uploads_that_filled_the_node_during_its_training(site: Site) -> None:
+    start = site.upload(ALICE)
+    task_id = site.begin(ALICE, start)
+    older = site.upload(BOB, 5 * STATE)
+    newer = site.upload(CAROL, 4 * STATE)
+    assert site.store.room() == 0, "no new task is accepted at their expense"
+    with pytest.raises(BlobQuotaExceeded, match="no room"):
+        site.upload(ALICE)
+    final = site.prove(task_id).final
+    assert site.has(start, older, newer, final) == [True, False, True, True]
+
+
+def test_a_result_evicts_its_solvers_unread_checkpoint_from_a_full_quota(site: Site) -> None:
+    content = bytes(3 * STATE)
+    earlier = site.prove(site.begin(ALICE, site.upload(ALICE)), lazy=content)
+    task_id = site.begin(BOB)
+    site.store.wanted.note(earlier.checkpoint)
+    site.upload(SOLVER, content)
+    site.upload(SOLVER, STATE // 2)
+    site.store.wanted.note(tensor_root(bytes(STATE)))
+    with pytest.raises(BlobQuotaExceeded):  # requests do not displace each other
+        site.upload(SOLVER, bytes(STATE))
+    assert site.has(earlier.checkpoint) == [True]
+    final = site.prove(task_id).final
+    assert site.has(earlier.checkpoint, earlier.final, final) == [False, True, True]
 
 
 def test_the_uploaders_finished_work_goes_first(site: Site) -> None:
