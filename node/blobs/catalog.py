@@ -166,7 +166,9 @@ class Catalog:
         for root, entry in self._store.entries.items():
             if entry.owner not in record.solvers or entry.offered_at * MICROSECONDS <= record.solver_since:
                 continue
-            if manifest is None or entry.offered_at <= manifest.offered_at:
+            # What is requested before a task has its proof belongs to another, such as the run's previous part.
+            is_others = root in checkpoints or (entry.was_requested and not record.manifest)
+            if not is_others and (manifest is None or entry.offered_at <= manifest.offered_at):
                 final.add(root)
             elif entry.was_requested:
                 checkpoints.add(root)

@@ -225,12 +225,14 @@ def test_a_result_evicts_unpaid_uploads_that_filled_the_node_during_its_training
     assert site.has(start, older, newer, final) == [True, False, True, True]
 
 
-def test_a_result_evicts_its_solvers_unread_checkpoint_from_a_full_quota(site: Site) -> None:
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_result_evicts_its_solvers_unread_checkpoint_from_a_full_quota(site: Site, is_encrypted: bool) -> None:
     content = bytes(3 * STATE)
-    earlier = site.prove(site.begin(ALICE, site.upload(ALICE)), lazy=content)
+    earlier = site.prove(site.begin(ALICE, site.upload(ALICE)), lazy=content, is_encrypted=is_encrypted)
     task_id = site.begin(BOB)
     site.store.wanted.note(earlier.checkpoint)
     site.upload(SOLVER, content)
+    site.advance()
     site.upload(SOLVER, STATE // 2)
     site.store.wanted.note(tensor_root(bytes(STATE)))
     with pytest.raises(BlobQuotaExceeded):  # requests do not displace each other
