@@ -81,7 +81,7 @@ class MovedTensors:
     """
 
     def __init__(self) -> None:
-        self._gpu_data: Any = WeakIdKeyDictionary()  # type: ignore[no-untyped-call]
+        self._gpu_data: Any = WeakIdKeyDictionary()
         self._copies = WeakKeyDictionary[UntypedStorage, UntypedStorage]()
 
     def add_all(self, values: Iterable[Any]) -> None:
