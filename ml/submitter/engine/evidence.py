@@ -8,8 +8,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import msgspec
-
 from solvent.certificates.evidence import Archived
 from solvent.certificates.records import hash_program, list_programs
 from solvent.certificates.saved_evidence import evidence_folder, locate_program, locate_settlement
@@ -52,8 +50,9 @@ def save_losses(client: Client, task_id: bytes, spec: tasks.TaskSpec) -> None:
 def read_saved_losses(task_id: bytes) -> dict[int, float]:
     """Return what `save_losses` saved, by step from 1; nothing if the file is missing or damaged."""
     try:
-        return msgspec.convert(json.loads(_locate_losses(task_id).read_bytes()), dict[int, float], str_keys=True)
-    except (OSError, ValueError):
+        saved = dict(json.loads(_locate_losses(task_id).read_bytes()))
+        return {int(step): float(loss) for step, loss in saved.items()}
+    except (OSError, TypeError, ValueError):
         return {}
 
 
