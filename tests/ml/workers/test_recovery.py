@@ -144,7 +144,8 @@ def test_a_worker_that_loses_its_folder_at_every_stage_wins_its_disputes(market:
         market.join(WHISTLE, "whistleblower", whistleblower)
     task_id = market.begin(terms, solver, verifier)
     market.replace_at_every_stage(replaced, task_id, partial(market.has_ended, task_id), is_served)
-    assert set(market.slashes(task_id)) - {account(WHISTLE)} == set(map(account, culprits))
+    false_accusers = {account(WHISTLE)} if whistleblower == "accuse" else set()
+    assert set(market.slashes(task_id)) - false_accusers == set(map(account, culprits))
     own = account(replaced)
     played = [one for _, one in disputes.DISPUTES.items(market.state) if own in (one.defender, one.challenger)]
     assert all(one.status == ("defender_won" if one.defender == own else "challenger_won") for one in played)
