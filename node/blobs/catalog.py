@@ -111,10 +111,13 @@ class Catalog:
         for task_id in open_ids:
             self._put(task_id, _read_task(best, task_id, self.tasks[task_id]))
         named = delivered | {root for task_id in open_ids for root in self.tasks[task_id].named}
-        for task_id in open_ids:
+        # Proofs come first, or their requested checkpoints would pass for the final state of a task in training.
+        requested = {root for task_id in open_ids for root in self.tasks[task_id].checkpoints}
+        for task_id in sorted(open_ids, key=lambda task_id: not self.tasks[task_id].manifest):
             record = self.tasks[task_id]
             if record.solvers and not record.is_listed:
-                self._put(task_id, self._assume_states(record, named))
+                self._put(task_id, self._assume_states(record, named, requested))
+                requested.update(self.tasks[task_id].checkpoints)
         for task_id in open_ids:  # only now, since it releases uploads that another task may have to assume
             if self.tasks[task_id].status in tasks.OVER and _has_ended(best, finalized, task_id):
                 self._put(task_id, replace(self.tasks[task_id], ended=self._now()))
@@ -158,7 +161,7 @@ class Catalog:
                 record = replace(record, solver_since=0)
             self._put(task_id, record)
 
-    def _assume_states(self, record: TaskBlobs, named: set[bytes]) -> TaskBlobs:
+    def _assume_states(self, record: TaskBlobs, named: set[bytes], requested: set[bytes]) -> TaskBlobs:
         """Attribute the solver's uploads to a task. The final state precedes the manifest, and requests follow it."""
         manifest = self._store.entries.get(record.manifest)
         final = set(record.final)
@@ -166,9 +169,7 @@ class Catalog:
         for root, entry in self._store.entries.items():
             if entry.owner not in record.solvers or entry.offered_at * MICROSECONDS <= record.solver_since:
                 continue
-            # What is requested before a task has its proof belongs to another, such as the run's previous part.
-            is_others = root in checkpoints or (entry.was_requested and not record.manifest)
-            if not is_others and (manifest is None or entry.offered_at <= manifest.offered_at):
+            if root not in requested and (manifest is None or entry.offered_at <= manifest.offered_at):
                 final.add(root)
             elif entry.was_requested:
                 checkpoints.add(root)

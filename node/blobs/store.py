@@ -179,13 +179,14 @@ class BlobStore:
         kept = self.partial_size(root)
         if offset not in (0, kept) or offset > size:
             raise BlobOffsetMismatch(kept, f"the upload is at byte {kept}, not at {offset}")
-        if self._is_result(root, owner):
+        purpose = self._find_purpose(root, owner)
+        if purpose is Purpose.OWED:
             self._evict_requested(owner, size)
         if owner != CACHED:
             self._check_account(owner, size)
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
-        self._make_room(size - offset, self.incoming_path(root), self._find_purpose(root, owner), owner)
+        self._make_room(size - offset, self.incoming_path(root), purpose, owner)
         upload = self._uploads[root] = Upload(self.incoming_path(root), root, size, owner, self._on_upload_end)
         return upload
 
@@ -193,9 +194,10 @@ class BlobStore:
         return self.policy.owes_result(owner) and not self.wanted.among([root])
 
     def _evict_requested(self, owner: str, size: int) -> None:
-        """Make room for a solver's result among its requested checkpoints, which anybody can cause and never read."""
+        """Make room for what a solver owes among its requested checkpoints, which nobody may ever read."""
         for root in self.policy.list_requested(owner):
-            if size <= min(self.quota() - self.charged(owner), self.room()):
+            fits_quota = self._is_owing(owner) or self.charged(owner) + size <= self.quota()
+            if fits_quota and size <= self.room():
                 return
             self.evict([root])
 

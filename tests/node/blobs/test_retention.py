@@ -242,6 +242,18 @@ def test_a_result_evicts_its_solvers_unread_checkpoint_from_a_full_quota(site: S
     assert site.has(earlier.checkpoint, earlier.final, final) == [False, True, True]
 
 
+def test_a_demanded_state_evicts_its_solvers_unread_checkpoint_only_from_a_full_node(site: Site) -> None:
+    content = bytes(6 * STATE)
+    checkpoint, final, _ = site.prove(site.begin(ALICE, site.upload(ALICE)), lazy=content)
+    BACKLOG.put(site.state(), SOLVER, 1)
+    site.store.wanted.note(checkpoint)
+    site.upload(SOLVER, content)
+    first_tensor = site.upload(SOLVER)
+    assert site.has(checkpoint) == [True]
+    second_tensor = site.upload(SOLVER)
+    assert site.has(checkpoint, final, first_tensor, second_tensor) == [False, True, True, True]
+
+
 def test_the_uploaders_finished_work_goes_first(site: Site) -> None:
     older = site.upload(BOB, 4 * STATE)
     own = site.upload(ALICE, 4 * STATE)
