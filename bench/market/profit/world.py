@@ -31,7 +31,7 @@ from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.governance_parameters import initial_parameters
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proxy, system, tasks
-from solvent.runtime.pallets.tasks.pricing import largest_value, step_time
+from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.spec import SpecError
 from solvent.runtime.pallets.tasks.stakes import covered_by
@@ -39,7 +39,7 @@ from solvent.runtime.pallets.tasks.storage import ENDED, Turn
 from solvent.runtime.pallets.workers.storage import UNBONDING, Chunk
 from solvent.runtime.parameters import PRESETS, TOKEN
 from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.gas import gas_units
+from solvent.runtime.vm.gas import gas_units, step_time
 
 SUBMITTER = "//Submitter"
 WHISTLEBLOWER = "//Whistleblower"
