@@ -38,6 +38,7 @@ from solvent.ml.capture.frontends.trainers.libraries.lightning_stops import (
     read_keep_policy,
     recording_validation,
     repeat_validation,
+    reserving_names,
 )
 from solvent.ml.capture.frontends.trainers.libraries.lightning_support import (
     DECIDING,
@@ -286,8 +287,14 @@ class LightningLoop(LibraryLoop):
         def save(filepath: Any, *args: Any, **kwargs: Any) -> None:
             is_last = trainer.should_stop and trainer.fit_loop._can_stop_early
             self._save(lambda: own_save(filepath, *args, **kwargs), self.locate_checkpoint(filepath), is_last)
+            if self._history.is_skipped:
+                reserved.add(str(filepath))
 
-        with assigning(validation, run=run), assigning(trainer, save_checkpoint=save):
+        with (
+            reserving_names(self.library, trainer) as reserved,
+            assigning(validation, run=run),
+            assigning(trainer, save_checkpoint=save),
+        ):
             yield
 
     @contextmanager

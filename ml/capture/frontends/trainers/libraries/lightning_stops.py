@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
+from unittest import mock
 
 import torch
 
@@ -35,6 +36,30 @@ def read_keep_policy(library: Any, module: Any, callbacks: Sequence[Any]) -> Kee
         settings=" ".join(sorted({f"{saver.state_key} {saver.save_top_k}" for saver in savers})),
         needs_every_state=validates and any(is_users_hook(owner, name) for owner, name in hooks),
     )
+
+
+@contextmanager
+def reserving_names(library: Any, trainer: Any) -> Iterator[set[str]]:
+    """Yield a set for the paths of skipped checkpoints, which count as taken until the trainer removes them.
+
+    ``ModelCheckpoint`` numbers equal names by the files that exist, and ranks its checkpoints by their names.
+    """
+    reserved: set[str] = set()
+    own_exists = library.callbacks.ModelCheckpoint.file_exists
+    own_remove = trainer.strategy.remove_checkpoint
+
+    def file_exists(saver: Any, filepath: Any, trainer: Any) -> bool:
+        return str(filepath) in reserved or bool(own_exists(saver, filepath, trainer))
+
+    def remove_checkpoint(filepath: Any) -> None:
+        reserved.discard(str(filepath))
+        own_remove(filepath)
+
+    with (
+        mock.patch.object(library.callbacks.ModelCheckpoint, "file_exists", file_exists),
+        assigning(trainer.strategy, remove_checkpoint=remove_checkpoint),
+    ):
+        yield reserved
 
 
 @contextmanager

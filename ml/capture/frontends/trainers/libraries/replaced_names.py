@@ -26,7 +26,7 @@ _OF_ACCELERATE = """
 _OF_LIGHTNING = """
     save_checkpoint _run_sanity_check fit_loop.setup_data fit_loop.on_run_end fit_loop.epoch_loop.run
     fit_loop.epoch_loop.val_loop.run strategy.on_train_batch_start strategy.training_step strategy.optimizer_step
-    strategy.load_model_state_dict strategy.precision_plugin.backward
+    strategy.load_model_state_dict strategy.precision_plugin.backward strategy.remove_checkpoint
     fit_loop.epoch_loop.val_loop._on_evaluation_end fit_loop.epoch_loop.val_loop._results.metrics
 """
 OF_TRAINERS = (
