@@ -206,11 +206,36 @@ def test_a_changed_script_gets_its_own_metrics_and_checkpoints(
 
 
 @pytest.mark.thorough
+def test_undoing_a_changed_evaluation_avoids_the_local_training(notebook: Notebook, local_training: mock.Mock) -> None:
+    solvent.train(build("out", **BEST), **notebook.terms)
+    for best_part in (4, 5):
+        with (
+            mock.patch.object(checkpoints, "Executor", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            solvent.train(build("out", best_part=best_part, **BEST), **notebook.terms)
+    solvent.train(trainer := build("out", **BEST), **notebook.terms)
+    assert_as_in_library(trainer, build("plain", **BEST))
+    assert not local_training.called
+
+
+@pytest.mark.thorough
+def test_evaluating_before_a_repeated_call_changes_nothing(notebook: Notebook, local_training: mock.Mock) -> None:
+    solvent.train(build("out", **BEST), **notebook.terms)
+    trainer = build("out", **BEST)
+    trainer.evaluate()  # from now on it also reports the time that preparing the model took
+    solvent.train(trainer, **notebook.terms)
+    assert not local_training.called
+
+
+@pytest.mark.thorough
 def test_a_deleted_state_of_a_tolerant_task_is_not_made_up(notebook: Notebook) -> None:
     terms = notebook.terms | {"request": Request(price_limit=10, mode="tolerant")}
     solvent.train(build("first", **BEST), **terms)
     with pytest.raises(NoResult, match="tolerant task cannot be computed again"):
         solvent.train(build("other", best_part=4, **BEST), **terms)
+    solvent.train(trainer := build("first", **BEST), **terms)
+    assert_as_in_library(trainer, build("plain", **BEST))
 
 
 @pytest.mark.thorough
@@ -298,9 +323,16 @@ class LitSlope(lightning.LightningModule):  # type: ignore[misc]
 
 
 @pytest.mark.thorough
-def test_lightning_keeps_and_repeats_alike(notebook: Notebook, local_training: mock.Mock) -> None:
+@pytest.mark.parametrize(
+    ("saving", "kept"),
+    [({"save_last": True}, [1, 3, 5]), ({"filename": "best", "save_top_k": 2}, [1, 3, 4, 5])],
+    ids=["last", "one-name"],
+)
+def test_lightning_keeps_and_repeats_alike(
+    saving: dict[str, Any], kept: list[int], notebook: Notebook, local_training: mock.Mock
+) -> None:
     def fit(folder: str, train: Callable[..., Any]) -> Any:
-        callbacks = [ModelCheckpoint(folder, monitor="error", save_last=True), EarlyStopping("error", patience=2)]
+        callbacks = [ModelCheckpoint(folder, monitor="error", **saving), EarlyStopping("error", patience=2)]
         trainer = lightning.Trainer(max_epochs=PARTS, callbacks=callbacks, accelerator="cpu")
         loaders: list[Any] = [DataLoader(build_rows(target)) for target in (9.0, 1.65)]  # type: ignore[arg-type]
         with mock.patch.object(type(trainer.logger), "log_metrics") as log:
@@ -314,5 +346,5 @@ def test_lightning_keeps_and_repeats_alike(notebook: Notebook, local_training: m
     for folder in ("first", "other"):
         ours = fit(folder, lambda *objects: solvent.train(*objects, **notebook.terms))
         torch.testing.assert_close(ours, expected, rtol=1e-3, atol=1e-5)
-        assert (len(notebook.tasks), list_kept_parts(notebook)) == (5, [1, 3, 5])
+        assert (len(notebook.tasks), list_kept_parts(notebook)) == (5, kept)
     assert not local_training.called

@@ -5,8 +5,8 @@ other, only the results of its evaluations stay. A repeated call *skips* such a 
 and writes no checkpoint, which the trainer would delete anyway.
 
 The evaluation is no part of what identifies a training. So the first evaluated state stays too, and is evaluated in
-every call. If that gives other results, or the trainer now keeps other checkpoints, the records are discarded, and
-`deleted_states` gets the weights back.
+every call. If that gives other results, or the trainer now keeps other checkpoints, the records do not apply, and
+`deleted_states` gets the weights back. That can take days, so the records are kept for a user who undoes the change.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import json
 import math
 import re
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -63,6 +63,15 @@ class _Record:
     is_read: bool = False
     deleted_at: bytes = b""
     """The final state root of the latest part when the state was deleted. If that is refuted, so is the reason."""
+    variants: list[_Variant] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class _Variant:
+    """Another script's evaluation at a stop, and its records of the ``later`` stops. The fields' names are stored."""
+
+    evaluation: Evaluation
+    later: dict[int, _Record]
 
 
 class KeptStates(StopHistory):
@@ -145,12 +154,23 @@ class KeptStates(StopHistory):
         self._evaluation_count += 1
         recorded = self._record.evaluations
         if number < len(recorded) and not _agree(evaluation, recorded[number]):
-            self._discard_later_records()
+            self._switch_variant(recorded[number], evaluation)
         recorded[number : number + 1] = [evaluation]
 
-    def _discard_later_records(self) -> None:
-        later = [self._records.pop(index) for index in list(self._records) if index > self._index]
-        if any(record.deleted_at for record in later):
+    def _switch_variant(self, recorded: Evaluation, evaluation: Evaluation) -> None:
+        """Set the records of the later stops aside, and take up those that belong to the new ``evaluation``, if any."""
+        later = {index: record for index, record in self._records.items() if index > self._index}
+        for index, record in later.items():  # the other script's checkpoints still keep their states
+            self._records[index] = replace(record, evaluations=[], deleted_at=b"", variants=[])
+
+        variants = self._record.variants
+        if any(record.deleted_at for record in later.values()):
+            variants.append(_Variant(recorded, later))
+        known = next((variant for variant in variants if _agree(evaluation, variant.evaluation)), None)
+        if known is not None:
+            variants.remove(known)
+            self._records |= known.later
+        elif variants:
             print_line(OTHER_EVALUATION)
 
     def recall_evaluation(self) -> Evaluation | None:
@@ -221,16 +241,27 @@ def _is_needed(record: _Record) -> bool:
 
 def _agree(first: Evaluation, second: Evaluation) -> bool:
     """Return whether two evaluations of the same weights can be of the same data and metrics."""
-    if [table.keys() for table in first.tables] != [table.keys() for table in second.tables]:
+    ours = _select_comparable(first)
+    theirs = _select_comparable(second)
+    if ours.keys() != theirs.keys():
         return False
     if first.draws.sources != second.draws.sources:  # then the values prove nothing
         return True
-    pairs = zip(first.tables, second.tables, strict=True)
-    return all(_is_close(name, ours[name], theirs[name]) for ours, theirs in pairs for name in ours)
+    return all(_is_close(ours[key], theirs[key]) for key in ours)
 
 
-def _is_close(name: str, first: Any, second: Any) -> bool:
-    """Compare two values of a metric, if that is a number which depends on the weights and the data."""
-    if OF_THE_MACHINE.search(name) or not isinstance(first, int | float) or not isinstance(second, int | float):
+def _select_comparable(evaluation: Evaluation) -> dict[tuple[int, str], Any]:
+    """Return the metrics that depend on the weights and the data, by table and name. Others even come and go."""
+    return {
+        (number, name): value
+        for number, table in enumerate(evaluation.tables)
+        for name, value in table.items()
+        if not OF_THE_MACHINE.search(name)
+    }
+
+
+def _is_close(first: Any, second: Any) -> bool:
+    """Compare two values of a metric, if that is a number."""
+    if not isinstance(first, int | float) or not isinstance(second, int | float):
         return True
     return math.isclose(first, second, rel_tol=TOLERANCE) or (math.isnan(first) and math.isnan(second))
