@@ -156,6 +156,21 @@ def test_an_interrupted_call_continues(checkpoint: bool | None, notebook: Notebo
 
 
 @pytest.mark.thorough
+def test_a_trainer_that_ends_with_only_its_best_checkpoint_resumes_from_its_latest(
+    notebook: Notebook, local_training: mock.Mock
+) -> None:
+    settings = BEST | {"save_total_limit": 1}
+    interrupt = mock.Mock(side_effect=[None] * 4 + [KeyboardInterrupt])
+    with pytest.raises(KeyboardInterrupt):
+        solvent.train(build("out", on("on_evaluate", interrupt), **settings), **notebook.terms)
+    for attempt in range(2):  # the second finds only the best checkpoint
+        solvent.train(trainer := build("out", **settings), resume_from_checkpoint=True, **notebook.terms)
+        assert_as_in_library(trainer, build(f"plain-{attempt}", **settings))
+    assert len(notebook.tasks) == PARTS
+    assert not local_training.called
+
+
+@pytest.mark.thorough
 def test_a_repeated_call_leaves_the_random_generators_as_the_first_did(notebook: Notebook) -> None:
     def draw() -> tuple[float, ...]:
         return torch.rand(50).sum().item(), np.random.rand(), random.random()

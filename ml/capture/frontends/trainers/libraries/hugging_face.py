@@ -437,6 +437,7 @@ class TransformersLoop(LibraryLoop):
             eval_on_start=False,
             push_to_hub=False,
             load_best_model_at_end=False,
+            save_total_limit=None,  # with 1, the end of a loop deletes every checkpoint but the best
             dataloader_pin_memory=False,
             dataloader_persistent_workers=False,
             _setup_devices=torch.device("cpu"),
