@@ -109,3 +109,10 @@ def test_a_checkpoint_of_local_training_is_continued(notebook: Notebook) -> None
     solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms)
     require_on_gpu(trainer.model, trainer.optimizer)
     assert {int(state["step"]) for state in trainer.optimizer.state.values()} == {4}
+
+
+def test_a_model_that_is_still_on_the_cpu_is_moved_as_the_trainer_would(notebook: Notebook) -> None:
+    trainer = build_bert_trainer(is_interrupted=False)
+    trainer.model.cpu()
+    solvent.train(trainer, **notebook.terms)
+    require_on_gpu(trainer.model, trainer.optimizer)

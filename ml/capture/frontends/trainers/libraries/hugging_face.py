@@ -28,6 +28,7 @@ from transformers.trainer_utils import align_special_tokens, get_last_checkpoint
 from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.decompose.fused_heads import with_plain_heads
+from solvent.ml.capture.devices import moving_model
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
@@ -517,6 +518,13 @@ class TransformersLoop(LibraryLoop):
             "gradient_accumulation_steps": trainer.args.gradient_accumulation_steps,
             "should_training_stop": trainer.control.should_training_stop,
         }
+
+    def _placing_model(self) -> AbstractContextManager[None]:
+        # Accelerate moves a model that the trainer has left on the CPU, such as a quantized one.
+        is_on_cpu = all(weight.is_cpu for weight in self.model.parameters())
+        if not is_on_cpu or getattr(self.model, "hf_device_map", None):
+            return nullcontext()
+        return moving_model(self.model, self.trainer.accelerator.device)
 
     def _expect_updates(self) -> Expected:
         trainer = self.trainer
