@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from solvent.bench.market.harness.tasks import TinyTask
+from solvent.ml.submitter.inputs.private_tasks import kept_keys
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage
@@ -105,7 +106,7 @@ def test_a_private_task_shows_the_cluster_its_samples_but_no_key(
     market.run_until(name, "auditing")
     stored = [path.read_bytes() for path in (tmp_path / "shared").rglob("*") if path.is_file()]
     assert tiny_task().inputs.fields["pixels"].tobytes() in stored
-    keys = [bytes.fromhex(key) for key in (tmp_path / "Solver1" / name.hex() / "keys").read_text().split()]
+    keys = kept_keys(name)
     assert keys
     assert sent
     everything = b"".join([*stored, *(message.data for message in sent)])

@@ -17,6 +17,7 @@ from click.testing import CliRunner
 from solvent.cli.worker.main import command as worker_command
 from solvent.client import Client
 from solvent.ml.adversaries.cheats import solver_strategy
+from solvent.ml.submitter.inputs.private_tasks import kept_keys
 from solvent.ml.workers.cluster import gradient_host, split_costs
 from solvent.ml.workers.cluster.spreading import SpreadingCluster
 from solvent.ml.workers.cluster.storage import Storage
@@ -82,7 +83,7 @@ def test_a_private_task_is_spread_without_its_keys(
     join()
     task_id = submit_for(market, compile_case())
     market.run_until(task_id, "auditing")
-    keys = [bytes.fromhex(key) for key in (tmp_path / "Solver1" / task_id.hex() / "keys").read_text().split()]
+    keys = kept_keys(task_id)
     assert keys
     assert sent
     everything = b"".join(message.data for message in sent)
