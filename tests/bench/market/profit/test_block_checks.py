@@ -63,7 +63,7 @@ FAULTS_OF_VERSION_5 = {
     "sham disputes buy time elsewhere": (
         (LATE, "challenger"),
         Strategy(
-            3476764622,
+            1,
             Setting(
                 own_tasks=("private", "exact"),
                 roles=("solver", "holder"),
