@@ -190,14 +190,15 @@ def test_a_holder_earns_nothing_by_demanding_audited_states() -> None:
         assert [(one.status, one.pot) for one in placed] == [("placed", 0)] * 3
 
 
-def test_a_busy_solver_starts_an_accepted_task_before_its_deadline() -> None:
+def test_a_busy_solver_starts_an_accepted_task_before_its_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     def run(task: bytes, work: Any, heavy: bool = False) -> bool:
         player.retries |= heavy
         return not heavy and run_at_once(task, work)
 
     with playing() as market:
         player = market.players[SOLVER]
-        run_at_once, player.run, player.heavy = player.run, run, 1
+        run_at_once, player.run = player.run, run
+        monkeypatch.setattr(type(player), "heavy", property(lambda asked: int(asked is player)))
         task = market.submit(SUBMITTER, TaskTerms())
         assert decide(market, task) == "done"
         assert market.slashes(task) == {}
