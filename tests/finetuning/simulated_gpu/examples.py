@@ -28,7 +28,7 @@ def _on_gpu(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def load_on_gpu(name: str, **options: Any) -> Any:
         model = load(name, **options)
-        return model.to(GPU) if "device_map" in options else model  # a trainer does not move a quantized model
+        return model.to(GPU) if "device_map" in options else model  # as `device_map="auto"` would
 
     def train_on_gpu(trainer: Any, *others: Any, **terms: Any) -> None:
         train(trainer, *others, **terms)

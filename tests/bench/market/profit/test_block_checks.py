@@ -81,7 +81,7 @@ FAULTS_OF_VERSION_5 = {
         ),
     ),
 }
-"""Games as the search drew them. Any change to how members draw their calls needs new ones."""
+"""Games that the search found. Any change to how members draw their calls, or to task ids, may need new seeds."""
 
 
 def build_game(strategy: Strategy) -> Game:
