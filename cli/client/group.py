@@ -134,8 +134,8 @@ def leave(group: str, sending: Sending) -> None:
 def delete(group: str, sending: Sending) -> None:
     """Delete a GROUP that you own, and get the deposit back.
 
-    Anybody can then take its name, and read what is submitted for it afterwards, even the later parts of an unfinished
-    run. While a script or run may still name GROUP, remove its members instead.
+    Anybody can then take its name, and read what is submitted for it from a machine that has not recorded you as its
+    owner. While a script may still name GROUP, remove its members instead.
     """
     sending.send("groups", groups.Disband(group), f"the deletion of {group!r}")
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.inputs.group_owners import require_known_owner
 from solvent.ml.submitter.inputs.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.proxies import find_worker_key
@@ -60,6 +61,8 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
         group = client.read(groups.GROUPS, group_name)
         if group is None:
             raise InvalidRequest(f"`readers` is {group_name!r}, and the chain has no group of that name")
+        if submitter:  # an estimate has none, and encrypts nothing
+            require_known_owner(client, group_name, group.owner, submitter)
         members = group.members
     else:
         try:
