@@ -38,7 +38,7 @@ from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
 from solvent.ml.capture.passes.unpadding import unpad_program
-from solvent.ml.capture.release_0_5 import compiling_as_0_5, is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Quirk, is_compiling_as_0_5, note_fault, withholding_faults
 from solvent.ml.capture.reloading import check_reloading
 from solvent.ml.capture.saving import describe_format, describe_unsaved_training
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
@@ -225,7 +225,7 @@ def compile_task(
 
 
 def _order_nodes(train: Program) -> Program:
-    return train if is_compiling_as_0_5() else with_early_loss(train)
+    return train if Quirk.KEEPS_TRACED_ORDER.applies else with_early_loss(train)
 
 
 def _encode_forms(padded: Program, unpadded: Program | None) -> ProgramForms:
@@ -288,7 +288,7 @@ class _Capture:
             if trainer.schedulers:
                 with restoring_state(training):
                     rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
-            if trainer.schedulers and not is_compiling_as_0_5():
+            if trainer.schedulers and not Quirk.NO_SCHEDULER_CLOCK.applies:
                 training = replace(training, clock=SchedulerClock(trainer.schedulers, config.interval))
         with stage("tracing"):
             return self._trace(replace(training, objective=objective, rates=rates, momenta=momenta), train, test)
@@ -301,8 +301,7 @@ class _Capture:
         captured, written = None, None
         try:
             # The faults of the standard step count only if it is the one that is used.
-            with ExitStack() as stack:
-                faults = stack.enter_context(compiling_as_0_5()) if is_compiling_as_0_5() else []
+            with withholding_faults() as faults:
                 captured = self._capture(training, train, self.batch_size, evaluation_batch, steps)
         except WrittenParameter as error:  # which a step may do
             written = error

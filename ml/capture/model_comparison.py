@@ -19,7 +19,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.utils.parametrize import type_before_parametrizations
 
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.user_step.lazy_weights import find_stored
 from solvent.ml.capture.user_step.operation_digest import bytes_of
@@ -117,7 +117,7 @@ def _only_requires_gradient(hook: Any) -> bool:
     def known(_layer: nn.Module, _inputs: Any, output: Tensor) -> None:
         output.requires_grad_(True)
 
-    if is_compiling_as_0_5():  # it marked such a model, and the mark is a part of the task
+    if Quirk.MARKS_GRADIENT_HOOK.applies:
         return False
     read_body = attrgetter("co_argcount", "co_code", "co_names", "co_consts")
     return isinstance(hook, FunctionType) and read_body(hook.__code__) == read_body(known.__code__)

@@ -32,7 +32,7 @@ from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_
 from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.optim.updates import Group
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault, Quirk
 from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
 from solvent.ml.capture.trace.program_size import validate_size
 from solvent.ml.capture.trace.tracer import (
@@ -52,10 +52,6 @@ from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Program
 
-LOST_WRITE = (
-    "The model writes into {}, a parameter that is not trained. Release 0.5.0 dropped that write after each step, so "
-    "the result differs from PyTorch's if it ever changes a value."
-)
 NO_EVALUATION = -1
 """The ``evaluation_batch`` of a capture that is never scored, and so need not trace the model again."""
 
@@ -82,7 +78,7 @@ class CapturedTask:
 
         They keep their learning rates, but count as the first ones in bias corrections, as they would in PyTorch.
         """
-        if is_compiling_as_0_5():  # it changed PyTorch's counts instead
+        if Quirk.SETS_STEP_COUNTS.applies:
             return self
         scalars = self.scalars.copy()
         update_of_step = np.arange(len(scalars))
@@ -289,10 +285,10 @@ def _train_program(
         state[f"model.{name}"] = builder.materialise(ref).value
     for name, ref in zip(frozen, others[len(buffers) :], strict=False):
         value = builder.materialise(ref).value
-        if not is_compiling_as_0_5():
+        if not Fault.LOST_WRITE.applies:
             state[f"model.{name}"] = value
         elif value != state[f"model.{name}"]:
-            note_fault(LOST_WRITE.format(name))
+            Fault.LOST_WRITE.note(name)
     gradients = dict(zip(trained, results, strict=True))
     uses = dict(zip(conditional, others[len(buffers) + len(frozen) :], strict=True))
     loss_ref, updated = emit_update(builder, settings, kept, loss_ref, gradients, untouched, uses)

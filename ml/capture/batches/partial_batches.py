@@ -16,7 +16,7 @@ from solvent.ml.capture.batches.arrangement import FILLING, Fields, Step, Trial,
 from solvent.ml.capture.batches.packing import MASK
 from solvent.ml.capture.batches.padding import IGNORED, is_labels
 from solvent.ml.capture.batches.probe import Outcome, Probe, add_outcomes, agree
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.validate.short_batches import LARGE_MODEL
 
 PROBED_ROWS = 4
@@ -105,7 +105,7 @@ def _list_fillings(short: Fields, size: int) -> Iterator[Filling]:
             yield Filling(is_sum=False, blocks=blocks)
             yield Filling(is_sum=True, blocks=blocks)
     has_token_labels = MASK in short and "labels" in short and short["labels"].shape == short[MASK].shape
-    if has_token_labels and not is_compiling_as_0_5():
+    if has_token_labels and not Quirk.NO_MASKED_FILLING.applies:
         yield Filling(is_ignored=True, is_masked=True)
 
 

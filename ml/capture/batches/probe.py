@@ -26,7 +26,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.batches.thresholds import CLIPS, COMPARISONS, MirroredThresholds
 from solvent.ml.capture.devices import on_cpu
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import suppressing_output
@@ -175,7 +175,7 @@ class Probe:
     ) -> Outcome:
         trained = self.trained
         try:
-            with nullcontext() if is_compiling_as_0_5() else _repeatable(self.model, self.written_buffers):
+            with nullcontext() if Quirk.PROBES_SHARE_STATE.applies else _repeatable(self.model, self.written_buffers):
                 with torch.enable_grad(), draws, thresholds or nullcontext():
                     loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
                 gradients = torch.autograd.grad(loss, trained, allow_unused=True)

@@ -35,7 +35,7 @@ from solvent.ml.capture.evaluation.own_evaluation import (
 )
 from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
 from solvent.ml.capture.evaluation.rows import Rows, read_rows
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.threads import using_idle_cores
 from solvent.ml.capture.user_step.float32_models import as_float32
@@ -151,9 +151,9 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     validate_built(model)
     if output is not None and type(output) not in (str, int):
         raise CannotEvaluate(f"`output` is {output!r}; it must be the key or the index of one of the model's outputs")
-    if output is not None and is_compiling_as_0_5():
+    if output is not None and Quirk.SCORES_BY_CONVENTION.applies:
         raise CannotEvaluate("release 0.5.0 took no `output`")
-    if not is_compiling_as_0_5() and (changed := find_changed_in_eval(model)):
+    if not Quirk.SCORES_BY_CONVENTION.applies and (changed := find_changed_in_eval(model)):
         raise CannotEvaluate(
             f"eval() changes the tensor {changed}, as a layer does that merges its LoRA: load the weights yourself, "
             "then call model.eval(), and evaluate that model without naming a task's weights"
@@ -163,18 +163,18 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     if not len(rows):
         raise CannotEvaluate("the data has no rows")
     correction = ""
-    if not is_compiling_as_0_5():
+    if not Quirk.SCORES_BY_CONVENTION.applies:
         rows, correction = arrange_like(rows)
         correction = " ".join(dict.fromkeys(misreadings)).removesuffix(".") or correction
     named_classes = rows.data.named_classes
     as_read = rows
     wishes = Wishes(scorer, None if output is None else str(output), target, preprocess, loss)
     with as_evaluated(model):
-        choice = guess_by_convention(model, rows) if is_compiling_as_0_5() else choose(model, rows, wishes)
+        choice = guess_by_convention(model, rows) if Quirk.SCORES_BY_CONVENTION.applies else choose(model, rows, wishes)
         rows, objective, output_shape = _bind_choice(model, choice, preprocess)
         doubts = [choice.doubt]
         notes = [choice.note]
-        if not is_compiling_as_0_5():
+        if not Quirk.SCORES_BY_CONVENTION.applies:
             bound = BoundModel(model, choice, rows, objective)
             refuse_unscaled_bytes(bound)
             refuse_unnamed_inputs(bound)
@@ -187,7 +187,7 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     name, targets = next(reversed(rows.data.fields.items()))
     scorer = scorer or choice.scorer or _choose_scorer(model, output_shape, targets)
     targets = _convert_targets(model, scorer, output_shape, targets)
-    if scorer == REGRESSION and name in rows.lengths and not is_compiling_as_0_5():
+    if scorer == REGRESSION and name in rows.lengths and not Quirk.SCORES_PADDED_TARGETS.applies:
         raise CannotEvaluate(RAGGED_REGRESSION)
     if scorer == CLASSIFICATION and 0 < named_classes < _count_classes(output_shape):
         raise CannotEvaluate(
@@ -208,7 +208,7 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     config = EvaluationConfig(
         model, rows, objective, scorer, size, processor, choice.output, field_names=field_names, **remarks
     )
-    if is_compiling_as_0_5():
+    if Quirk.SCORES_BY_CONVENTION.applies:
         config = replace(config, ignores_target=contradicts(choice, target))
     if len(rows) * config.width > MAX_CELLS:
         raise CannotEvaluate(

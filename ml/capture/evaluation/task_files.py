@@ -24,7 +24,7 @@ from solvent.ml.capture.evaluation.rows import Rows, read_names, read_training_r
 from solvent.ml.capture.frontends.settings import TaskFile, refuse_script
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.process import warn
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.task_file import split_objects
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, split_source
@@ -57,7 +57,7 @@ class EvaluationFile:
         overrides = {name: value for name, value in settings.items() if value is not None}
         source = {"beside": self.path.parent, "is_split": self.trains} if data is None else {}
         with _running(self.path):
-            if data is not None and not is_compiling_as_0_5():
+            if data is not None and not Quirk.IGNORES_TRAINING_COLUMNS.applies:
                 overrides["training"] = self._read_names()
             return describe_evaluation(
                 self.model if model is None else model, data or self.data, **{**self.settings, **source, **overrides}

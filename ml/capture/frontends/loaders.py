@@ -22,7 +22,7 @@ from solvent.ml.capture.config import (
     TrainingConfig,
     validate_sizes,
 )
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.eager import Training, as_tensors
 from solvent.ml.capture.user_step.objective import Preprocess, find_objective
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -105,7 +105,7 @@ def record_source(
     Raises `DataMalformed` or `TaskFileError`.
     """
     train, test = split_source(source)
-    loader = find_loader(train, batch_size, DEFAULT_BATCH_SIZE, reads_all=not is_compiling_as_0_5())
+    loader = find_loader(train, batch_size, DEFAULT_BATCH_SIZE, reads_all=not Quirk.CHECKS_FEW_SAMPLES.applies)
     if loader is None:
         return None
     validate_sizes(steps or 1, 1, 1)

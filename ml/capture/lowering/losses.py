@@ -10,14 +10,13 @@ from solvent.ml.capture.lowering.elementwise import choose, product
 from solvent.ml.capture.lowering.empty_batches import may_ignore_all
 from solvent.ml.capture.lowering.powers import log_one_plus_exp
 from solvent.ml.capture.lowering.sums import total
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.commitments import element_count
 from solvent.runtime.vm.opcodes import Opcode
 
 ONE = 0x3F800000
 MEAN = 1
 """PyTorch's codes for loss reductions; 0 is none."""
-NAN_WEIGHTS = "With class weights, a batch whose labels are all ignored makes its weights NaN, unlike PyTorch's."
 
 
 def _over_rows(builder: Builder, op: str, operands: list[Ref], dimension: int, attributes: tuple[int, ...] = ()) -> Ref:
@@ -112,8 +111,8 @@ def nll_loss_backward(builder: Builder, node: Application) -> Ref:
         scale = builder.emit("mul", [scale, counts])
         is_ignored = _is_ignored(builder, target, ignored)
         if reduction == MEAN and may_ignore_all(builder, is_ignored):  # the scale is then infinity times 0
-            if is_compiling_as_0_5():
-                note_fault(NAN_WEIGHTS)
+            if Fault.NAN_WEIGHTS.applies:
+                Fault.NAN_WEIGHTS.note()
             else:
                 scale = choose(builder, is_ignored, 0.0, scale)
     picked = builder.emit("nll_backward", [builder.constant(1.0), kept], [classes])

@@ -7,16 +7,12 @@ from solvent.ml.capture.lowering.base import Application, integer, lowers, requi
 from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.indexing import MAX_COMPARED, places_of, take_rows
 from solvent.ml.capture.lowering.sums import multiply_all, running_sum, sum_over
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.commitments import element_count
 
 NEUTRAL = {"amax": float("-inf"), "amin": float("inf"), "prod": 1.0}
 MAX_COUNTED = 2**24
 """The most positions that float32 counts exactly."""
-MISCOUNTED = (
-    "The model passes over 2^24 values to masked_scatter. Release 0.5.0 put those beyond that number in wrong "
-    "positions, so the result differs from PyTorch's if a mask ever selects them."
-)
 
 
 @lowers("aten.scatter_reduce.two")
@@ -117,8 +113,8 @@ def _find_units(builder: Builder, mask: Ref, shape: Shape, count: int) -> tuple[
     """
     if min(count, element_count(shape)) <= MAX_COUNTED:
         return mask, shape, 1
-    if is_compiling_as_0_5():
-        note_fault(MISCOUNTED)
+    if Fault.MISCOUNTED_SCATTER.applies:
+        Fault.MISCOUNTED_SCATTER.note()
         return mask, shape, 1
     whole = builder.view(builder.expand(mask, shape))
     width = shape[-1]

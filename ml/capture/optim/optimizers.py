@@ -35,7 +35,7 @@ from solvent.ml.capture.optim.updates import (
     momentum_of,
     with_momentum,
 )
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
 
@@ -53,14 +53,6 @@ WITHOUT_DEFINITION = {
 }
 WITH_FIXED_MOMENTUM = (torch.optim.NAdam, torch.optim.Muon, LibraryKind.ADEMAMIX, LibraryKind.RMSPROP)
 """The optimizers whose momentum or beta1 no schedule may change."""
-SHARED_COUNT = (
-    "Release 0.5.0 counted all updates for parameters under a condition such as `if mask.any()`, whereas {} counts "
-    "only those that use a parameter. If any update skipped one of them, the result differs from PyTorch's."
-)
-EARLY_RATE = (
-    "Release 0.5.0 gave ASGD each new learning rate one update earlier than PyTorch does, so the result differs from "
-    "PyTorch's."
-)
 
 
 class UnsupportedOptimizer(SolventError):
@@ -207,12 +199,12 @@ def read_groups(
 def _needs_counters(kind: Kind, options: dict[str, Any], course: np.ndarray, name: str, is_conditional: bool) -> bool:
     """Return whether a parameter counts its own updates (`solvent.ml.capture.optim.step_counts`)."""
     is_delayed = is_rate_delayed(kind, options, course, get_parameter_state(name))
-    if not is_compiling_as_0_5():
+    if not (Fault.EARLY_RATE.applies or Fault.SHARED_COUNT.applies):
         return is_delayed or (is_conditional and has_step_count(kind, options))
     if is_delayed:
-        note_fault(EARLY_RATE)
+        Fault.EARLY_RATE.note()
     if is_conditional and reads_step_count(kind, options):
-        note_fault(SHARED_COUNT.format(name_kind(kind)))
+        Fault.SHARED_COUNT.note(name_kind(kind))
     return False
 
 

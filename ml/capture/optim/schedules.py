@@ -19,12 +19,11 @@ from torch.utils.data import DataLoader
 
 from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.updates import momentum_of
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.samples.sources import TaskFileError
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'
-SHORT_EPOCH = "Release 0.5.0 stepped schedulers after every {:,} batches, whereas an epoch of the loader has {:,}."
 LENGTHS = ("step_size", "T_max", "T_0", "total_iters", "total_steps", "total_size")
 """The attributes in which PyTorch's schedulers store lengths."""
 Row = float | tuple[float, ...]
@@ -64,8 +63,8 @@ def count_epoch_steps(data: Any, samples: int, batch_size: int, requested: str |
     if requested != "epoch" or epochs or not isinstance(data, DataLoader) or data.drop_last:
         return full
     batches = math.ceil(samples / batch_size)
-    if batches != full and is_compiling_as_0_5():
-        note_fault(SHORT_EPOCH.format(full, batches))
+    if batches != full and Fault.SHORT_EPOCH.applies:
+        Fault.SHORT_EPOCH.note(full, batches)
         return full
     return batches
 

@@ -17,7 +17,7 @@ from torch import nn
 from torch.fx import Graph, Node
 
 from solvent.ml.capture.builder import Refused, UnsupportedOperator
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.capture.trace.source_lines import locate
 
 WATCHED_SEED = 5_182_736_450_917
@@ -27,10 +27,6 @@ REWINDS = (
     f"the step rewinds or seeds the random generator, as with {WAYS}, but in Solvent every draw gives new numbers. "
     "To use the same numbers twice, draw them once and keep the tensor; for the same numbers in every step, put them "
     "in a buffer; otherwise seed once, in build() or before the call"
-)
-DREW_AGAIN = (
-    f"The step rewinds or seeds the random generator, as with {WAYS}. Release 0.5.0 ignored that and drew new numbers "
-    "each time, so this is not the training that PyTorch runs."
 )
 
 
@@ -65,8 +61,8 @@ def refusing_rewinds(model: nn.Module) -> Iterator[None]:
     finally:
         torch.set_rng_state(before)
 
-    if repeated and is_compiling_as_0_5():
-        note_fault(DREW_AGAIN)
+    if repeated and Fault.IGNORED_REWIND.applies:
+        Fault.IGNORED_REWIND.note(WAYS)
     elif repeated:
         source = locate(repeated[0].stack_trace or "", model)
         # With this cause, the tracer does not try the other side of a condition instead.

@@ -24,7 +24,7 @@ from solvent.ml.capture.optim.kinds import STATE_PREFIXES, find_kind
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
 from solvent.ml.capture.optim.schedules import SchedulerClock
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.tensor_copies import copy_tensor
 from solvent.ml.capture.user_step.lazy_weights import (
     ROUNDING,
@@ -140,7 +140,7 @@ def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any,
             group["lr"] = rates[place] if isinstance(rates, Sequence) else rates
         if momenta is not None:
             group.update(with_momentum(group, momenta[place]))
-    if is_compiling_as_0_5():  # `solvent verify --task` repeats that release's comparison, which hid its shared count
+    if Quirk.SETS_STEP_COUNTS.applies:
         set_step_counts(optimizer, number)
 
 

@@ -14,15 +14,11 @@ from torch.overrides import TorchFunctionMode
 
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.init.initializers import MAX_EMBEDDED
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 
 ASSIGNED_AFTER_USE = (
     "the model assigns to `.data` of a tensor whose old value the backward pass needs; assign before the tensor is "
     "used, or compute with its clone()"
-)
-IGNORED_ASSIGNMENT = (
-    "The model assigns to a tensor's `.data`. Release 0.5.0 ignored that, so the result differs from PyTorch's if an "
-    "assignment ever changes a value."
 )
 UNREAD_BITS = 0x7FFD_5A5A_0000_0000
 UNREAD_NAN: float = struct.unpack("d", struct.pack("Q", UNREAD_BITS))[0]
@@ -145,11 +141,11 @@ class TraceableAssignments(TorchFunctionMode):
             tensor, value = args
             _, owner = self.owners.get(id(value), (value, value))
             if owner is not tensor:  # or it is a cast that has nothing to do
-                if not is_compiling_as_0_5():
+                if not Fault.IGNORED_ASSIGNMENT.applies:
                     self.has_written = True
                     return _assign(tensor, value)
                 if self.is_training:
-                    note_fault(IGNORED_ASSIGNMENT)
+                    Fault.IGNORED_ASSIGNMENT.note()
         result = func(*args, **(kwargs or {}))
         if func == Tensor.data.__get__:  # type: ignore[attr-defined]
             self.owners[id(result)] = result, args[0]

@@ -25,7 +25,7 @@ from torch.overrides import TorchFunctionMode, handle_torch_function
 from torch.utils import checkpoint
 
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
+from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.capture.user_step.lazy_weights import (
     LazyWeight,
 )
@@ -142,8 +142,8 @@ def _dispatch_with_weight(public_api: Any, operands: Any, /, *args: Any, **kwarg
     agree with an unweighted program.
     """
     if public_api is functional.l1_loss and len(operands) == 3 and operands[2] is not None:
-        if is_compiling_as_0_5():
-            note_fault("It ignores the `weight` of l1_loss, unlike PyTorch.")
+        if Fault.IGNORED_L1_WEIGHT.applies:
+            Fault.IGNORED_L1_WEIGHT.note()
         else:
             kwargs["weight"] = operands[2]
     return handle_torch_function(public_api, operands, *args, **kwargs)

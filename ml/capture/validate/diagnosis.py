@@ -27,7 +27,7 @@ from solvent.ml.capture.data_dependent.conditions import MaskBranchMode
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection
 from solvent.ml.capture.evaluation.modes import find_changed_in_train
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.user_step.eager import (
@@ -81,7 +81,7 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws, requires_finite
 
 def _find_acting_hook(training: Trainable) -> str | None:
     """Find a parameter's hook that the program lacks, and that changes some gradients, as clipping does rare ones."""
-    if is_compiling_as_0_5():
+    if Quirk.MISSES_PARAMETER_HOOKS.applies:
         return None
     hooked = {}
     for name, parameter in training.model.named_parameters():
@@ -120,25 +120,25 @@ def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int)
     Alternate masks are emptied, and then the others. The program, which runs the guarded code, and PyTorch, which skips
     it, should agree.
     """
-    is_today = not is_compiling_as_0_5()
+    is_thorough = not Quirk.MISSES_CONDITION_EFFECTS.applies
     most_asked = 0
     raising = set[int]()
     for first in range(min(asked, 2)):
         masks = _EmptiedMasks(range(first, sys.maxsize, 2))
         wanted = _try_emptied(training, batch, draws, masks)
         most_asked = max(most_asked, masks.asked)
-        if is_today and _is_missing_loss(wanted):
+        if is_thorough and _is_missing_loss(wanted):
             return SKIPS_STEP
         while True:
             masks = _EmptiedMasks(masks.emptied, Selecting(), raising)
             actual = _try_emptied(training, batch, draws, masks)
             # As in the trace, a branch that raises, such as a check for NaN, must not hide the other conditions.
-            if not (is_today and asked > 1 and isinstance(actual, Exception)) or masks.asked - 1 in raising:
+            if not (is_thorough and asked > 1 and isinstance(actual, Exception)) or masks.asked - 1 in raising:
                 break
             raising.add(masks.asked - 1)
         if isinstance(wanted, _Emptied) and isinstance(actual, _Emptied) and (cause := _compare(wanted, actual)):
             return cause
-    if is_today and most_asked > 1:  # as in `if not (a.any() or b.any())`
+    if is_thorough and most_asked > 1:  # as in `if not (a.any() or b.any())`
         all_emptied = _try_emptied(training, batch, draws, _EmptiedMasks(range(sys.maxsize)))
         return SKIPS_STEP if _is_missing_loss(all_emptied) else None
     return None
@@ -215,7 +215,7 @@ def _try_emptied(training: Trainable, batch: Batch, draws: Draws, masks: _Emptie
     selecting = masks.selecting
     with restoring_state(training), training_mode(training.model), without_branches():
         before = {}
-        if not is_compiling_as_0_5():
+        if not Quirk.MISSES_CONDITION_EFFECTS.applies:
             _leave_gradients(training)
             before = _prepare_buffers(training)
         try:
@@ -421,7 +421,9 @@ def find_python_state(
     state = PythonState(training.objects)
 
     def take_snapshot() -> Snapshot:
-        return Snapshot(state.read(), {}) if is_compiling_as_0_5() else Snapshot.take(state, training.tensors.values())
+        if Quirk.MISSES_COUNTERS.applies:
+            return Snapshot(state.read(), {})
+        return Snapshot.take(state, training.tensors.values())
 
     def differs() -> bool:
         fingerprint = training.fingerprint(batch, draws)
@@ -455,7 +457,7 @@ def find_python_state(
                     return cause
             except LookupError:  # a table that a counter picks from
                 return cause
-    return None if once is twice or is_compiling_as_0_5() else later.find_counter()
+    return None if once is twice or Quirk.MISSES_COUNTERS.applies else later.find_counter()
 
 
 def find_state_between_steps(training: Trainable, batch: Batch, draws: Draws) -> str | None:

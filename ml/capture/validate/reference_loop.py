@@ -23,7 +23,7 @@ from solvent.ml.capture.batches.arrangement import FILLING, Arrangement, count_r
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.half_weights import Halves
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.task import CapturedTask, training_mode
 from solvent.ml.capture.user_step.eager import Trainable, Training, nudge
 from solvent.ml.capture.user_step.eager_step import suppressing_output
@@ -107,7 +107,8 @@ def compare_recording(
         is_long = _is_long(captured, arranged)
         compared = captured if unpadded is None else replace(captured, train=unpadded)
         _compare(compared, training, data, halves, loop, range(updates), is_long, arranged)
-        if not is_long and not is_compiling_as_0_5():  # for long updates, the trials of the arrangement must do
+        # For long updates, the trials of the arrangement must do.
+        if not is_long and not Quirk.COMPARES_FIRST_UPDATES.applies:
             _compare_later_updates(config, compared, training, data, halves, updates)
         return Compared(updates, is_unpadded=unpadded is not None)
     except CapturedTensorsLeaked:

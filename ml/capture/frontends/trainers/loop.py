@@ -65,7 +65,7 @@ from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepP
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
 from solvent.ml.capture.garbage import collecting_only_new_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.trace.program_size import may_be_too_long
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.progress import stage
@@ -552,8 +552,7 @@ class LibraryLoop(ABC):
         self.monitored_loss = self._find_monitored_loss()
 
     def _list_stops(self, updates: int) -> tuple[int, ...]:
-        # The stops identify a paid training, and 0.5.0 had none at the start of an epoch.
-        epoch_starts = () if is_compiling_as_0_5() else self._epoch_starts
+        epoch_starts = () if Quirk.NO_STOPS_AT_EPOCHS.applies else self._epoch_starts
         return tuple(sorted({updates, *self._reads, *epoch_starts} - {0}))
 
     def _record(self, stops_at_long_loops: bool = False) -> Recording:
