@@ -44,6 +44,7 @@ _BLOOM_BITS = 10
 _FILE_KINDS = (".ldb", ".sst", ".log", "MANIFEST", "CURRENT")
 _LOST_FILE_WORDS = ("no such file", "invalid argument", "input/output error")
 """What the system says of a file that is gone, empty, or on a disk that fails."""
+_CHAIN_REMEDY = "restore a copy of its directory, or delete it with solvent purge-chain and sync again"
 _FULL_DISK_WORDS = ("no space left", "disk quota", "file too large")
 
 
@@ -113,14 +114,19 @@ class Memory:
 class Database:
     """An open LevelDB directory. Mutable; one per process and directory; `close` it, or use it as a context."""
 
-    def __init__(self, path: Path, create: bool = True) -> None:
-        """Open ``path``. Raises a `DatabaseError` that names the cause and the remedy."""
+    is_corrupt = False
+    """Whether a read or write has found damage."""
+
+    def __init__(self, path: Path, create: bool = True, remedy: str = _CHAIN_REMEDY) -> None:
+        """Open ``path``. Raises a `DatabaseError` that says what to do: for a corrupted database, ``remedy``."""
         self.path = path
+        self._remedy = remedy
         self._failure: DatabaseError | None = None
         self._memory = Memory()
         noted = _read_noted(path)
         if not (path / "CURRENT").exists() and (noted or any(path.glob("*.ldb")) or any(path.glob("*.log"))):
-            raise _corrupt(path, "its file CURRENT is missing")  # LevelDB would start afresh, and delete the rest
+            # LevelDB would start afresh, and delete the rest.
+            raise _corrupt(path, "its file CURRENT is missing", remedy)
         try:
             if create:
                 path.mkdir(parents=True, exist_ok=True)
@@ -133,11 +139,11 @@ class Database:
                 paranoid_checks=True,
             )
         except (plyvel.Error, OSError) as error:
-            raise _explain(error, path) from None
+            raise self._on_error(error) from None
         try:
             self._count = self._synced = int.from_bytes(self.get(_COUNTER) or b"", "big")
             if self._count < noted:
-                raise _corrupt(path, f"{noted - self._count} of at least {noted} batches are missing")
+                raise _corrupt(path, f"{noted - self._count} of at least {noted} batches are missing", remedy)
         except DatabaseError:
             self._db.close()
             raise
@@ -153,7 +159,7 @@ class Database:
         try:
             value: bytes | None = self._db.get(key, verify_checksums=True)
         except plyvel.Error as error:
-            raise _explain(error, self.path) from None
+            raise self._on_error(error) from None
         self._memory.put(key, value)
         return value
 
@@ -166,7 +172,7 @@ class Database:
             ) as pairs:
                 yield from pairs
         except plyvel.Error as error:
-            raise _explain(error, self.path) from None
+            raise self._on_error(error) from None
 
     def descend(self, prefix: bytes, before: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the pairs whose key begins with ``prefix``, in descending order, from below the key ``before``."""
@@ -176,7 +182,7 @@ class Database:
             ) as pairs:
                 yield from pairs
         except plyvel.Error as error:
-            raise _explain(error, self.path) from None
+            raise self._on_error(error) from None
 
     def write(self, batch: Mapping[bytes, bytes | None], sync: bool = True) -> None:
         """Commit ``batch`` atomically, and with ``sync`` flush it to disk before returning.
@@ -194,7 +200,7 @@ class Database:
                         writes.put(key, value)
                 writes.put(_COUNTER, (self._count + 1).to_bytes(8, "big"))
         except (plyvel.Error, OSError) as error:
-            self._failure = _explain(error, self.path)
+            self._failure = self._on_error(error)
             raise self._failure from None
         self._count += 1
         self._memory.replace(batch)
@@ -203,6 +209,12 @@ class Database:
             self._synced = self._count
             if is_due:
                 self._note()
+
+    def _on_error(self, error: Exception) -> DatabaseError:
+        explained = _explain(error, self.path, self._remedy)
+        if isinstance(explained, DatabaseCorrupt):
+            self.is_corrupt = True
+        return explained
 
     def _note(self) -> None:
         """Record how many batches are known to be on disk."""
@@ -240,14 +252,11 @@ def _read_noted(path: Path) -> int:
         return 0
 
 
-def _corrupt(path: Path, reason: str) -> DatabaseCorrupt:
-    return DatabaseCorrupt(
-        f"the database {path} is corrupted ({reason}); restore a copy of its directory, or delete it with solvent "
-        "purge-chain and sync again"
-    )
+def _corrupt(path: Path, reason: str, remedy: str) -> DatabaseCorrupt:
+    return DatabaseCorrupt(f"the database {path} is corrupted ({reason}); {remedy}")
 
 
-def _explain(error: Exception, path: Path) -> DatabaseError:
+def _explain(error: Exception, path: Path, remedy: str = _CHAIN_REMEDY) -> DatabaseError:
     """Turn LevelDB's error text into the typed error that says what to do."""
     text = str(error)
     lowered = text.lower()
@@ -259,7 +268,7 @@ def _explain(error: Exception, path: Path) -> DatabaseError:
         )
     is_file_lost = any(words in lowered for words in _LOST_FILE_WORDS) and any(kind in text for kind in _FILE_KINDS)
     if isinstance(error, plyvel.CorruptionError) or "corrupt" in lowered or is_file_lost:
-        return _corrupt(path, text)
+        return _corrupt(path, text, remedy)
     if isinstance(error, PermissionError) or "permission denied" in lowered:
         return DatabaseError(f"this user cannot read or write the database {path}; check its permissions")
     return DatabaseError(f"the database {path} cannot be used: {text}")

@@ -9,13 +9,14 @@ here may hold up the node: `advance` does one block, and the caller says how man
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
 import trio
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.storage.db import Batch, Database, DatabaseCorrupt
+from solvent.chain.storage.db import Batch, Database, DatabaseCorrupt, DatabaseError
 from solvent.chain.storage.store import Changed, pack_changes, unpack_changes
 from solvent.rpc.index.daily_earnings import DAY, FIRST, NOTHING, Takings, takings_key
 from solvent.rpc.index.income import EMPTY, Purse
@@ -68,17 +69,36 @@ class Indexes:
     """A node's block index. Mutable; `close` it before its directory is opened again."""
 
     def __init__(self, path: Path, ledger: Ledger) -> None:
-        """Open the index of ``ledger`` in ``path``; one of another chain or layout is rebuilt."""
-        try:
-            self._database = Database(path)
-        except DatabaseCorrupt as error:
-            raise DatabaseCorrupt(f"{error} (only the index is affected; remove {path} to rebuild it)") from None
+        """Open the index of ``ledger`` in ``path``; one that is damaged, or of another chain or layout, is rebuilt."""
+        self._path = path
         self._ledger = ledger
-        cursor = self._load_cursor()
-        if cursor is None or cursor.schema != SCHEMA or cursor.genesis != ledger.genesis_hash:
-            self._reset()
-        else:
-            self.cursor = cursor
+        self._undo_heights: deque[int] = deque()
+        """The blocks that have an undo record, ascending. A scan for them would step over every deleted record."""
+        try:
+            self._open()
+        except DatabaseCorrupt:
+            self._replace_damaged()
+
+    def _open(self) -> None:
+        self._database = Database(self._path, remedy="it is only an index, which the node rebuilds by itself")
+        try:
+            cursor = self._load_cursor()
+            if cursor is None or cursor.schema != SCHEMA or cursor.genesis != self._ledger.genesis_hash:
+                self._reset()
+            else:
+                self.cursor = cursor
+                self._undo_heights = deque(int.from_bytes(key[1:], "big") for key, _ in self._database.range(UNDO))
+        except DatabaseError:
+            self.close()
+            raise
+
+    def _replace_damaged(self) -> None:
+        """Replace the closed database with an empty one. Its folder stays, since it may be a link or a mount point."""
+        logger.warning("the index %s is damaged; rebuilding it from the blocks that this node has", self._path)
+        for file in self._path.iterdir():
+            if file.is_file():
+                file.unlink()
+        self._open()
 
     def _load_cursor(self) -> Cursor | None:
         data = self._database.get(CURSOR)
@@ -90,6 +110,7 @@ class Indexes:
     def _reset(self) -> None:
         """Delete the whole index, the cursor first, so that a crash in between starts over."""
         self._database.write({CURSOR: None})
+        self._undo_heights.clear()
         batch: Batch = {}
         for key, _ in self._database.range(b""):
             batch[key] = None
@@ -107,6 +128,17 @@ class Indexes:
 
     def advance(self) -> bool:
         """Index one block, or undo one that has left the best chain. Return whether more remains."""
+        if self._database.is_corrupt:
+            self.close()
+            self._replace_damaged()
+        try:
+            return self._step()
+        except DatabaseCorrupt:
+            if not self._database.is_corrupt:
+                raise  # the damage is in the chain's database
+            return True
+
+    def _step(self) -> bool:
         if not self._is_on_chain():
             self._retract()
             return True
@@ -121,7 +153,7 @@ class Indexes:
             if not self.advance():
                 return
         while not self._is_on_chain():
-            self._retract()
+            self.advance()
 
     def _is_on_chain(self) -> bool:
         """Return whether the last block in the index is still one of the best chain; one that was pruned still is."""
@@ -143,11 +175,10 @@ class Indexes:
         batch: Batch = {**rows, CURSOR: encode(self.cursor)}
         if number > self._ledger.finalized_number:
             replaced = {key: self._database.get(key) for key in rows}
-            batch[UNDO + number.to_bytes(8, "big")] = encode(Undo(before, pack_changes(replaced)))
-        for key, _ in self._database.range(UNDO):
-            if int.from_bytes(key[1:], "big") > self._ledger.finalized_number:
-                break
-            batch[key] = None
+            batch[_undo_key(number)] = encode(Undo(before, pack_changes(replaced)))
+            self._undo_heights.append(number)
+        while self._undo_heights and self._undo_heights[0] <= self._ledger.finalized_number:
+            batch[_undo_key(self._undo_heights.popleft())] = None
         self._database.write(batch, sync=False)
 
     def _next_known(self, number: int) -> tuple[int, bytes, int]:
@@ -166,7 +197,7 @@ class Indexes:
 
     def _retract(self) -> None:
         number = self.cursor.number
-        key = UNDO + number.to_bytes(8, "big")
+        key = _undo_key(number)
         data = self._database.get(key)
         if data is None:
             logger.warning("the index is at block %d of another fork; rebuilding it", number)
@@ -175,6 +206,7 @@ class Indexes:
         undo: Undo = decode(data, Undo, 256 * 1024 * 1024)
         restored = unpack_changes(undo.rows)
         self.cursor = undo.before
+        self._undo_heights.pop()
         self._database.write({**restored, key: None, CURSOR: encode(self.cursor)}, sync=False)
 
     # --- reading
@@ -239,6 +271,10 @@ class Indexes:
         for _, data in self._database.descend(b"i", purse_key(height + 1)):
             return decode(data, Purse)
         return EMPTY
+
+
+def _undo_key(number: int) -> bytes:
+    return UNDO + number.to_bytes(8, "big")
 
 
 async def follow(indexes: Indexes, stop: trio.Event) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from solvent.chain.storage.db import Database
+from solvent.chain.storage.db import Database, DatabaseCorrupt
 from solvent.rpc.errors import UnknownBlock
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.methods.registry import TABLE
@@ -214,3 +216,55 @@ def test_an_index_that_begins_after_genesis_reports_the_gap_instead_of_an_empty_
             with pytest.raises(UnknownBlock):
                 TABLE.call(view, method, [asked])
         view.indexes.close()
+
+
+@pytest.mark.parametrize("files", ["CURRENT", "MANIFEST-*", "*.ldb"])
+def test_a_damaged_index_is_rebuilt(tmp_path: Path, files: str, caplog: pytest.LogCaptureFixture) -> None:
+    path = tmp_path / "index"
+    with DevChain(tmp_path / "chain") as chain:
+        chain.transfer(ALICE, BOB_ACCOUNT, 5)
+        chain.seal()
+        with closing(Indexes(path, chain.ledger)) as indexes:
+            follow(indexes)
+            expected = contents(indexes)
+        Database(path).close()  # turns the log into a table
+        for file in path.glob(files):
+            file.write_bytes(b"x" * file.stat().st_size)
+        with closing(Indexes(path, chain.ledger)) as indexes:
+            follow(indexes)
+            assert contents(indexes) == expected
+    assert "is damaged; rebuilding it" in caplog.text
+
+
+def test_damage_that_a_reader_finds_later_is_repaired_too(tmp_path: Path) -> None:
+    path = tmp_path / "index"
+    with DevChain(tmp_path / "chain") as chain:
+        chain.seal()
+        with closing(Indexes(path, chain.ledger)) as indexes:
+            follow(indexes)
+            expected = contents(indexes)
+        with Database(path) as database:
+            database.write({b"\0row": b"intact" * 2_000})  # fills a table block of its own
+        Database(path).close()
+        for file in path.glob("*.ldb"):
+            file.write_bytes(file.read_bytes().replace(b"intact", b"broken"))
+        with closing(Indexes(path, chain.ledger)) as indexes:
+            with pytest.raises(DatabaseCorrupt, match="rebuilds by itself"):
+                indexes.get(b"\0row")
+            follow(indexes)
+            assert contents(indexes) == expected
+
+
+def test_undo_records_are_deleted_without_a_scan_also_after_a_restart(tmp_path: Path) -> None:
+    with DevChain(tmp_path / "chain") as chain:
+        chain.seal(finalize=False)
+        with closing(Indexes(tmp_path / "index", chain.ledger)) as indexes:
+            follow(indexes)
+        with closing(Indexes(tmp_path / "index", chain.ledger)) as indexes:
+            chain.seal(finalize=False)
+            follow(indexes)
+            assert len(list(indexes.rows(b"u"))) == 2
+            chain.seal()
+            with mock.patch.object(Database, "range", side_effect=AssertionError("a scan")):
+                follow(indexes)
+            assert not list(indexes.rows(b"u"))
