@@ -1,60 +1,60 @@
 // The application shell: routing, loading and reloading of pages, and error states.
 
 import { h, patch } from "./lib/dom.js";
-import * as p from "./components/common.js";
-import { tickTimes } from "./components/common.js";
+import * as ui from "./components/common.js";
+import { updateRelativeTimes } from "./components/common.js";
 import { Rpc, RpcError, NodeDown, NO_INDEX, isUnknown } from "./lib/rpc.js";
-import { Live } from "./lib/chain_head.js";
-import { mountChrome, showConnection, markSection } from "./components/frame.js";
+import { ChainHead } from "./lib/chain_head.js";
+import { mountFrame, showConnection, markSection } from "./components/frame.js";
 import { nodeDown, originRefused } from "./components/connection_errors.js";
 import { mountSearch } from "./components/search.js";
-import { overview } from "./pages/overview.js";
-import { blocks, block } from "./pages/blocks.js";
-import { extrinsics, extrinsic } from "./pages/extrinsics.js";
-import { events } from "./pages/events.js";
-import { account } from "./pages/account.js";
-import { validators } from "./pages/validators.js";
-import { workers, worker } from "./pages/workers.js";
-import { tasks } from "./pages/tasks.js";
-import { task } from "./pages/task.js";
-import { compare } from "./pages/compare.js";
-import { program } from "./pages/program.js";
-import { holders, placement } from "./pages/holders.js";
-import { jackpots } from "./pages/jackpots.js";
-import { disputes } from "./pages/disputes.js";
-import { dispute } from "./pages/dispute.js";
-import { governance, referendum } from "./pages/governance.js";
-import { search } from "./pages/search.js";
-import { faucet, join } from "./pages/faucet.js";
-import { sending } from "./pages/send.js";
+import { overviewPage } from "./pages/overview.js";
+import { blocksPage, blockPage } from "./pages/blocks.js";
+import { extrinsicsPage, extrinsicPage } from "./pages/extrinsics.js";
+import { eventsPage } from "./pages/events.js";
+import { accountPage } from "./pages/account.js";
+import { validatorsPage } from "./pages/validators.js";
+import { workersPage, workerPage } from "./pages/workers.js";
+import { tasksPage } from "./pages/tasks.js";
+import { taskPage } from "./pages/task.js";
+import { comparePage } from "./pages/compare.js";
+import { programPage } from "./pages/program.js";
+import { holdersPage, placementPage } from "./pages/holders.js";
+import { jackpotsPage } from "./pages/jackpots.js";
+import { disputesPage } from "./pages/disputes.js";
+import { disputePage } from "./pages/dispute.js";
+import { governancePage, referendumPage } from "./pages/governance.js";
+import { searchPage } from "./pages/search.js";
+import { faucetPage, joinPage } from "./pages/faucet.js";
+import { sendPage } from "./pages/send.js";
 
 /** First part of the address -> page with and page without an argument. */
 const PAGES = {
-  "": { bare: overview },
-  blocks: { bare: blocks },
-  block: { one: block },
-  extrinsics: { bare: extrinsics },
-  extrinsic: { one: extrinsic },
-  events: { bare: events, one: events },
-  account: { one: account },
-  validators: { bare: validators },
-  workers: { bare: workers, one: workers },
-  worker: { one: worker },
-  tasks: { bare: tasks, one: tasks },
-  task: { one: task },
-  compare: { bare: compare, one: compare },
-  program: { one: program },
-  disputes: { bare: disputes, one: disputes },
-  dispute: { one: dispute },
-  holders: { bare: holders },
-  placement: { one: placement },
-  jackpots: { bare: jackpots },
-  governance: { bare: governance },
-  referendum: { one: referendum },
-  search: { one: search },
-  send: { bare: sending, one: sending },
-  faucet: { bare: faucet, one: faucet },
-  join: { one: join },
+  "": { withoutParameter: overviewPage },
+  blocks: { withoutParameter: blocksPage },
+  block: { withParameter: blockPage },
+  extrinsics: { withoutParameter: extrinsicsPage },
+  extrinsic: { withParameter: extrinsicPage },
+  events: { withoutParameter: eventsPage, withParameter: eventsPage },
+  account: { withParameter: accountPage },
+  validators: { withoutParameter: validatorsPage },
+  workers: { withoutParameter: workersPage, withParameter: workersPage },
+  worker: { withParameter: workerPage },
+  tasks: { withoutParameter: tasksPage, withParameter: tasksPage },
+  task: { withParameter: taskPage },
+  compare: { withoutParameter: comparePage, withParameter: comparePage },
+  program: { withParameter: programPage },
+  disputes: { withoutParameter: disputesPage, withParameter: disputesPage },
+  dispute: { withParameter: disputePage },
+  holders: { withoutParameter: holdersPage },
+  placement: { withParameter: placementPage },
+  jackpots: { withoutParameter: jackpotsPage },
+  governance: { withoutParameter: governancePage },
+  referendum: { withParameter: referendumPage },
+  search: { withParameter: searchPage },
+  send: { withoutParameter: sendPage, withParameter: sendPage },
+  faucet: { withoutParameter: faucetPage, withParameter: faucetPage },
+  join: { withParameter: joinPage },
 };
 
 const SKELETON_AFTER_MS = 150;
@@ -62,17 +62,17 @@ const MIN_RELOAD_MS = 600;
 const main = document.getElementById("main");
 
 const rpc = new Rpc();
-const live = new Live(rpc);
+const chainHead = new ChainHead(rpc);
 
 /** One visit of one page. Mutable: it loads, reloads and ends. */
-class Visit {
+class PageContext {
   constructor(page, parameter) {
     this.page = page;
     this.parameter = parameter;
     this.rpc = rpc;
-    this.live = live;
+    this.chainHead = chainHead;
     this.state = {};
-    this.ends = [];
+    this.cleanups = [];
     this.data = undefined;
     this.isEnded = false;
     this.lastLoad = 0;
@@ -83,7 +83,7 @@ class Visit {
   }
 
   /** The result, or `NO_INDEX` where this node keeps no index. */
-  async indexed(method, params) {
+  async callIndexed(method, params) {
     try {
       return await rpc.call(method, params);
     } catch (error) {
@@ -92,12 +92,12 @@ class Visit {
     }
   }
 
-  onEnd(end) {
-    this.ends.push(end);
+  onEnd(cleanup) {
+    this.cleanups.push(cleanup);
   }
 
   onBlock(handler) {
-    this.onEnd(live.onBlock(handler));
+    this.onEnd(chainHead.onBlock(handler));
   }
 
   subscribe(method, params, handler) {
@@ -107,7 +107,7 @@ class Visit {
   end() {
     this.isEnded = true;
     clearTimeout(this.timer);
-    this.ends.forEach((end) => end());
+    this.cleanups.forEach((cleanup) => cleanup());
   }
 
   /** Load again soon: now, or when the last load is a little while ago. Never two at a time. */
@@ -153,20 +153,20 @@ class Visit {
     if (this.isEnded || this.data === undefined) return;
     const isFirst = main.dataset.shown !== this.page.name + (this.parameter ?? "");
     const content =
-      this.data === null ? this.page.unknown(this.parameter) : this.page.view(this.data, this, this.parameter);
+      this.data === null ? this.page.notFound(this.parameter) : this.page.view(this.data, this, this.parameter);
     show([content].flat(), isFirst);
     main.dataset.shown = this.page.name + (this.parameter ?? "");
     main.removeAttribute("aria-busy");
     document.title = `${this.data === null ? "Not found" : this.page.title(this.data, this.parameter)} · Solvent`;
-    tickTimes();
-    if (isFirst) this.arrive();
+    updateRelativeTimes();
+    if (isFirst) this.restoreFocusAndScroll();
   }
 
-  arrive() {
+  restoreFocusAndScroll() {
     if (document.activeElement === document.body || main.contains(document.activeElement)) {
       if (arrivedByLink) main.querySelector("h1")?.focus({ preventScroll: true });
     }
-    if (arrivedByLink) scrollTo(0, scrolls.get(location.hash) ?? 0);
+    if (arrivedByLink) scrollTo(0, scrollPositions.get(location.hash) ?? 0);
     this.page.arrived?.(this, this.parameter);
   }
 
@@ -176,12 +176,12 @@ class Visit {
       if (this.data === undefined) showUnreachable();
       return;
     }
-    if (isUnknown(error)) show([this.page.unknown(this.parameter)].flat(), true);
+    if (isUnknown(error)) show([this.page.notFound(this.parameter)].flat(), true);
     else if (error.code === NO_INDEX)
-      show([p.heading("No index", this.page.needs ?? "This page"), p.noIndex(this.page.needs ?? "This page")], true);
+      show([ui.heading("No index", this.page.indexedFeature ?? "This page"), ui.noIndex(this.page.indexedFeature ?? "This page")], true);
     else
       show(
-        broken(error, () => this.load()),
+        errorPage(error, () => this.load()),
         true,
       );
     if (!(error instanceof RpcError)) console.error(error);
@@ -192,7 +192,7 @@ class Visit {
 
 function show(nodes, isNew) {
   patch(main, nodes, isNew);
-  p.fitTables();
+  ui.fitTables();
 }
 
 function showUnreachable() {
@@ -209,99 +209,99 @@ const skeleton = () => [
   h("p", { class: "offscreen" }, "Loading"),
 ];
 
-const broken = (error, again) => [
-  p.heading("Error", "This page could not be loaded"),
-  p.notice(
+const errorPage = (error, retry) => [
+  ui.heading("Error", "This page could not be loaded"),
+  ui.notice(
     "error",
     error instanceof RpcError ? `The node returned an error: ${error.message}` : "The page failed to render",
     h("p", {}, error instanceof RpcError ? `JSON-RPC error ${error.code}.` : String(error)),
-    h("p", {}, h("button", { type: "button", on: { click: again } }, "Try again")),
+    h("p", {}, h("button", { type: "button", on: { click: retry } }, "Try again")),
   ),
 ];
 
-const nowhere = {
+const notFoundPage = {
   name: "nowhere",
   load: async () => ({}),
   view: () => [
-    p.heading("Not found", "There is no such page"),
-    p.notice("plain", "Check the URL", h("p", {}, h("a", { href: "#/" }, "Back to the overview"))),
+    ui.heading("Not found", "There is no such page"),
+    ui.notice("plain", "Check the URL", h("p", {}, h("a", { href: "#/" }, "Back to the overview"))),
   ],
   title: () => "Not found",
 };
 
 // --- addresses
 
-let visit = null;
+let context = null;
 let arrivedByLink = false;
-const scrolls = new Map();
+const scrollPositions = new Map();
 let isTraversal = false;
 
-function parseAddress() {
-  const [first = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/");
-  const page = PAGES[first];
-  if (!page) return [nowhere, null, ""];
+function parseRoute() {
+  const [section = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/");
+  const page = PAGES[section];
+  if (!page) return [notFoundPage, null, ""];
   try {
     const parameter = rest.length ? decodeURIComponent(rest.join("/")) : null;
-    return [(parameter === null || parameter === "" ? page.bare : page.one) ?? nowhere, parameter || null, first];
+    return [(parameter === null || parameter === "" ? page.withoutParameter : page.withParameter) ?? notFoundPage, parameter || null, section];
   } catch {
-    return [nowhere, null, ""];
+    return [notFoundPage, null, ""];
   }
 }
 
-function go() {
+function navigate() {
   if (location.hash === "#main") {
     main.querySelector("h1")?.focus();
     return;
   }
-  const [page, parameter, first] = parseAddress();
-  if (!isTraversal) scrolls.delete(location.hash);
+  const [page, parameter, section] = parseRoute();
+  if (!isTraversal) scrollPositions.delete(location.hash);
   isTraversal = false;
-  visit?.end();
-  visit = new Visit(page, parameter);
-  markSection(first);
-  const current = visit;
-  const mine = page.name + (parameter ?? "");
-  if (main.dataset.shown !== mine) main.setAttribute("aria-busy", "true");
+  context?.end();
+  context = new PageContext(page, parameter);
+  markSection(section);
+  const current = context;
+  const pageKey = page.name + (parameter ?? "");
+  if (main.dataset.shown !== pageKey) main.setAttribute("aria-busy", "true");
   setTimeout(() => {
-    if (current === visit && current.data === undefined && current.isLoading && main.dataset.shown !== mine) {
+    if (current === context && current.data === undefined && current.isLoading && main.dataset.shown !== pageKey) {
       delete main.dataset.shown;
       show(skeleton(), true);
     }
   }, SKELETON_AFTER_MS);
-  page.watch?.(visit, parameter);
-  visit.load();
+  page.watch?.(context, parameter);
+  context.load();
 }
 
 document.getElementById("skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.querySelector("h1")?.focus();
 });
-addEventListener("resize", p.fitTables);
-main.addEventListener("toggle", p.fitTables, true);
+addEventListener("resize", ui.fitTables);
+main.addEventListener("toggle", ui.fitTables, true);
 addEventListener("popstate", () => (isTraversal = true));
-addEventListener("scroll", () => scrolls.set(location.hash, scrollY), { passive: true });
+addEventListener("scroll", () => scrollPositions.set(location.hash, scrollY), { passive: true });
 addEventListener("click", (event) => {
   if (event.target.closest?.("a[href^='#/']")) isTraversal = false;
 });
 addEventListener("hashchange", () => {
   arrivedByLink = true;
-  go();
+  navigate();
 });
 rpc.addEventListener("state", () => {
-  showConnection(rpc, live);
-  if (rpc.state === "polling" || rpc.state === "live") visit?.reload();
+  showConnection(rpc, chainHead);
+  if (rpc.state === "polling" || rpc.state === "live") context?.reload();
 });
 rpc.addEventListener("refusal", () => {
-  showConnection(rpc, live);
-  if (rpc.state === "down" && (rpc.isRefused || visit.data === undefined)) showUnreachable();
+  showConnection(rpc, chainHead);
+  if (rpc.state === "down" && (rpc.isRefused || context.data === undefined)) showUnreachable();
 });
-rpc.addEventListener("restored", () => visit?.reload());
-live.addEventListener("change", () => showConnection(rpc, live));
+rpc.addEventListener("restored", () => context?.reload());
+chainHead.addEventListener("change", () => showConnection(rpc, chainHead));
 setInterval(() => {
-  tickTimes();
-  showConnection(rpc, live);
+  updateRelativeTimes();
+  showConnection(rpc, chainHead);
 }, 1000);
 
-mountChrome(rpc, live);
+mountFrame(rpc, chainHead);
 mountSearch(document.getElementById("search"), rpc);
-go();
+navigate();

@@ -107,7 +107,7 @@ def test_text_has_enough_contrast(chain: Chain, window: Browser, scheme: str) ->
         ".badge.bad",
         ".bad-text",
         ".nav a:not([aria-current])",
-        ".rung-left span",
+        ".bisection-row-left span",
     ):
         assert contrast(window, selector) >= 4.5, selector
 

@@ -86,7 +86,7 @@ def test_an_evaluation_is_called_one(recorded: RecordedNode, window: Browser) ->
     task["kind"] = "evaluation"
     window.open("task/0x00")
     window.wait_for("Evaluation", "in the test set", "ties a score to the weights", "--spot-check")
-    assert "Training" not in window.all(".life")[0].text
+    assert "Training" not in window.all(".lifecycle")[0].text
     recorded.answers["tasks_list"]["items"][0].update(kind="evaluation", status="training")
     window.open("tasks")
     window.wait_for("evaluation", "evaluating")

@@ -54,7 +54,7 @@ def test_a_verdict_by_silence_has_no_operation(recorded: RecordedNode, window: B
     recorded.answers["disputes_get"] = as_silence(recorded.answers["disputes_get"], 5)
     window.open("dispute/0")
     window.wait_for("lost by default", "before it reached an operation", "//Verifier wins", "step 97")
-    assert [head.text for head in window.all(".rung.head h3")] == ["Segment", "Step"]
+    assert [head.text for head in window.all(".bisection-row.head h3")] == ["Segment", "Step"]
     assert window.errors(*EXPECTED) == []
 
 
@@ -394,7 +394,7 @@ def test_a_model_that_many_have_trained_shows_who_trained_what(recorded: Recorde
         "A single solver trained the first 20 steps",
         "is proven once all source tasks have settled",
     )
-    assert len(window.all(".weave a")) == 4
+    assert len(window.all(".merge-graph a")) == 4
     assert "its submitter uploaded" not in window.one("main").text
     assert window.errors(*EXPECTED) == []
 
@@ -429,7 +429,7 @@ def test_the_last_merge_of_forty_rounds_is_called_one_and_no_task_covers_another
     for size in (DESKTOP, PHONE):
         window.resize(size)
         boxes = window.script(
-            "return [...document.querySelectorAll('.weave-node')].map((one) => one.getBoundingClientRect())"
+            "return [...document.querySelectorAll('.merge-graph-node')].map((one) => one.getBoundingClientRect())"
         )
         lefts, width = sorted({box["left"] for box in boxes}), boxes[0]["width"]
         assert len(lefts) == 42

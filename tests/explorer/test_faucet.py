@@ -26,7 +26,7 @@ def test_a_newcomer_gets_tokens_once(window: Browser, tmp_path: Path) -> None:
         window.wait(lambda: window.one("#nav a[aria-current]").text == "Faucet")
         for account, words in (("5nobody", "account"), (to_ss58(NEWCOMER), "arrived"), (to_ss58(NEWCOMER), "retry in")):
             fill(window, "faucet", account=account)
-            wait_for_text(window, "#faucet + .said", words)
+            wait_for_text(window, "#faucet + .form-status", words)
         assert client.read(balances.ACCOUNTS, NEWCOMER).free == FAUCET_AMOUNT
         window.resize(PHONE)
         assert window.overflow() <= 0

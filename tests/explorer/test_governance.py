@@ -73,7 +73,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(
     window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "received 10\u202f000", "paid 210", "owed 150")
     assert [one.text for one in window.all(".member.seated .name")] == ["//Alice", "//Bob", "//Charlie"]
     assert [one.text for one in window.all(".member:not(.seated) .name")] == ["//Dave", "//Eve"]
-    assert window.one(".purse .to-pay").get_attribute("d")
+    assert window.one(".treasury-chart .to-pay").get_attribute("d")
 
 
 def test_a_referendum_has_a_page_that_shows_its_progress_and_threshold(
@@ -82,7 +82,7 @@ def test_a_referendum_has_a_page_that_shows_its_progress_and_threshold(
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
     window.wait_for("enacted", "Started by", "What every extrinsic costs", "the lower the turnout")
-    assert [one.get_attribute("class") for one in window.all(".station")] == ["station done"] * 3
+    assert [one.get_attribute("class") for one in window.all(".stage")] == ["stage done"] * 3
     assert window.one("#nav a[aria-current]").text == "Governance"
     window.open("referendum/9")
     window.wait_for("No such referendum")

@@ -21,7 +21,7 @@ def test_a_task_shows_its_verifiers_witness_from_the_commitment_to_the_jackpot(
 ) -> None:
     window.open(f"task/0x{holder_chain.first.hex()}")
     window.wait_for("Witnesses", "Committed", "Witness revealed", "Jackpot", "was a forced error")
-    assert [one.get_attribute("class") for one in window.all(".witness .station")] == ["station done"] * 5
+    assert [one.get_attribute("class") for one in window.all(".witness .stage")] == ["stage done"] * 5
     assert window.errors(NO_SOCKET) == []
 
 
@@ -51,7 +51,7 @@ def test_a_holder_links_to_its_receipts_and_those_to_the_whole_committee(
     window.wait_for("holder", "Receipts", "data", "Earnings")
     window.one("td a[href^='#/placement/']").click()
     window.wait_for("Task data", "5 holders store the", "Committee", "Enough holders have signed")
-    assert len(window.all(".track .station")) == 4
+    assert len(window.all(".track .stage")) == 4
     assert window.errors(NO_SOCKET) == []
 
 

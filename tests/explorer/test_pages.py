@@ -155,7 +155,7 @@ def test_a_dispute_narrows_down_to_the_operation_that_decided(chain: Chain, wind
     window.open("dispute/0")
     leaf, evidence = dispute["leaf"], dispute["verdict"]["evidence"]
     window.wait_for("Bisection", "Disputed operation", evidence["claimed"], evidence["computed"], "wins")
-    heads = [head.text for head in window.all(".rung.head h3")]
+    heads = [head.text for head in window.all(".bisection-row.head h3")]
     assert heads == [level["level"].capitalize() for level in dispute["levels"]]
     selections = sum(move["kind"] == "Select" for move in dispute["moves"])
     assert len(window.all("svg.fan .cell.chosen")) >= selections
@@ -176,7 +176,7 @@ def test_the_moves_of_a_dispute_can_be_replayed_with_the_keyboard(chain: Chain, 
     window.wait_for("Before the first move", "No moves yet")
     slider.send_keys(Keys.ARROW_RIGHT * 3)
     window.wait_for("Move 3 of", "plays select")
-    assert [head.text for head in window.all(".rung.head h3")] == ["Segment"]
+    assert [head.text for head in window.all(".bisection-row.head h3")] == ["Segment"]
     slider.send_keys(Keys.END)
     window.wait_for(f"Move {len(dispute['moves'])} of", "Disputed operation")
     window.one("#play").click()

@@ -48,7 +48,7 @@ def wait_for_text(window: Browser, selector: str, text: str) -> None:
 def confirm(window: Browser, form: str) -> None:
     """Send what was checked, and wait for its block."""
     window.one(f"#{form} button.main").click()
-    wait_for_text(window, f"#{form} .said", "Included in block")
+    wait_for_text(window, f"#{form} .form-status", "Included in block")
 
 
 def free(client: Client, account: bytes) -> int:
@@ -62,7 +62,7 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     assert client.submit_and_wait(alice, "workers", workers.Register("solver", 5000 * 10**9, 1, 1)).ok
     window.open(f"send/transfer/{to_ss58(BOB)}")
     fill(window, "key", secret="Alise of mine")
-    wait_for_text(window, "#key ~ .said", "a mnemonic of 12 to 24 words")
+    wait_for_text(window, "#key ~ .form-status", "a mnemonic of 12 to 24 words")
     fill(window, "key", secret="//Alice")
     window.wait_for("Signing as", "//Alice")
     before = free(client, BOB)
@@ -72,12 +72,12 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
         "1.25": "fee of",
     }.items():
         fill(window, "send-transfer", amount=amount)
-        wait_for_text(window, "#send-transfer .said", words)
+        wait_for_text(window, "#send-transfer .form-status", words)
     assert free(client, BOB) == before, "nothing is sent before the reader says so"
     confirm(window, "send-transfer")
     assert free(client, BOB) == before + 1_250_000_000
     fill(window, "send-bond", role="validator", amount="5000")
-    wait_for_text(window, "#send-bond .said", "one block author")
+    wait_for_text(window, "#send-bond .form-status", "one block author")
     fill(window, "send-bond", role="solver", amount="500")
     confirm(window, "send-bond")
     assert client.read(workers.WORKERS, (ALICE, "solver")).bond == 5500 * 10**9
@@ -107,7 +107,7 @@ def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp
 
         def go(offered: str, next_one: str) -> None:
             fill(window, "send-leave", role="verifier")
-            wait_for_text(window, "#send-leave .said", offered)
+            wait_for_text(window, "#send-leave .form-status", offered)
             confirm(window, "send-leave")
             wait_for_text(window, "#send-leave", next_one)
 
@@ -116,7 +116,7 @@ def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp
         go("SOLV as a verifier, for a fee of", "of the verifier's bond can be withdrawn after 20")
         (chunk,) = client.read(workers.UNBONDING, role)
         fill(window, "send-leave", role="verifier")
-        wait_for_text(window, "#send-leave .said", "No step is possible yet")
+        wait_for_text(window, "#send-leave .form-status", "No step is possible yet")
 
         while client.read(system.CLOCK) < chunk.release:
             client.submit_and_wait(alice, "system", system.Remark(b"a block"))

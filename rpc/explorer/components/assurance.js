@@ -1,13 +1,15 @@
 // How sure a task's submitter can be of the model, and how to get its certificate.
 
-import { h, p, f } from "./tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 import { EXCLUSION, isEvaluation } from "../lib/labels.js";
 import { NODE_URL } from "../lib/rpc.js";
 
 const BEFORE_AUDIT = ["profiling", "pooled", "assigned", "training", "proved"];
 
 /** A part of all verifier stake, rounded down: 99.96 % is not all. */
-const shareOf = (stake, pool) => f.percent((1000n * BigInt(stake)) / (BigInt(pool.all_stake) || 1n), 1000);
+const shareOf = (stake, pool) => format.percent((1000n * BigInt(stake)) / (BigInt(pool.all_stake) || 1n), 1000);
 
 /** The node's sentence on a task's assurance has the pool, if there is a record of it. */
 function missingPool(task) {
@@ -37,29 +39,29 @@ export function assurancePanel(task) {
   const { assurance } = task;
   if (!assurance) return null;
   const isFull = assurance.level === "full";
-  return p.section(
+  return ui.section(
     "Assurance",
     isFull ? "every segment is replayed" : "sampled audits",
-    h("p", {}, f.clean(assurance.text, 1000)),
-    [missingPool(task), ...poolNotes(task)].filter(Boolean).map((note) => h("p", { class: "dim" }, f.clean(note, 600))),
+    h("p", {}, format.sanitize(assurance.text, 1000)),
+    [missingPool(task), ...poolNotes(task)].filter(Boolean).map((note) => h("p", { class: "dim" }, format.sanitize(note, 600))),
   );
 }
 
 export function certificatePanel(task) {
   if (task.status !== "settled") return null;
   if (isEvaluation(task))
-    return p.section(
+    return ui.section(
       "Certificate",
       "ties a score to the weights",
       h("p", {}, "The submitter can add the score to the model's folder. Anybody can then check the program against their own copy of the rows:"),
-      p.command("solvent verify model --genesis HASH --data ROWS --spot-check 300", "verification command"),
+      ui.command("solvent verify model --genesis HASH --data ROWS --spot-check 300", "verification command"),
     );
-  return p.section(
+  return ui.section(
     "Certificate",
     "ties the weights to this task",
     h("p", {}, `Download the model with its certificate and a model card${task.readers ? " (add --from of a reader)" : ""}:`),
-    p.command(`solvent task result ${task.task} --folder model --url ${NODE_URL}`, "download command"),
+    ui.command(`solvent task result ${task.task} --folder model --url ${NODE_URL}`, "download command"),
     h("p", {}, "Anybody can then check the folder offline, with a genesis hash from a source that they trust:"),
-    p.command("solvent verify model --genesis HASH", "verification command"),
+    ui.command("solvent verify model --genesis HASH", "verification command"),
   );
 }

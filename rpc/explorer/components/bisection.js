@@ -1,20 +1,20 @@
 // The bisection of a dispute: each level is a Merkle tree, and each row expands one node into its descendants. The
 // cone is the subtree; the bright line is the path of the claim that is still in dispute; what lies left of it is agreed.
 
-import { h, s } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import { h, svg } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 import { LEVEL } from "../lib/labels.js";
 
-const WIDE = 1000;
-const FAN = 6;
-const TALL = 100;
+const WIDTH = 1000;
+const LEVELS_PER_REVEAL = 6;
+const HEIGHT = 100;
 const CELLS_TOP = 80;
 const CELLS_END = 94;
-const MOST_CELLS = 96;
+const MAX_CELLS = 96;
 
 /** How far the descent has come after the moves in `seen`: levels, each with its rows. Pure. */
-export function outline(dispute, seen) {
+export function visibleLevels(dispute, seen) {
   const played = dispute.moves.filter((move) => seen.has(move.number));
   const levels = [];
   for (const level of dispute.levels) {
@@ -41,7 +41,7 @@ function rowsOf(level, moves, dispute) {
         kind: "nodes",
         count: move.details.nodes.length,
         nodes: move.details.nodes,
-        place: move.before,
+        range: move.before,
         by: [move],
         chosen: null,
       });
@@ -68,28 +68,28 @@ function rowsOf(level, moves, dispute) {
 
 function groupRow(move, leaf) {
   const operations = leaf?.instructions.length || null;
-  const at = leaf?.instructions.findIndex((one) => one.disputed) ?? -1;
+  const disputedIndex = leaf?.instructions.findIndex((instruction) => instruction.disputed) ?? -1;
   return {
     kind: "operations",
     count: operations,
     operands: move.details.operands.length,
-    chosen: leaf?.kind === "group" && at >= 0 ? at : null,
+    chosen: leaf?.kind === "group" && disputedIndex >= 0 ? disputedIndex : null,
     by: [move],
   };
 }
 
 // --- geometry
 
-const centre = (chosen, count) => (WIDE * (chosen + 0.5)) / count;
+const centre = (chosen, count) => (WIDTH * (chosen + 0.5)) / count;
 
 function cells({ count, chosen }) {
-  if (count <= MOST_CELLS) {
-    const pitch = WIDE / count;
+  if (count <= MAX_CELLS) {
+    const pitch = WIDTH / count;
     const gap = Math.min(3, pitch / 6);
-    return Array.from({ length: count }, (_, place) =>
-      s("rect", {
-        class: kindOf(place, chosen),
-        x: (place * pitch + gap / 2).toFixed(2),
+    return Array.from({ length: count }, (_, index) =>
+      svg("rect", {
+        class: cellClass(index, chosen),
+        x: (index * pitch + gap / 2).toFixed(2),
         y: CELLS_TOP,
         width: (pitch - gap).toFixed(2),
         height: CELLS_END - CELLS_TOP,
@@ -97,104 +97,104 @@ function cells({ count, chosen }) {
     );
   }
   if (chosen === null)
-    return [s("rect", { class: "cell unknown", x: 0, y: CELLS_TOP, width: WIDE, height: CELLS_END - CELLS_TOP })];
+    return [svg("rect", { class: "cell unknown", x: 0, y: CELLS_TOP, width: WIDTH, height: CELLS_END - CELLS_TOP })];
   const x = centre(chosen, count);
-  const half = Math.max(2, WIDE / count / 2);
+  const half = Math.max(2, WIDTH / count / 2);
   return [
-    s("rect", {
+    svg("rect", {
       class: "cell agreed",
       x: 0,
       y: CELLS_TOP,
       width: Math.max(0, x - half - 1),
       height: CELLS_END - CELLS_TOP,
     }),
-    s("rect", {
+    svg("rect", {
       class: "cell unknown",
       x: x + half + 1,
       y: CELLS_TOP,
-      width: Math.max(0, WIDE - x - half - 1),
+      width: Math.max(0, WIDTH - x - half - 1),
       height: CELLS_END - CELLS_TOP,
     }),
-    s("rect", { class: "cell chosen", x: x - half, y: CELLS_TOP, width: 2 * half, height: CELLS_END - CELLS_TOP }),
+    svg("rect", { class: "cell chosen", x: x - half, y: CELLS_TOP, width: 2 * half, height: CELLS_END - CELLS_TOP }),
   ];
 }
 
-const kindOf = (place, chosen) =>
-  `cell ${chosen === null ? "unknown" : place < chosen ? "agreed" : place === chosen ? "chosen" : "unknown"}`;
+const cellClass = (index, chosen) =>
+  `cell ${chosen === null ? "unknown" : index < chosen ? "agreed" : index === chosen ? "chosen" : "unknown"}`;
 
 /** One opened node: the cone from where the claim stood to its descendants, and the path to the chosen one. */
-function fan(row, x) {
+function expandedNode(row, x) {
   const next = row.chosen === null ? null : centre(row.chosen, row.count);
   const label =
     row.chosen === null
       ? `${row.count} nodes, none chosen yet`
       : `${row.count} nodes; number ${row.chosen} is disputed, and those before it are agreed`;
-  return s(
+  return svg(
     "svg",
-    { class: "fan", viewBox: `0 0 ${WIDE} ${TALL}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
-    s("polygon", { class: "cone", points: `${x},0 ${WIDE},${CELLS_TOP - 3} 0,${CELLS_TOP - 3}` }),
+    { class: "fan", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
+    svg("polygon", { class: "cone", points: `${x},0 ${WIDTH},${CELLS_TOP - 3} 0,${CELLS_TOP - 3}` }),
     cells(row),
     next === null
       ? null
       : [
-          s("path", { class: "path", d: `M${x} 0L${next} ${CELLS_TOP}` }),
-          s("path", { class: "path", d: `M${next} ${CELLS_END}L${next} ${TALL}` }),
+          svg("path", { class: "path", d: `M${x} 0L${next} ${CELLS_TOP}` }),
+          svg("path", { class: "path", d: `M${next} ${CELLS_END}L${next} ${HEIGHT}` }),
         ],
   );
 }
 
-const through = (x, kind = "") =>
-  s(
+const verticalPath = (x, kind = "") =>
+  svg(
     "svg",
-    { class: `through ${kind}`, viewBox: `0 0 ${WIDE} ${TALL}`, preserveAspectRatio: "none", "aria-hidden": "true" },
-    s("path", { class: "path", d: `M${x} 0V${TALL}` }),
+    { class: `through ${kind}`, viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" },
+    svg("path", { class: "path", d: `M${x} 0V${HEIGHT}` }),
   );
 
 // --- words
 
 const rangeText = (first, last) =>
-  first === last ? `leaf ${f.grouped(first)}` : `leaves ${f.grouped(first)} – ${f.grouped(last)}`;
+  first === last ? `leaf ${format.grouped(first)}` : `leaves ${format.grouped(first)} – ${format.grouped(last)}`;
 
 function rangeOf(row) {
-  const height = Math.max(0, row.place.height - FAN);
+  const height = Math.max(0, row.range.height - LEVELS_PER_REVEAL);
   const size = 2 ** height;
-  const first = row.place.first + row.chosen * size;
-  return { first, last: Math.min(first + size, row.place.width) - 1 };
+  const first = row.range.first + row.chosen * size;
+  return { first, last: Math.min(first + size, row.range.width) - 1 };
 }
 
 function leftText(row) {
   if (row.kind === "nodes")
     return [
-      h("strong", {}, f.count(row.count, "node")),
-      h("span", {}, `over ${rangeText(row.place.first, row.place.last)}`),
+      h("strong", {}, format.count(row.count, "node")),
+      h("span", {}, `over ${rangeText(row.range.first, row.range.last)}`),
     ];
   if (row.kind === "elements")
     return [
-      h("strong", {}, row.count === null ? f.bytes(row.bytes) : f.count(row.count, "element")),
+      h("strong", {}, row.count === null ? format.bytes(row.bytes) : format.count(row.count, "element")),
       h("span", {}, "of the posted chunk"),
     ];
   if (row.kind === "operations")
     return [
-      h("strong", {}, row.count === null ? "a group" : f.count(row.count, "operation")),
-      h("span", {}, `of the recipe, ${f.count(row.operands, "operand")}`),
+      h("strong", {}, row.count === null ? "a group" : format.count(row.count, "operation")),
+      h("span", {}, `of the recipe, ${format.count(row.operands, "operand")}`),
     ];
   if (row.kind === "operands")
-    return [h("strong", {}, f.count(row.count, "operand")), h("span", {}, "that the group loads")];
+    return [h("strong", {}, format.count(row.count, "operand")), h("span", {}, "that the group loads")];
   return [h("strong", {}, "opened"), h("span", {}, "with a Merkle proof")];
 }
 
 function rightText(row) {
-  if (row.kind === "opening") return [p.hash(row.tensor, { copy: "root" })];
+  if (row.kind === "opening") return [ui.hash(row.tensor, { copy: "root" })];
   if (row.chosen === null)
     return [h("span", { class: "dim" }, row.kind === "operations" ? "to be executed on chain" : "not chosen yet")];
   if (row.kind === "nodes") {
     const { first, last } = rangeOf(row);
-    return [h("strong", {}, `→ ${rangeText(first, last)}`), p.hash(row.hash, { copy: "node" })];
+    return [h("strong", {}, `→ ${rangeText(first, last)}`), ui.hash(row.hash, { copy: "node" })];
   }
   const name = { elements: "element", operations: "operation", operands: "operand" }[row.kind];
   return [
-    h("strong", {}, `→ ${name} ${f.grouped(row.chosen)}`),
-    row.bits ? h("span", { class: "mono" }, f.clean(row.bits, 20)) : null,
+    h("strong", {}, `→ ${name} ${format.grouped(row.chosen)}`),
+    row.bits ? h("span", { class: "mono" }, format.sanitize(row.bits, 20)) : null,
   ];
 }
 
@@ -203,24 +203,24 @@ const moveText = (move, parties) =>
     "a",
     {
       class: `move-chip ${move.mover}`,
-      href: p.href("extrinsic", move.extrinsic),
-      title: `${f.words(move.kind)}, move ${move.number} in block ${Number(move.block)}`,
+      href: ui.href("extrinsic", move.extrinsic),
+      title: `${format.words(move.kind)}, move ${move.number} in block ${Number(move.block)}`,
     },
     h("span", {}, parties[move.mover]),
-    h("span", { class: "num dim" }, `${f.words(move.kind)}, ${f.bytes(move.bytes)}`),
+    h("span", { class: "num dim" }, `${format.words(move.kind)}, ${format.bytes(move.bytes)}`),
   );
 
 // --- rows
 
-function rowPart(row, x, parties, key) {
+function moveRow(row, x, parties, key) {
   return h(
     "div",
-    { class: "rung", key },
-    h("div", { class: "rung-left" }, leftText(row)),
-    row.count === null ? through(x, "fan") : fan(row, x),
+    { class: "bisection-row", key },
+    h("div", { class: "bisection-row-left" }, leftText(row)),
+    row.count === null ? verticalPath(x, "fan") : expandedNode(row, x),
     h(
       "div",
-      { class: "rung-right" },
+      { class: "bisection-row-right" },
       rightText(row),
       h(
         "div",
@@ -231,76 +231,76 @@ function rowPart(row, x, parties, key) {
   );
 }
 
-const headPart = (level, x, place, parties) =>
+const levelHeader = (level, x, index, parties) =>
   h(
     "div",
-    { class: "rung head", key: `head-${place}` },
+    { class: "bisection-row head", key: `head-${index}` },
     h(
       "div",
-      { class: "rung-left" },
-      h("h3", {}, LEVEL[level.level] ?? f.words(level.level)),
-      h("span", {}, f.clean(level.label, 80)),
+      { class: "bisection-row-left" },
+      h("h3", {}, LEVEL[level.level] ?? format.words(level.level)),
+      h("span", {}, format.sanitize(level.label, 80)),
     ),
-    through(x, "stem"),
+    verticalPath(x, "stem"),
     h(
       "div",
-      { class: "rung-right" },
-      h("strong", {}, f.count(level.width, "leaf", "leaves")),
-      level.root ? h("span", {}, "root ", p.hash(level.root, { copy: "root" })) : null,
+      { class: "bisection-row-right" },
+      h("strong", {}, format.count(level.width, "leaf", "leaves")),
+      level.root ? h("span", {}, "root ", ui.hash(level.root, { copy: "root" })) : null,
       level.opened ? h("div", { class: "moves" }, moveText(level.opened, parties)) : null,
     ),
   );
 
-const leafPart = (level, x, place) =>
+const leafRow = (level, x, index) =>
   h(
     "div",
-    { class: "rung end", key: `leaf-${place}` },
-    h("div", { class: "rung-left" }, level.width === 1 ? h("span", { class: "dim" }, "single-leaf tree") : null),
-    h("div", { class: "through" }, through(x), h("span", { class: "landing", style: { left: `${x / 10}%` } })),
+    { class: "bisection-row end", key: `leaf-${index}` },
+    h("div", { class: "bisection-row-left" }, level.width === 1 ? h("span", { class: "dim" }, "single-leaf tree") : null),
+    h("div", { class: "through" }, verticalPath(x), h("span", { class: "landing", style: { left: `${x / 10}%` } })),
     h(
       "div",
-      { class: "rung-right" },
-      h("strong", {}, level.leafLabel ? f.clean(level.leafLabel, 80) : `leaf ${level.leaf}`),
+      { class: "bisection-row-right" },
+      h("strong", {}, level.leafLabel ? format.sanitize(level.leafLabel, 80) : `leaf ${level.leaf}`),
     ),
   );
 
-const endPart = (x) =>
+const finalRow = (x) =>
   h(
     "div",
-    { class: "rung final", key: "end" },
+    { class: "bisection-row final", key: "end" },
     h("div", {}),
     h("div", { class: "through" }, h("span", { class: "landing", style: { left: `${x / 10}%` } })),
     h("div", {}),
   );
 
 /** The drawing. `parties` names the two players; `seen` holds the numbers of the moves to draw. */
-export function descent(dispute, seen, parties) {
-  const levels = outline(dispute, seen);
+export function bisectionDiagram(dispute, seen, parties) {
+  const levels = visibleLevels(dispute, seen);
   if (!levels.length)
     return h(
       "p",
       { class: "empty" },
       "No moves yet. The defender must post the Merkle root of the segment's states.",
     );
-  let x = WIDE / 2;
+  let x = WIDTH / 2;
   const parts = [];
-  levels.forEach((level, place) => {
-    parts.push(headPart(level, x, place, parties));
+  levels.forEach((level, index) => {
+    parts.push(levelHeader(level, x, index, parties));
     level.rows.forEach((row, number) => {
-      parts.push(rowPart(row, x, parties, `row-${place}-${number}`));
+      parts.push(moveRow(row, x, parties, `row-${index}-${number}`));
       if (row.chosen !== null && row.count) x = centre(row.chosen, row.count);
     });
     const last = level.rows.at(-1);
     if (
-      place === levels.length - 1 &&
+      index === levels.length - 1 &&
       ["operations", "operands", "opening"].includes(last?.kind) &&
       last.chosen !== null
     )
-      parts.push(endPart(x));
+      parts.push(finalRow(x));
     if (level.isDone && !level.rows.some((row) => ["elements", "operations", "opening"].includes(row.kind)))
-      parts.push(leafPart(level, x, place));
+      parts.push(leafRow(level, x, index));
   });
-  return h("div", { class: "descent" }, parts);
+  return h("div", { class: "bisection" }, parts);
 }
 
 /** Among how many a level's leaf was chosen. Some trees have one more leaf, for the start or for the next state. */
@@ -313,14 +313,14 @@ function choicesOf({ level, leaf, width }) {
 }
 
 /** The way down in one line: "step 3 (one of 9 steps) › value 31 (one of 74 values) › chunk 0, element 17 › group 2 of 2". */
-export function trail(dispute) {
+export function bisectionBreadcrumbs(dispute) {
   const item = (level) => {
     const [count, noun] = choicesOf(level);
     return h(
       "li",
       { key: level.level },
-      h("span", {}, f.clean(level.leafLabel ?? `${level.level} ${level.leaf}`, 60)),
-      count > 1 ? h("span", { class: "num dim" }, ` (one of ${f.grouped(count)} ${noun})`) : null,
+      h("span", {}, format.sanitize(level.leafLabel ?? `${level.level} ${level.leaf}`, 60)),
+      count > 1 ? h("span", { class: "num dim" }, ` (one of ${format.grouped(count)} ${noun})`) : null,
     );
   };
   return h("ol", { class: "trail" }, dispute.levels.filter((level) => level.leaf !== null).map(item));

@@ -1,7 +1,7 @@
 // Components shared by all pages: links, amounts, times, badges, tables and notices.
 
-import { h, s } from "../lib/dom.js";
-import * as f from "../lib/format.js";
+import { h, svg } from "../lib/dom.js";
+import * as format from "../lib/format.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { PAYMENT_ROLE } from "../lib/labels.js";
 
@@ -13,10 +13,10 @@ const ICON_COPY = "M5.5 5.5v-3h8v8h-3M2.5 5.5h8v8h-8z";
 
 /** A stroked 16 x 16 icon. */
 export const icon = (path, size = 14) =>
-  s(
+  svg(
     "svg",
     { class: "icon", viewBox: "0 0 16 16", width: size, height: size, "aria-hidden": "true" },
-    s("path", { d: path }),
+    svg("path", { d: path }),
   );
 
 export function announce(text) {
@@ -61,7 +61,7 @@ export function copyButton(text, what) {
 
 /** A command to copy. Its lines break between words, not after an option's hyphens. */
 export function command(text, what) {
-  const words = text.split(" ").map((word, place) => [place ? " " : "", h("span", {}, word)]);
+  const words = text.split(" ").map((word, index) => [index ? " " : "", h("span", {}, word)]);
   return h("p", { class: "command" }, h("code", { class: "mono" }, words), copyButton(text, what));
 }
 
@@ -72,16 +72,16 @@ const mono = (text, full) => h("span", { class: "mono", title: full === text ? n
 /** A hash, shortened; `to` makes it a link, `copy` names what the button copies, `full` shows all of it. */
 export function hash(value, { to = null, copy = null, full = false } = {}) {
   if (value === null || value === undefined) return h("span", { class: "dim" }, "–");
-  const text = f.clean(value, 200);
-  const shown = mono(full ? text : f.shortHash(text), text);
+  const text = format.sanitize(value, 200);
+  const shown = mono(full ? text : format.shortHash(text), text);
   const body = to ? h("a", { href: to }, shown) : shown;
   return copy ? h("span", { class: full ? "copyable wrap" : "copyable" }, body, copyButton(value, copy)) : body;
 }
 
 /** An icon drawn from an address: the eye tells two accounts apart before it reads them. */
-function identicon(account) {
+function identicon(address) {
   let state = 2166136261;
-  for (const letter of account) state = Math.imul(state ^ letter.codePointAt(0), 16777619) >>> 0;
+  for (const letter of address) state = Math.imul(state ^ letter.codePointAt(0), 16777619) >>> 0;
   const cells = [];
   for (let column = 0; column < 3; column++) {
     for (let row = 0; row < 5; row++) {
@@ -90,19 +90,19 @@ function identicon(account) {
       for (const x of new Set([column, 4 - column])) cells.push(`M${x} ${row}h1v1h-1z`);
     }
   }
-  return s(
+  return svg(
     "svg",
     { class: "identicon", viewBox: "0 0 5 5", width: 11, height: 11, "aria-hidden": "true" },
-    s("path", { d: cells.join("") || "M2 2h1v1h-1z" }),
+    svg("path", { d: cells.join("") || "M2 2h1v1h-1z" }),
   );
 }
 
 export function account(value, { copy = false, full = false, link = true } = {}) {
   if (value === null || value === undefined) return h("span", { class: "dim" }, "–");
-  const text = f.clean(value, 100);
+  const text = format.sanitize(value, 100);
   const name = nameOf(value);
   const shown =
-    name && !full ? h("span", { class: "name", title: text }, name) : mono(full ? text : f.shortAccount(text), text);
+    name && !full ? h("span", { class: "name", title: text }, name) : mono(full ? text : format.shortAccount(text), text);
   const inner = [identicon(text), shown];
   const body = link
     ? h("a", { class: "account", href: href("account", value) }, inner)
@@ -113,20 +113,20 @@ export function account(value, { copy = false, full = false, link = true } = {})
     : [body, extra];
 }
 
-export const block = (number) =>
-  number === null || number === undefined
+export const block = (height) =>
+  height === null || height === undefined
     ? h("span", { class: "dim" }, "–")
-    : h("a", { class: "num", href: href("block", Number(number)) }, f.grouped(Number(number)));
+    : h("a", { class: "num", href: href("block", Number(height)) }, format.grouped(Number(height)));
 
 export const task = (id, options = {}) => hash(id, { to: href("task", id), ...options });
 /** A name that a task's submitter gave it: text, whatever it says. */
-export const called = (name) => h("bdi", { class: "called" }, f.clean(name, 48));
-export const dispute = (number) => h("a", { class: "num", href: href("dispute", number) }, `#${number}`);
-export const referendum = (number) => h("a", { class: "num", href: href("referendum", number) }, `#${number}`);
+export const taskName = (name) => h("bdi", { class: "task-name" }, format.sanitize(name, 48));
+export const dispute = (id) => h("a", { class: "num", href: href("dispute", id) }, `#${id}`);
+export const referendum = (id) => h("a", { class: "num", href: href("referendum", id) }, `#${id}`);
 export const extrinsic = (id, options = {}) => hash(id, { to: href("extrinsic", id), ...options });
 
 /** `{block, time}` as a link to the block with how long ago it was. */
-export const moment = (at) =>
+export const blockAndTime = (at) =>
   at ? h("span", {}, "block ", block(at.block), " · ", time(at.time)) : h("span", { class: "dim" }, "–");
 
 // --- values
@@ -134,10 +134,10 @@ export const moment = (at) =>
 /** An amount in SOLV, exact unless a `rounding` is given. Balances, stakes, bonds and transfers are never rounded. */
 export function amount(units, { rounding = null, sign = false, unit = true } = {}) {
   if (units === null || units === undefined) return h("span", { class: "dim" }, "–");
-  const text = rounding ? f.roundedTokens(units, rounding) : f.tokens(units);
+  const text = rounding ? format.roundedTokens(units, rounding) : format.tokens(units);
   return h(
     "data",
-    { class: "amount", value: units, title: `${f.tokens(units)} SOLV` },
+    { class: "amount", value: units, title: `${format.tokens(units)} SOLV` },
     sign && !text.startsWith("−") ? "+" : "",
     text,
     unit ? h("span", { class: "unit" }, "\u202fSOLV") : null,
@@ -145,20 +145,20 @@ export function amount(units, { rounding = null, sign = false, unit = true } = {
 }
 
 /** A fee, a price or a statistic, without its insignificant decimals. The tooltip has the exact amount. */
-export const rounded = (units, rounding = "nearest") => amount(units, { rounding });
+export const roundedAmount = (units, rounding = "nearest") => amount(units, { rounding });
 
 export function number(value, unit = "") {
   if (value === null || value === undefined) return h("span", { class: "dim" }, "–");
-  return h("span", { class: "num" }, f.grouped(value), unit ? h("span", { class: "unit" }, `\u202f${unit}`) : null);
+  return h("span", { class: "num" }, format.grouped(value), unit ? h("span", { class: "unit" }, `\u202f${unit}`) : null);
 }
 
 export function time(milliseconds, { both = false } = {}) {
   if (milliseconds === null || milliseconds === undefined) return h("span", { class: "dim" }, "genesis");
-  const exact = f.absolute(milliseconds);
+  const exact = format.localTime(milliseconds);
   const relative = h(
     "time",
-    { class: "num", datetime: f.isoTime(milliseconds), title: exact, "data-ago": milliseconds },
-    f.ago(milliseconds),
+    { class: "num", datetime: format.isoTime(milliseconds), title: exact, "data-ago": milliseconds },
+    format.ago(milliseconds),
   );
   return both
     ? h("span", {}, h("span", { class: "num" }, exact), h("span", { class: "dim" }, " · "), relative)
@@ -166,41 +166,41 @@ export function time(milliseconds, { both = false } = {}) {
 }
 
 /** How high finality is and how fast it moves; `lib/chain_head.js` keeps it. Deadlines count finalized blocks. */
-export const pace = { finalized: null, milliseconds: null };
+export const finalityClock = { finalized: null, milliseconds: null };
 
 /** A finalized height as a deadline: "block 245, in 3 min". */
-export function until(height) {
-  const left = pace.finalized === null ? 0 : Number(height) - pace.finalized;
-  const soon = left > 0 && pace.milliseconds ? `, in ${f.duration(left * pace.milliseconds)}` : "";
+export function deadline(height) {
+  const left = finalityClock.finalized === null ? 0 : Number(height) - finalityClock.finalized;
+  const soon = left > 0 && finalityClock.milliseconds ? `, in ${format.duration(left * finalityClock.milliseconds)}` : "";
   return h(
     "span",
-    { class: "until", title: left > 0 ? f.count(left, "finalized block") : null },
+    { class: "until", title: left > 0 ? format.count(left, "finalized block") : null },
     "block ",
-    h("span", { class: "num" }, f.grouped(Number(height))),
+    h("span", { class: "num" }, format.grouped(Number(height))),
     soon ? h("span", { class: "dim" }, soon) : null,
   );
 }
 
 /** Keeps every relative time on the page true. */
-export function tickTimes(now = Date.now()) {
-  for (const one of document.querySelectorAll("time[data-ago]")) {
-    const text = f.ago(Number(one.dataset.ago), now);
-    if (one.textContent !== text) one.textContent = text;
+export function updateRelativeTimes(now = Date.now()) {
+  for (const element of document.querySelectorAll("time[data-ago]")) {
+    const text = format.ago(Number(element.dataset.ago), now);
+    if (element.textContent !== text) element.textContent = text;
   }
 }
 
 /** A state in words with a small sign of its tone, never colour alone. */
-export function badge(state, tone = "plain", label = f.words(state)) {
+export function badge(state, tone = "plain", label = format.words(state)) {
   return h("span", { class: `badge ${tone}` }, label);
 }
 
 /** The badge of a word, as its table in `lib/labels.js` has it. */
-export const wordBadge = (words, word) => badge(word, ...(Object.hasOwn(words, word) ? words[word] : []));
+export const enumBadge = (words, word) => badge(word, ...(Object.hasOwn(words, word) ? words[word] : []));
 
-export const role = (name, title = null) => h("span", { class: "role", title }, f.words(name));
+export const role = (name, title = null) => h("span", { class: "role", title }, format.words(name));
 
 /** What somebody was paid for. */
-export const paidAs = (name) => role(name, PAYMENT_ROLE[name]);
+export const paymentRole = (name) => role(name, PAYMENT_ROLE[name]);
 
 /** A part of a whole in percent, as a bar with a mark at the share that is needed. */
 export const shareBar = (name, ratio, threshold, note) =>
@@ -272,10 +272,10 @@ const NARROW = matchMedia("(max-width: 640px)");
  */
 export function fitTables() {
   let wide = [...document.querySelectorAll(".scroller")];
-  for (const one of wide) one.classList.remove("tight", "stacked");
+  for (const element of wide) element.classList.remove("tight", "stacked");
   for (const kind of NARROW.matches ? ["tight", "stacked"] : []) {
-    wide = wide.filter((one) => one.scrollWidth > one.clientWidth + 1);
-    for (const one of wide) one.classList.add(kind);
+    wide = wide.filter((element) => element.scrollWidth > element.clientWidth + 1);
+    for (const element of wide) element.classList.add(kind);
   }
 }
 
@@ -288,7 +288,7 @@ export const heading = (kind, title, ...aside) =>
     h("div", { class: "title-row" }, h("h1", { tabindex: -1 }, title), aside),
   );
 
-export const more = (isLoading, onClick) =>
+export const showMoreButton = (isLoading, onClick) =>
   h(
     "p",
     { class: "more" },
@@ -308,7 +308,7 @@ export const noIndex = (what) =>
   );
 
 /** Status as three or so small figures in a row. */
-export const figures = (items) =>
+export const metrics = (items) =>
   h(
     "dl",
     { class: "figures" },

@@ -1,12 +1,12 @@
 // What stands in place of a page if its node does not answer, or refuses the page's origin.
 
 import { h } from "../lib/dom.js";
-import * as p from "./common.js";
+import * as ui from "./common.js";
 import { NODE_URL } from "../lib/rpc.js";
 
 export const nodeDown = (rpc) => [
-  p.heading("Connection", "The node is not responding"),
-  p.notice(
+  ui.heading("Connection", "The node is not responding"),
+  ui.notice(
     "error",
     "Cannot connect to the node",
     h(
@@ -21,19 +21,19 @@ export const nodeDown = (rpc) => [
 /** A join URL needs no browser, so whoever opened one can use it all the same. */
 function joinNotice() {
   if (!/^#\/join\/0x[0-9a-f]{64}$/i.test(location.hash)) return null;
-  return p.notice(
+  return ui.notice(
     "plain",
     "You can still join this network",
-    p.command(`solvent node --join ${NODE_URL}/${location.hash}`, "command"),
+    ui.command(`solvent node --join ${NODE_URL}/${location.hash}`, "command"),
   );
 }
 
 export const originRefused = () => [
-  p.heading("Connection", "The node does not allow this address"),
-  p.notice(
+  ui.heading("Connection", "The node does not allow this address"),
+  ui.notice(
     "error",
     "If you run the node, restart it with this option",
-    p.command(`--rpc-cors ${location.origin}`, "option"),
+    ui.command(`--rpc-cors ${location.origin}`, "option"),
     h("p", {}, "Otherwise ask its operator, or open the node by its IP address. This page retries automatically."),
     h("p", {}, "Anybody can point a host name at a node (DNS rebinding), so it answers browsers only under the names that it was given."),
   ),

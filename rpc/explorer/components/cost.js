@@ -1,7 +1,7 @@
 // A task's money: the parts of its submitter's cost, and what its workers' slashed stakes paid.
 
 import { h } from "../lib/dom.js";
-import * as p from "./common.js";
+import * as ui from "./common.js";
 import { isOver, totalCost } from "./tables.js";
 import { TREASURY } from "../lib/known_accounts.js";
 
@@ -11,7 +11,7 @@ const FROM_BOTH = ["jackpot", "refund"];
 
 const total = (rows) => rows.reduce((sum, row) => sum + BigInt(row.amount), 0n);
 
-const paidAs = (task, ...roles) => task.payments.filter((payment) => roles.includes(payment.role));
+const paymentsFor = (task, ...roles) => task.payments.filter((payment) => roles.includes(payment.role));
 
 /** The rest of the escrow is refunded last, when the task ends. Earlier refunds come from slashed stakes. */
 function escrowRefund(task) {
@@ -22,18 +22,18 @@ function escrowRefund(task) {
 }
 
 /** What slashed stakes repaid to the submitter. */
-const compensation = (task) => total(paidAs(task, "refund")) - escrowRefund(task);
+const compensation = (task) => total(paymentsFor(task, "refund")) - escrowRefund(task);
 
 /** The escrow's payment into the pot is what its other payments leave of the cost. */
-const escrowToPot = (task) => BigInt(task.cost) + compensation(task) - total(paidAs(task, ...FROM_ESCROW));
+const escrowToPot = (task) => BigInt(task.cost) + compensation(task) - total(paymentsFor(task, ...FROM_ESCROW));
 
-const potRow = (task, amount) => ({ ...paidAs(task, "jackpot")[0], role: "jackpot", amount });
+const potRow = (task, amount) => ({ ...paymentsFor(task, "jackpot")[0], role: "jackpot", amount });
 
-const paymentRow = ({ account, role, amount }) => ({ account, reason: p.paidAs(role), amount: BigInt(amount) });
+const paymentRow = ({ account, role, amount }) => ({ account, reason: ui.paymentRole(role), amount: BigInt(amount) });
 
 /** The rows that add up to `totalCost`. */
 function costRows(task) {
-  const payments = [...paidAs(task, ...FROM_ESCROW), potRow(task, escrowToPot(task))];
+  const payments = [...paymentsFor(task, ...FROM_ESCROW), potRow(task, escrowToPot(task))];
   return [
     ...payments.map(paymentRow),
     { account: null, reason: "transaction and storage fees", amount: BigInt(task.fees ?? 0) },
@@ -45,43 +45,43 @@ function costRows(task) {
 function slashRows(task) {
   const slashes = task.slashes.map(({ account, role, amount }) => ({
     account,
-    reason: ["slashed as ", p.role(role)],
+    reason: ["slashed as ", ui.role(role)],
     amount: -BigInt(amount),
     isSlash: true,
   }));
   const rewards = task.payments.filter(({ role }) => ![...FROM_ESCROW, ...FROM_BOTH].includes(role));
   if (task.cost === null) return [...slashes, ...rewards.map(paymentRow)];
-  const toPot = total(paidAs(task, "jackpot")) - escrowToPot(task);
+  const toPot = total(paymentsFor(task, "jackpot")) - escrowToPot(task);
   const toTreasury = total(task.slashes) - total(rewards) - toPot - compensation(task);
   const rest = [potRow(task, toPot), { account: TREASURY, role: "treasury", amount: toTreasury }];
   return [...slashes, ...[...rewards, ...rest.filter((row) => row.amount > 0n)].map(paymentRow)];
 }
 
 const columns = [
-  { head: "Account", cell: (row) => p.account(row.account, { copy: true }) },
+  { head: "Account", cell: (row) => ui.account(row.account, { copy: true }) },
   { head: "For", cell: (row) => row.reason },
-  { head: "Amount", num: true, cell: (row) => h("span", { class: row.isSlash && "bad-text" }, p.amount(row.amount)) },
+  { head: "Amount", num: true, cell: (row) => h("span", { class: row.isSlash && "bad-text" }, ui.amount(row.amount)) },
 ];
 
 const moneyTable = (caption, rows, empty) =>
-  p.table(caption, columns, rows.filter((row) => row.amount !== 0n), { empty });
+  ui.table(caption, columns, rows.filter((row) => row.amount !== 0n), { empty });
 
 /** The escrow and the cost, for the figures at the top of a task's page. */
-export function costFigures(task) {
-  const refund = task.cost === null ? null : [p.rounded(escrowRefund(task)), " refunded"];
+export function costMetrics(task) {
+  const refund = task.cost === null ? null : [ui.roundedAmount(escrowRefund(task)), " refunded"];
   const escrow = isOver(task)
-    ? ["Escrow", p.rounded(task.estimate.escrow), refund]
-    : ["Escrow", p.amount(task.escrow), "held; the unused part is refunded"];
+    ? ["Escrow", ui.roundedAmount(task.estimate.escrow), refund]
+    : ["Escrow", ui.amount(task.escrow), "held; the unused part is refunded"];
   if (task.cost === null) return [escrow];
   const note = task.fees === null ? "without fees" : isOver(task) ? "in total, with fees" : "so far, with fees";
-  return [escrow, ["Cost", p.rounded(totalCost(task)), note]];
+  return [escrow, ["Cost", ui.roundedAmount(totalCost(task)), note]];
 }
 
 export function costPanel(task) {
   if (task.cost === null)
-    return p.section("Cost", null, h("p", { class: "empty" }, "Unknown: this node lacks the task's blocks."));
+    return ui.section("Cost", null, h("p", { class: "empty" }, "Unknown: this node lacks the task's blocks."));
   const unknownFees = "The submitter also paid transaction fees, and perhaps storage fees. This node's index lacks them.";
-  return p.section(
+  return ui.section(
     "Cost",
     isOver(task) ? "what its submitter paid" : "workers are paid after the challenge window",
     moneyTable("Parts of the cost", costRows(task), "No payments yet."),
@@ -91,5 +91,5 @@ export function costPanel(task) {
 
 export function slashPanel(task) {
   if (!task.slashes.length) return null;
-  return p.section("Slashes", "and who received them", moneyTable("Slashes", slashRows(task)));
+  return ui.section("Slashes", "and who received them", moneyTable("Slashes", slashRows(task)));
 }

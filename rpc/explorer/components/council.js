@@ -1,46 +1,46 @@
 // The council: members and runners-up by support, and the votes on each motion.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { when } from "../lib/clock.js";
-import { inShort, purpose } from "./decision.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { relativeTime } from "../lib/clock.js";
+import { decisionSummary, paymentPurpose } from "./decision.js";
 
-const seat = (one, most) =>
+const candidateRow = (candidate, maximum) =>
   h(
     "li",
-    { class: one.isMember ? "member seated" : "member", key: one.account },
-    h("span", { class: "member-who" }, p.account(one.account)),
+    { class: candidate.isMember ? "member seated" : "member", key: candidate.account },
+    h("span", { class: "member-who" }, ui.account(candidate.account)),
     h(
       "span",
       { class: "member-bar", "aria-hidden": "true" },
-      h("span", { style: { width: `${most ? (100 * Number(one.support)) / most : 0}%` } }),
+      h("span", { style: { width: `${maximum ? (100 * Number(candidate.support)) / maximum : 0}%` } }),
     ),
-    p.amount(one.support, { rounding: "nearest", unit: false }),
+    ui.amount(candidate.support, { rounding: "nearest", unit: false }),
   );
 
 /** Members, seats that are free, and runners-up, each with its support. */
-export function seats(council) {
-  const members = council.accounts.filter((one) => one.isMember);
-  const next = council.runnersUp ?? [];
-  const place = (one) => (next.includes(one.account) ? next.indexOf(one.account) : next.length);
-  const others = council.accounts.filter((one) => !one.isMember).sort((one, other) => place(one) - place(other));
-  const most = Math.max(...council.accounts.map((one) => Number(one.support)), 0);
+export function councilList(council) {
+  const members = council.accounts.filter((candidate) => candidate.isMember);
+  const runnersUp = council.runnersUp ?? [];
+  const rank = (candidate) => (runnersUp.includes(candidate.account) ? runnersUp.indexOf(candidate.account) : runnersUp.length);
+  const others = council.accounts.filter((candidate) => !candidate.isMember).sort((candidate, other) => rank(candidate) - rank(other));
+  const maximum = Math.max(...council.accounts.map((candidate) => Number(candidate.support)), 0);
   const free = Math.max(council.seats - members.length, 0);
   return [
     h(
       "ol",
       { class: "members", "aria-label": "Members" },
-      members.map((one) => seat(one, most)),
-      free ? h("li", { class: "member free", key: "free" }, f.count(free, "vacant seat")) : null,
+      members.map((candidate) => candidateRow(candidate, maximum)),
+      free ? h("li", { class: "member free", key: "free" }, format.count(free, "vacant seat")) : null,
     ),
     others.length
       ? [
-          h("h3", { class: "next-in-line" }, "Runners-up and other candidates"),
+          h("h3", { class: "runners-up" }, "Runners-up and other candidates"),
           h(
             "ol",
             { class: "members", "aria-label": "Runners-up" },
-            others.slice(0, 16).map((one) => seat(one, most)),
+            others.slice(0, 16).map((candidate) => candidateRow(candidate, maximum)),
           ),
         ]
       : null,
@@ -48,26 +48,26 @@ export function seats(council) {
 }
 
 /** What a motion is about. `payments` are those that the treasury knows. */
-export function subject(motion, payments) {
-  if (motion.action === "PutToVote") return [motion.urgent ? "Start a fast-track referendum: " : "Start a referendum: ", inShort(motion.decision)];
+export function motionSubject(motion, payments) {
+  if (motion.action === "PutToVote") return [motion.urgent ? "Start a fast-track referendum: " : "Start a referendum: ", decisionSummary(motion.decision)];
   const verb = motion.action === "ApprovePayment" ? "Pay " : "Reject ";
-  const asked = payments.find((one) => one.number === motion.request);
-  if (!asked) return `${verb}treasury request ${motion.request}`;
+  const request = payments.find((payment) => payment.number === motion.request);
+  if (!request) return `${verb}treasury request ${motion.request}`;
   return [
     verb,
-    p.amount(asked.pay.amount),
+    ui.amount(request.pay.amount),
     " for ",
-    p.account(asked.pay.to),
+    ui.account(request.pay.to),
     ": ",
-    purpose(asked.pay.purpose),
+    paymentPurpose(request.pay.purpose),
   ];
 }
 
 /** One sign for each seat: for, against, or silent so far. */
-function stand(motion, members) {
+function motionTally(motion, members) {
   const count = motion.ayes.length;
-  const signs = members.map((one) =>
-    motion.ayes.includes(one.account) ? "aye" : motion.nays.includes(one.account) ? "nay" : "silent",
+  const signs = members.map((member) =>
+    motion.ayes.includes(member.account) ? "aye" : motion.nays.includes(member.account) ? "nay" : "silent",
   );
   const label = `${count} for, ${motion.nays.length} against, ${motion.needed} needed`;
   return h(
@@ -78,17 +78,17 @@ function stand(motion, members) {
   );
 }
 
-export const motions = (council, payments, clock) => {
-  const members = council.accounts.filter((one) => one.isMember);
+export const motionList = (council, payments, clock) => {
+  const members = council.accounts.filter((candidate) => candidate.isMember);
   return h(
     "ul",
     { class: "agenda" },
-    council.motions.map((one) =>
+    council.motions.map((motion) =>
       h(
         "li",
-        { key: `motion-${one.number}` },
-        h("span", { class: "agenda-when" }, stand(one, members)),
-        h("span", {}, subject(one, payments), h("span", { class: "dim" }, " · ends ", when(clock, one.end))),
+        { key: `motion-${motion.number}` },
+        h("span", { class: "agenda-when" }, motionTally(motion, members)),
+        h("span", {}, motionSubject(motion, payments), h("span", { class: "dim" }, " · ends ", relativeTime(clock, motion.end))),
       ),
     ),
   );

@@ -1,48 +1,48 @@
 // The subject of a referendum, proposal or motion: what it changes, from what to what, and for whom.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 
-const sentence = (text) => f.clean(text, 200).replace(/^./, (first) => first.toUpperCase());
+const capitalize = (text) => format.sanitize(text, 200).replace(/^./, (first) => first.toUpperCase());
 
 /** What somebody wrote about a payment: text, whatever it says. */
-export const purpose = (text) => h("bdi", { class: "purpose" }, f.clean(text, 200));
+export const paymentPurpose = (text) => h("bdi", { class: "purpose" }, format.sanitize(text, 200));
 
 const arrow = () =>
   h("span", { class: "arrow" }, h("span", { "aria-hidden": "true" }, "→"), h("span", { class: "offscreen" }, "to"));
 
 /** A node says "240 blocks (4 minutes)"; here the time alone reads better. */
-const shown = (text) => /^[\d,]+ blocks? \((.+)\)$/.exec(text)?.[1] ?? f.clean(text, 80);
+const parameterValue = (text) => /^[\d,]+ blocks? \((.+)\)$/.exec(text)?.[1] ?? format.sanitize(text, 80);
 
-const change = (one) => [
-  one.shownBefore === null
+const changeText = (change) => [
+  change.shownBefore === null
     ? null
-    : [h("span", { class: "before", title: one.shownBefore }, shown(one.shownBefore)), " ", arrow(), " "],
-  h("strong", { title: one.shownAfter }, shown(one.shownAfter)),
+    : [h("span", { class: "before", title: change.shownBefore }, parameterValue(change.shownBefore)), " ", arrow(), " "],
+  h("strong", { title: change.shownAfter }, parameterValue(change.shownAfter)),
 ];
 
 /** The decision for one line of a list. */
-export function inShort(decision) {
+export function decisionSummary(decision) {
   if (decision.kind === "SetParameters" && decision.changes.length) {
     const [first, ...others] = decision.changes;
-    const rest = others.length ? `, and ${f.count(others.length, "other change")}` : null;
-    return [sentence(first.words), ": ", change(first), rest];
+    const rest = others.length ? `, and ${format.count(others.length, "other change")}` : null;
+    return [capitalize(first.words), ": ", changeText(first), rest];
   }
   if (decision.kind === "Pay")
     return [
-      p.amount(decision.pay.amount),
+      ui.amount(decision.pay.amount),
       " for ",
-      p.account(decision.pay.to),
+      ui.account(decision.pay.to),
       ": ",
-      purpose(decision.pay.purpose),
+      paymentPurpose(decision.pay.purpose),
     ];
-  if (decision.kind === "ScheduleRules") return `Upgrade to runtime version ${f.grouped(decision.rules[0])}`;
-  if (decision.kind === "CancelReferendum") return ["Cancel referendum ", p.referendum(decision.referendum)];
-  return sentence(decision.summary);
+  if (decision.kind === "ScheduleRules") return `Upgrade to runtime version ${format.grouped(decision.rules[0])}`;
+  if (decision.kind === "CancelReferendum") return ["Cancel referendum ", ui.referendum(decision.referendum)];
+  return capitalize(decision.summary);
 }
 
-const large = (title, value, note) =>
+const headline = (title, value, note) =>
   h(
     "div",
     { class: "change" },
@@ -51,25 +51,25 @@ const large = (title, value, note) =>
     note ? h("p", { class: "dim small" }, note) : null,
   );
 
-const inParts = (parts) => (parts.length > 1 ? `, in ${parts.length} instalments` : "");
+const instalmentsText = (parts) => (parts.length > 1 ? `, in ${parts.length} instalments` : "");
 
 /** The decision as the headline of its vote. */
-export function atLarge(decision) {
+export function decisionHeadline(decision) {
   if (decision.kind === "SetParameters" && decision.changes.length)
-    return decision.changes.map((one, place, all) =>
+    return decision.changes.map((change, index, all) =>
       // What several changes apply to is said once, after the last of them.
-      large(sentence(one.words), change(one), one.applies === all[place + 1]?.applies ? null : sentence(one.applies)),
+      headline(capitalize(change.words), changeText(change), change.applies === all[index + 1]?.applies ? null : capitalize(change.applies)),
     );
   if (decision.kind === "Pay") {
     const { pay } = decision;
-    const note = ["from the treasury to ", p.account(pay.to), inParts(pay.parts)];
-    return large(purpose(pay.purpose), p.amount(pay.amount), note);
+    const note = ["from the treasury to ", ui.account(pay.to), instalmentsText(pay.parts)];
+    return headline(paymentPurpose(pay.purpose), ui.amount(pay.amount), note);
   }
   if (decision.kind === "ScheduleRules")
-    return large(
+    return headline(
       "Runtime upgrade",
-      ["version ", h("strong", {}, f.grouped(decision.rules[0]))],
+      ["version ", h("strong", {}, format.grouped(decision.rules[0]))],
       "Activates once validators with enough stake support this version",
     );
-  return large(inShort(decision));
+  return headline(decisionSummary(decision));
 }

@@ -1,63 +1,63 @@
 // The end of a dispute: the operation that the chain executed, both results side by side, and the recipe around it.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { bitField, decimalOf, formula, kindsOf, scalar } from "../lib/scalar.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { bitField, decimalOf, formula, opcodeTypes, scalar } from "../lib/scalar.js";
 
-const AROUND = 4;
+const CONTEXT_OPERATIONS = 4;
 
 /** What stands at the leaf, in the order of the descent: "step 97 · value 31 = matmul f32[128, 10] · element 17". */
-function whereText(leaf, operation) {
+function locationText(leaf, operation) {
   const parts = [];
-  if (leaf.step) parts.push(`step ${f.grouped(leaf.step)}`);
+  if (leaf.step) parts.push(`step ${format.grouped(leaf.step)}`);
   if (leaf.operator && leaf.kind !== "pack")
     parts.push(
-      `value ${leaf.value} = ${f.words(leaf.operator)}${leaf.dtype ? ` ${leaf.dtype}[${(leaf.shape ?? []).join(", ")}]` : ""}`,
-      `element ${f.grouped(leaf.element)}`,
+      `value ${leaf.value} = ${format.words(leaf.operator)}${leaf.dtype ? ` ${leaf.dtype}[${(leaf.shape ?? []).join(", ")}]` : ""}`,
+      `element ${format.grouped(leaf.element)}`,
     );
   if (leaf.group !== null) parts.push(`group ${leaf.group} of ${leaf.groups}`);
-  if (operation) parts.push(`operation ${f.grouped(operation.operation)}`);
+  if (operation) parts.push(`operation ${format.grouped(operation.operation)}`);
   return parts.join(" · ");
 }
 
 function sourceText(source) {
   if (source.kind === "register") return `register ${source.register}`;
-  const where = `${f.clean(source.space, 20)} ${f.clean(source.name || source.tensor, 60)}`;
+  const where = `${format.sanitize(source.space, 20)} ${format.sanitize(source.name || source.tensor, 60)}`;
   return source.kind === "load_at"
-    ? `${where} [from ${f.grouped(source.element)} plus register ${source.register}]`
-    : `${where} [${f.grouped(source.element)}]`;
+    ? `${where} [from ${format.grouped(source.element)} plus register ${source.register}]`
+    : `${where} [${format.grouped(source.element)}]`;
 }
 
 function equation(operation) {
-  const kinds = kindsOf(operation.opcode);
+  const kinds = opcodeTypes(operation.opcode);
   const operands = operation.operands ?? [];
   return h(
     "p",
     { class: "equation" },
-    formula(operation.opcode, operation.sources.length, (place) =>
+    formula(operation.opcode, operation.sources.length, (index) =>
       h(
         "span",
-        { class: "term", title: operands[place] ?? null },
-        decimalOf(operands[place], kinds.source(place) ?? (operands[place]?.length > 10 ? "f64" : "f32")) ??
-          `r${operation.sources[place].register ?? "?"}`,
+        { class: "term", title: operands[index] ?? null },
+        decimalOf(operands[index], kinds.source(index) ?? (operands[index]?.length > 10 ? "f64" : "f32")) ??
+          `r${operation.sources[index].register ?? "?"}`,
       ),
     ),
   );
 }
 
 function operandTable(operation) {
-  const kinds = kindsOf(operation.opcode);
-  const rows = operation.sources.map((source, place) => ({ source, place, bits: operation.operands?.[place] ?? null }));
-  return p.table(
+  const kinds = opcodeTypes(operation.opcode);
+  const rows = operation.sources.map((source, index) => ({ source, index, bits: operation.operands?.[index] ?? null }));
+  return ui.table(
     "Operands of the operation",
     [
-      { head: "Operand", cell: (row) => "abcdefg"[row.place] ?? String(row.place) },
+      { head: "Operand", cell: (row) => "abcdefg"[row.index] ?? String(row.index) },
       { head: "From", cell: (row) => h("bdi", {}, sourceText(row.source)) },
       {
         head: "Decimal",
         num: true,
-        cell: (row) => h("span", { class: "num" }, decimalOf(row.bits, kinds.source(row.place)) ?? "–"),
+        cell: (row) => h("span", { class: "num" }, decimalOf(row.bits, kinds.source(row.index)) ?? "–"),
       },
       { head: "Bits", num: true, cell: (row) => h("span", { class: "mono" }, row.bits ?? "–") },
     ],
@@ -66,7 +66,7 @@ function operandTable(operation) {
 }
 
 /** One side's answer: who, the number, its bits in hexadecimal and one by one. */
-function answer(kind, who, bits, decimal, scalarKind, other) {
+function resultCard(kind, who, bits, decimal, scalarKind, other) {
   return h(
     "div",
     { class: `answer ${kind}` },
@@ -74,23 +74,23 @@ function answer(kind, who, bits, decimal, scalarKind, other) {
     h(
       "div",
       { class: "answer-number num" },
-      decimal === null || decimal === undefined ? "–" : f.clean(decimal, 40).replace(/^-/, "−"),
+      decimal === null || decimal === undefined ? "–" : format.sanitize(decimal, 40).replace(/^-/, "−"),
     ),
     h(
       "div",
       { class: "answer-bits" },
-      h("span", { class: "mono" }, f.clean(bits ?? "", 70)),
+      h("span", { class: "mono" }, format.sanitize(bits ?? "", 70)),
       bitField(bits, scalarKind, other),
     ),
   );
 }
 
-function answers(leaf, parties, kind) {
+function resultComparison(leaf, parties, kind) {
   const differ = leaf.claimed !== leaf.computed;
   return h(
     "div",
     { class: "answers" },
-    answer(
+    resultCard(
       differ ? "false" : "true",
       [parties.defender, " claims"],
       leaf.claimed,
@@ -98,7 +98,7 @@ function answers(leaf, parties, kind) {
       kind,
       differ ? leaf.computed : null,
     ),
-    answer(
+    resultCard(
       "true",
       leaf.kind === "operand" ? "the committed tensor holds" : "the chain computes",
       leaf.computed,
@@ -112,9 +112,9 @@ function answers(leaf, parties, kind) {
 const FLAG = { true: "◆", false: "" };
 
 function instructionColumns(leaf) {
-  const text = (source, place, one) => {
-    const bits = one.operands?.[place];
-    const kind = kindsOf(one.opcode).source(place) ?? "f32";
+  const text = (source, index, instruction) => {
+    const bits = instruction.operands?.[index];
+    const kind = opcodeTypes(instruction.opcode).source(index) ?? "f32";
     return [
       source.kind === "register"
         ? h("span", { class: "num" }, `r${source.register}`)
@@ -125,61 +125,61 @@ function instructionColumns(leaf) {
   return [
     {
       head: "",
-      cell: (one) =>
-        h("span", { class: "accent", title: one.disputed ? "the disputed operation" : null }, FLAG[one.disputed]),
+      cell: (instruction) =>
+        h("span", { class: "accent", title: instruction.disputed ? "the disputed operation" : null }, FLAG[instruction.disputed]),
     },
-    { head: "No.", num: true, cell: (one) => p.number(one.operation) },
-    { head: "Operation", cell: (one) => h("strong", {}, f.words(one.opcode)) },
+    { head: "No.", num: true, cell: (instruction) => ui.number(instruction.operation) },
+    { head: "Operation", cell: (instruction) => h("strong", {}, format.words(instruction.opcode)) },
     {
       head: "Inputs",
       wide: true,
-      cell: (one) => one.sources.map((source, place) => [place ? ", " : "", text(source, place, one)]),
+      cell: (instruction) => instruction.sources.map((source, index) => [index ? ", " : "", text(source, index, instruction)]),
     },
-    { head: "Output", cell: (one) => h("span", { class: "num" }, `r${one.destination}`) },
+    { head: "Output", cell: (instruction) => h("span", { class: "num" }, `r${instruction.destination}`) },
     {
       head: "Result",
       num: true,
       wide: true,
-      cell: (one) => (one.result ? scalar(one.result, kindsOf(one.opcode).result ?? leaf.dtype ?? "f32") : "–"),
+      cell: (instruction) => (instruction.result ? scalar(instruction.result, opcodeTypes(instruction.opcode).result ?? leaf.dtype ?? "f32") : "–"),
     },
   ];
 }
 
-function recipe(leaf) {
+function recipeTables(leaf) {
   if (!leaf.instructions.length) return null;
-  const at = leaf.instructions.findIndex((one) => one.disputed);
-  const around = at < 0 ? [] : leaf.instructions.slice(Math.max(0, at - AROUND), at + AROUND + 1);
+  const disputedIndex = leaf.instructions.findIndex((instruction) => instruction.disputed);
+  const around = disputedIndex < 0 ? [] : leaf.instructions.slice(Math.max(0, disputedIndex - CONTEXT_OPERATIONS), disputedIndex + CONTEXT_OPERATIONS + 1);
   const columns = instructionColumns(leaf);
-  const key = (one) => `${one.operation}${one.disputed ? " disputed" : ""}`;
+  const key = (instruction) => `${instruction.operation}${instruction.disputed ? " disputed" : ""}`;
   return [
     around.length
       ? [
           h("h3", {}, "Executed operations near the disputed one"),
-          p.table("Operations around the disputed one", columns, around, { key }),
+          ui.table("Operations around the disputed one", columns, around, { key }),
         ]
       : null,
     h(
       "details",
       { class: "disclosure" },
-      h("summary", {}, `All ${f.count(leaf.instructions.length, "operation")} executed on chain`),
-      p.table("All operations", columns, leaf.instructions, { key: (one) => `all ${key(one)}` }),
+      h("summary", {}, `All ${format.count(leaf.instructions.length, "operation")} executed on chain`),
+      ui.table("All operations", columns, leaf.instructions, { key: (instruction) => `all ${key(instruction)}` }),
     ),
   ];
 }
 
-function registers(leaf) {
+function registerTable(leaf) {
   const { before, claimed, computed } = leaf.registers;
-  const numbers = [...new Set([before, claimed ?? [], computed ?? []].flat().map((one) => one.register))].sort(
+  const numbers = [...new Set([before, claimed ?? [], computed ?? []].flat().map((entry) => entry.register))].sort(
     (a, b) => a - b,
   );
   if (!numbers.length) return null;
-  const find = (list, number) => list?.find((one) => one.register === number);
-  const cell = (one) => (one ? scalar(one.bits, one.kind, one.decimal) : h("span", { class: "dim" }, "–"));
+  const find = (list, number) => list?.find((entry) => entry.register === number);
+  const cell = (entry) => (entry ? scalar(entry.bits, entry.kind, entry.decimal) : h("span", { class: "dim" }, "–"));
   return h(
     "details",
     { class: "disclosure" },
     h("summary", {}, "Registers before and after the group"),
-    p.table(
+    ui.table(
       "Registers",
       [
         {
@@ -206,30 +206,30 @@ function operandList(leaf) {
   return h(
     "details",
     { class: "disclosure", open: leaf.kind === "operand" },
-    h("summary", {}, `${f.count(leaf.operands.length, "operand")} that the defender posted`),
-    p.table(
+    h("summary", {}, `${format.count(leaf.operands.length, "operand")} that the defender posted`),
+    ui.table(
       "Posted operands",
       [
-        { head: "No.", num: true, cell: (one) => p.number(one.operand) },
-        { head: "Loaded from", cell: (one) => h("bdi", {}, f.clean(one.from, 80)) },
+        { head: "No.", num: true, cell: (operand) => ui.number(operand.operand) },
+        { head: "Loaded from", cell: (operand) => h("bdi", {}, format.sanitize(operand.from, 80)) },
         {
           head: "Posted",
           num: true,
-          cell: (one) =>
+          cell: (operand) =>
             h(
               "span",
               { class: "scalar" },
-              h("span", { class: "num" }, f.clean(one.decimal ?? "", 40)),
+              h("span", { class: "num" }, format.sanitize(operand.decimal ?? "", 40)),
               " ",
-              h("span", { class: "mono dim" }, one.posted),
+              h("span", { class: "mono dim" }, operand.posted),
             ),
         },
         {
           head: "Opened",
           num: true,
-          cell: (one) =>
-            one.opened
-              ? h("span", { class: one.opened === one.posted ? "mono" : "mono bad-text" }, one.opened)
+          cell: (operand) =>
+            operand.opened
+              ? h("span", { class: operand.opened === operand.posted ? "mono" : "mono bad-text" }, operand.opened)
               : h("span", { class: "dim" }, "–"),
         },
       ],
@@ -238,24 +238,24 @@ function operandList(leaf) {
   );
 }
 
-const silence = (leaf) => [
+const timeoutText = (leaf) => [
   h("p", {}, "The dispute ended before it reached an operation: one party ran out of time."),
-  leaf.step ? h("p", { class: "dim" }, `It had reached ${whereText({ ...leaf, group: leaf.group ?? null })}.`) : null,
+  leaf.step ? h("p", { class: "dim" }, `It had reached ${locationText({ ...leaf, group: leaf.group ?? null })}.`) : null,
 ];
 
-function pack(leaf, parties, evidence) {
+function stateComparison(leaf, parties, evidence) {
   return [
     h(
       "p",
       {},
       "Both parties agree on every value of the step. They disagree on how the next state was assembled: ",
-      h("bdi", {}, f.clean(evidence.operand, 100)),
+      h("bdi", {}, format.sanitize(evidence.operand, 100)),
       ".",
     ),
     h(
       "div",
       { class: "answers" },
-      answer(
+      resultCard(
         leaf.claimed === leaf.computed ? "true" : "false",
         [parties.defender, "'s state holds"],
         leaf.claimed,
@@ -263,25 +263,25 @@ function pack(leaf, parties, evidence) {
         null,
         null,
       ),
-      answer("true", "the step computed", leaf.computed, "", null, null),
+      resultCard("true", "the step computed", leaf.computed, "", null, null),
     ),
   ];
 }
 
 /** The panel at the bottom of the descent. `parties` draws the two players' names. */
 export function leafPanel(leaf, evidence, parties) {
-  const operation = leaf.instructions.find((one) => one.disputed) ?? null;
+  const operation = leaf.instructions.find((instruction) => instruction.disputed) ?? null;
   const kind =
     operation && leaf.kind === "group"
-      ? (leaf.registers.computed?.find((one) => one.register === leaf.register)?.kind ??
-        kindsOf(operation.opcode).result)
+      ? (leaf.registers.computed?.find((entry) => entry.register === leaf.register)?.kind ??
+        opcodeTypes(operation.opcode).result)
       : kindOfBits(leaf);
-  const where = whereText(leaf, operation);
+  const where = locationText(leaf, operation);
   const body =
     leaf.kind === "silence"
-      ? silence(leaf)
+      ? timeoutText(leaf)
       : leaf.kind === "pack"
-        ? pack(leaf, parties, evidence)
+        ? stateComparison(leaf, parties, evidence)
         : [
             operation && leaf.kind === "group" ? equation(operation) : null,
             leaf.kind === "operand"
@@ -289,15 +289,15 @@ export function leafPanel(leaf, evidence, parties) {
                   "p",
                   {},
                   "Both parties agree on every operation. They disagree on an operand: ",
-                  h("strong", {}, h("bdi", {}, f.clean(evidence.operand, 100))),
+                  h("strong", {}, h("bdi", {}, format.sanitize(evidence.operand, 100))),
                   ".",
                 )
               : null,
-            leaf.claimed || leaf.computed ? answers(leaf, parties, kind) : null,
+            leaf.claimed || leaf.computed ? resultComparison(leaf, parties, kind) : null,
             operation && leaf.kind === "group" ? operandTable(operation) : null,
-            recipe(leaf),
+            recipeTables(leaf),
             operandList(leaf),
-            registers(leaf),
+            registerTable(leaf),
           ];
   return h(
     "div",

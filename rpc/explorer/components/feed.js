@@ -1,13 +1,15 @@
 // A paginated list that receives new items at the top while it is shown.
 
-import { f, h, p } from "./tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 
 export class Feed {
   #lastLoad = Promise.resolve();
 
-  /** `ask(cursor)` gives a page `{items, next}`, or null on a node without an index; `keyOf(item)` tells items apart. */
-  constructor(ask, keyOf) {
-    this.ask = ask;
+  /** `fetchPage(cursor)` gives a page `{items, next}`, or null on a node without an index; `keyOf(item)` tells items apart. */
+  constructor(fetchPage, keyOf) {
+    this.fetchPage = fetchPage;
     this.keyOf = keyOf;
     this.items = [];
     this.next = null;
@@ -18,7 +20,7 @@ export class Feed {
   }
 
   /** Run one load at a time: a refresh that overtook `more` would move the cursor, and leave a gap in the list. */
-  #inTurn(load) {
+  #enqueue(load) {
     const result = this.#lastLoad.then(load);
     this.#lastLoad = result.catch(() => {});
     return result;
@@ -26,17 +28,17 @@ export class Feed {
 
   /** Load the newest page again. Older pages that were asked for stay, unless too much is new to join them. */
   refresh() {
-    return this.#inTurn(() => this.#loadNewest());
+    return this.#enqueue(() => this.#loadNewest());
   }
 
   async #loadNewest() {
-    const page = await this.ask(null);
+    const page = await this.fetchPage(null);
     this.isMissing = page === null;
     const { items, next, indexedFrom } = page ?? { items: [], next: null, indexedFrom: null };
     this.indexedFrom = indexedFrom;
     const last = items.length ? this.keyOf(items.at(-1)) : null;
-    const joint = this.pages > 1 ? this.items.findIndex((one) => this.keyOf(one) === last) : -1;
-    if (joint >= 0) this.items = [...items, ...this.items.slice(joint + 1)];
+    const overlap = this.pages > 1 ? this.items.findIndex((item) => this.keyOf(item) === last) : -1;
+    if (overlap >= 0) this.items = [...items, ...this.items.slice(overlap + 1)];
     else {
       this.items = items;
       this.next = next;
@@ -49,7 +51,7 @@ export class Feed {
   async more() {
     this.isLoading = true;
     try {
-      await this.#inTurn(() => this.#loadOlder());
+      await this.#enqueue(() => this.#loadOlder());
     } finally {
       this.isLoading = false;
     }
@@ -57,32 +59,32 @@ export class Feed {
 
   async #loadOlder() {
     if (this.next === null) return;
-    const { items, next } = await this.ask(this.next);
+    const { items, next } = await this.fetchPage(this.next);
     const known = new Set(this.items.map(this.keyOf));
-    this.items = [...this.items, ...items.filter((one) => !known.has(this.keyOf(one)))];
+    this.items = [...this.items, ...items.filter((item) => !known.has(this.keyOf(item)))];
     this.next = next;
     this.pages += 1;
   }
 
   /** What stands under the list: a button while there is more, then where the node's knowledge begins. */
-  button(visit) {
+  button(context) {
     if (this.next === null)
       return Number(this.indexedFrom)
-        ? h("p", { class: "dim" }, `This node's index starts at block ${f.grouped(Number(this.indexedFrom))}.`)
+        ? h("p", { class: "dim" }, `This node's index starts at block ${format.grouped(Number(this.indexedFrom))}.`)
         : null;
     const click = async () => {
       const loading = this.more();
-      visit.draw();
-      await loading.catch((error) => visit.fail(error));
-      visit.draw();
+      context.draw();
+      await loading.catch((error) => context.fail(error));
+      context.draw();
     };
-    return p.more(this.isLoading, click);
+    return ui.showMoreButton(this.isLoading, click);
   }
 }
 
 /** The feed of a visit, made once and kept through reloads. */
-export function feedOf(visit, name, ask, keyOf) {
-  visit.state.feeds ??= {};
-  visit.state.feeds[name] ??= new Feed(ask, keyOf);
-  return visit.state.feeds[name];
+export function feedOf(context, name, fetchPage, keyOf) {
+  context.state.feeds ??= {};
+  context.state.feeds[name] ??= new Feed(fetchPage, keyOf);
+  return context.state.feeds[name];
 }

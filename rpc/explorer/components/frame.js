@@ -1,8 +1,8 @@
 // The frame around every page: sections, connection, theme, keyboard shortcuts, footer.
 
-import { h, s, patch } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import { h, svg, patch } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 
 const SECTIONS = [
   ["", "Overview", "o"],
@@ -48,7 +48,7 @@ function setTheme(theme) {
   } catch {
     // Not remembered, then.
   }
-  p.announce(`Theme: ${theme}`);
+  ui.announce(`Theme: ${theme}`);
 }
 
 function themeButton() {
@@ -61,7 +61,7 @@ function themeButton() {
   return h(
     "button",
     { type: "button", class: "tool", id: "theme", "aria-label": label, title: label, on: { click } },
-    p.icon(ICONS[theme], 16),
+    ui.icon(ICONS[theme], 16),
   );
 }
 
@@ -81,12 +81,12 @@ const helpButton = () =>
 let connection = null;
 
 function drawTools() {
-  patch(document.getElementById("tools"), [connectionPart(), helpButton(), themeButton()]);
+  patch(document.getElementById("tools"), [connectionStatus(), helpButton(), themeButton()]);
 }
 
-function connectionPart() {
+function connectionStatus() {
   if (!connection) return h("span", { class: "connection" });
-  const { rpc, live } = connection;
+  const { rpc, chainHead } = connection;
   const words = { connecting: "connecting", live: "live", polling: "polling", down: rpc.isRefused ? "refused" : "node down" };
   const titles = {
     connecting: "Connecting to the node",
@@ -94,8 +94,8 @@ function connectionPart() {
     polling: "The node is reachable over HTTP only; polling every 3 s",
     down: `The node ${rpc.isRefused ? "refuses this page" : "is not responding"}; retrying automatically`,
   };
-  const best = live.best
-    ? h("a", { class: "height num", href: p.href("block", live.best.number) }, `#${f.grouped(live.best.number)}`)
+  const best = chainHead.best
+    ? h("a", { class: "height num", href: ui.href("block", chainHead.best.number) }, `#${format.grouped(chainHead.best.number)}`)
     : null;
   return h(
     "span",
@@ -107,15 +107,15 @@ function connectionPart() {
 }
 
 /** Show the state of the connection in the header and, while the node is down, in a banner. */
-export function showConnection(rpc, live) {
-  connection = { rpc, live };
+export function showConnection(rpc, chainHead) {
+  connection = { rpc, chainHead };
   drawTools();
   const banner = document.getElementById("banner");
   const isDown = rpc.state === "down" && !rpc.isRefused;
   if (banner.hidden === isDown) banner.hidden = !isDown;
   if (!isDown) return;
   const wait = Math.max(0, Math.ceil((rpc.retryAt - Date.now()) / 1000));
-  const last = live.best ? ` Showing data as of block #${live.best.number}.` : "";
+  const last = chainHead.best ? ` Showing data as of block #${chainHead.best.number}.` : "";
   patch(banner, [
     h("span", {}, "The node is not responding.", last),
     h(
@@ -139,7 +139,7 @@ export function markSection(first) {
 
 // --- keyboard
 
-let afterG = 0;
+let prefixKeyTime = 0;
 
 function isTyping(target) {
   return target.closest?.("input:not([type=range]), textarea, select, [contenteditable]");
@@ -153,9 +153,9 @@ function onKey(event) {
     box.focus();
     box.select();
   } else if (event.key === "?") showHelp();
-  else if (event.key === "g") afterG = Date.now();
-  else if (Date.now() - afterG < 1200) {
-    afterG = 0;
+  else if (event.key === "g") prefixKeyTime = Date.now();
+  else if (Date.now() - prefixKeyTime < 1200) {
+    prefixKeyTime = 0;
     const section = SECTIONS.find(([, , key]) => key === event.key);
     if (section) location.hash = `#/${section[0]}`;
   } else if (event.key === "[" || event.key === "]")
@@ -191,26 +191,26 @@ function showHelp() {
   dialog.showModal();
 }
 
-export function mountChrome(rpc, live) {
+export function mountFrame(rpc, chainHead) {
   const link = ([path, name]) => h("a", { href: `#/${path}`, "data-section": path }, name);
   const [row, faucet] = [h("div", { class: "nav-row" }, SECTIONS.map(link)), link(["faucet", "Faucet"])];
   faucet.hidden = true;
   row.append(faucet);
   document.getElementById("nav").append(row);
-  live.addEventListener("change", () => (faucet.hidden = !live.statistics?.hasFaucet));
-  showConnection(rpc, live);
+  chainHead.addEventListener("change", () => (faucet.hidden = !chainHead.statistics?.hasFaucet));
+  showConnection(rpc, chainHead);
   addEventListener("keydown", onKey);
-  live.addEventListener("change", () => drawFoot(live));
-  drawFoot(live);
+  chainHead.addEventListener("change", () => drawFooter(chainHead));
+  drawFooter(chainHead);
 }
 
-function drawFoot(live) {
-  const about = live.statistics;
+function drawFooter(chainHead) {
+  const statistics = chainHead.statistics;
   patch(
     document.getElementById("foot"),
     [
-      h("span", {}, about ? [f.clean(about.chain, 60), " · version ", f.clean(about.version, 30)] : "Solvent"),
-      about ? h("span", {}, "genesis ", p.hash(about.genesisHash, { copy: "genesis hash" })) : null,
+      h("span", {}, statistics ? [format.sanitize(statistics.chain, 60), " · version ", format.sanitize(statistics.version, 30)] : "Solvent"),
+      statistics ? h("span", {}, "genesis ", ui.hash(statistics.genesisHash, { copy: "genesis hash" })) : null,
       h("span", {}, "All data comes from this node, over JSON-RPC."),
     ].filter(Boolean),
   );
@@ -220,9 +220,9 @@ export const chevron = (rel, to, label) =>
   h(
     "a",
     { class: "step", rel, href: to, "aria-label": label, title: `${label} (${rel === "prev" ? "[" : "]"})` },
-    s(
+    svg(
       "svg",
       { class: "icon", viewBox: "0 0 16 16", width: 14, height: 14, "aria-hidden": "true" },
-      s("path", { d: rel === "prev" ? "M10 3 5 8l5 5" : "M6 3l5 5-5 5" }),
+      svg("path", { d: rel === "prev" ? "M10 3 5 8l5 5" : "M6 3l5 5-5 5" }),
     ),
   );

@@ -1,6 +1,9 @@
 // The history on an account's page. Its filter and CSV file cover all that the node has, not only the page shown.
 
-import { h, p, f, callName, fold, times } from "./tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { callName, groupRows, repeatCount } from "./tables.js";
 import { saveCsv } from "../lib/csv.js";
 import { Feed } from "./feed.js";
 import { HistoryFilter } from "./history_filter.js";
@@ -8,9 +11,9 @@ import { historyRows } from "../lib/history_rows.js";
 import { movementOf } from "../lib/movements.js";
 import { eventList, reasonText } from "./value.js";
 
-const SHOWN = 20;
+const PAGE_SIZE = 20;
 /** The largest page that a node returns. */
-const LARGEST_PAGE = 100;
+const MAX_PAGE_SIZE = 100;
 
 /** For `fold`: consecutive heartbeats get one name, and so share a row. */
 function nameHeartbeats() {
@@ -30,9 +33,9 @@ function paymentTitle(events, movements) {
   const payments = events.filter((event) => event.pallet === "tasks" && event.name === "Paid");
   const tasks = new Set([...slashes, ...payments].map(({ fields }) => fields.job ?? fields.task));
   // The reasons of a task's escrow and of its storage both end with its id.
-  const subjects = new Set(movements.map((moved) => moved.reason?.slice(-64)));
+  const subjects = new Set(movements.map((movement) => movement.reason?.slice(-64)));
   if (tasks.size > 1 || subjects.size > 1) return "several payments";
-  if (tasks.size) return [slashes.length ? "slash in task " : "payment for task ", p.task([...tasks][0])];
+  if (tasks.size) return [slashes.length ? "slash in task " : "payment for task ", ui.task([...tasks][0])];
   const subject = movements[0].reason ? reasonText(movements[0].reason) : null;
   return subject ? ["payment: ", subject] : "payment";
 }
@@ -47,10 +50,10 @@ function eventTitle(events) {
 /** "from //Alice", or "to 4 accounts"; nothing if tokens moved both ways, or were burned. */
 function counterparty(movements) {
   const isIncoming = movements[0].change > 0n;
-  if (movements.some((moved) => moved.change > 0n !== isIncoming)) return null;
-  const others = [...new Set(movements.map((moved) => (isIncoming ? moved.from : moved.to)))];
+  if (movements.some((movement) => movement.change > 0n !== isIncoming)) return null;
+  const others = [...new Set(movements.map((movement) => (isIncoming ? movement.from : movement.to)))];
   if (others.includes(undefined)) return null;
-  return h("span", {}, isIncoming ? "from" : "to", " ", others.length > 1 ? `${others.length} accounts` : p.account(others[0]));
+  return h("span", {}, isIncoming ? "from" : "to", " ", others.length > 1 ? `${others.length} accounts` : ui.account(others[0]));
 }
 
 function directionOf(row, change) {
@@ -64,14 +67,14 @@ function historyItem(row, account) {
   const events = row.events.filter((event) => !(row.signed && event.name === "FeePaid"));
   const movements = events
     .map((event) => ({ ...movementOf(account, event), reason: event.fields.reason }))
-    .filter((moved) => moved.change);
-  const change = movements.reduce((sum, moved) => sum + moved.change, 0n);
+    .filter((movement) => movement.change);
+  const change = movements.reduce((sum, movement) => sum + movement.change, 0n);
   const title = row.extrinsic
-    ? h("a", { href: p.href("extrinsic", row.extrinsic.hash) }, callName(row.extrinsic))
+    ? h("a", { href: ui.href("extrinsic", row.extrinsic.hash) }, callName(row.extrinsic))
     : h("span", {}, movements.length ? paymentTitle(events, movements) : eventTitle(row.events));
   // The head states a payment, which its events would repeat.
   const details = change
-    ? h("details", { class: "history-events" }, h("summary", {}, f.count(events.length, "event")), eventList(events))
+    ? h("details", { class: "history-events" }, h("summary", {}, format.count(events.length, "event")), eventList(events))
     : eventList(events, "");
   return h(
     "li",
@@ -81,13 +84,13 @@ function historyItem(row, account) {
       { class: "history-head" },
       directionOf(row, change),
       title,
-      times(row),
-      row.extrinsic && !row.extrinsic.ok ? p.badge("failed", "bad", "failed") : null,
-      change ? [h("strong", { class: change > 0n && "good-text" }, p.amount(change, { sign: true })), counterparty(movements)] : null,
+      repeatCount(row),
+      row.extrinsic && !row.extrinsic.ok ? ui.badge("failed", "bad", "failed") : null,
+      change ? [h("strong", { class: change > 0n && "good-text" }, ui.amount(change, { sign: true })), counterparty(movements)] : null,
       h("span", { class: "spacer" }),
-      row.signed && row.extrinsic ? h("span", { class: "dim" }, "fee ", p.rounded(feesOf(row))) : null,
-      h("span", { class: "dim" }, "block ", p.block(row.block)),
-      p.time(row.time),
+      row.signed && row.extrinsic ? h("span", { class: "dim" }, "fee ", ui.roundedAmount(feesOf(row))) : null,
+      h("span", { class: "dim" }, "block ", ui.block(row.block)),
+      ui.time(row.time),
     ),
     details,
   );
@@ -96,23 +99,23 @@ function historyItem(row, account) {
 /** The history of one account during one visit. Mutable. */
 export class History {
   #filter = new HistoryFilter();
-  #wanted = SHOWN;
+  #wanted = PAGE_SIZE;
   #isSearching = false;
   #isSaving = false;
   #searchError = null;
   #saveStatus = "";
 
-  constructor(visit, account) {
-    this.visit = visit;
+  constructor(context, account) {
+    this.context = context;
     this.account = account;
     this.feed = new Feed(
-      (cursor) => this.#page(cursor, cursor === null ? SHOWN : LARGEST_PAGE),
+      (cursor) => this.#page(cursor, cursor === null ? PAGE_SIZE : MAX_PAGE_SIZE),
       (item) => `${item.blockHash}${item.index}`,
     );
   }
 
   #page(cursor, limit) {
-    return this.visit.call("explorer_accountHistory", { account: this.account, limit, cursor });
+    return this.context.call("explorer_accountHistory", { account: this.account, limit, cursor });
   }
 
   async refresh() {
@@ -135,15 +138,15 @@ export class History {
     this.#isSearching = true;
     this.#searchError = null;
     try {
-      while (!this.visit.isEnded && this.#hasOlder() && this.#matches().length < this.#wanted) {
-        this.visit.draw();
+      while (!this.context.isEnded && this.#hasOlder() && this.#matches().length < this.#wanted) {
+        this.context.draw();
         await this.feed.more();
       }
     } catch (error) {
       this.#searchError = error;
     }
     this.#isSearching = false;
-    this.visit.draw();
+    this.context.draw();
   }
 
   #show(filter, wanted) {
@@ -151,7 +154,7 @@ export class History {
     this.#wanted = wanted;
     if (!this.#isSaving) this.#saveStatus = "";
     this.#search();
-    this.visit.draw();
+    this.context.draw();
   }
 
   /** Read all matching items with a cursor of their own, since new blocks can restart the list that is shown. */
@@ -159,45 +162,45 @@ export class History {
     const items = [];
     let cursor = null;
     do {
-      const page = await this.#page(cursor, LARGEST_PAGE);
+      const page = await this.#page(cursor, MAX_PAGE_SIZE);
       items.push(...page.items.filter((item) => filter.matches(item)));
       cursor = filter.isTooOld(page.items.at(-1)) ? null : page.next;
-      this.#saveStatus = `Reading the history: ${f.count(items.length, "entry", "entries")} so far …`;
-      this.visit.draw();
-    } while (cursor !== null && !this.visit.isEnded);
+      this.#saveStatus = `Reading the history: ${format.count(items.length, "entry", "entries")} so far …`;
+      this.context.draw();
+    } while (cursor !== null && !this.context.isEnded);
     return items;
   }
 
   async #save() {
     const filter = this.#filter;
     this.#isSaving = true;
-    this.visit.draw();
+    this.context.draw();
     try {
       const items = await this.#readAll(filter);
-      if (this.visit.isEnded) return;
+      if (this.context.isEnded) return;
       saveCsv(`solvent-${this.account}${filter.isEmpty ? "" : "-filtered"}.csv`, historyRows(this.account, items));
-      const oldest = items.length ? `, back to block ${f.grouped(Number(items.at(-1).block))}` : "";
-      this.#saveStatus = `Saved ${f.count(items.length, "entry", "entries")}${oldest}.`;
+      const oldest = items.length ? `, back to block ${format.grouped(Number(items.at(-1).block))}` : "";
+      this.#saveStatus = `Saved ${format.count(items.length, "entry", "entries")}${oldest}.`;
     } catch (error) {
-      this.#saveStatus = `Nothing was saved, because the history could not be read: ${f.clean(error.message)}`;
+      this.#saveStatus = `Nothing was saved, because the history could not be read: ${format.sanitize(error.message)}`;
     }
     this.#isSaving = false;
-    this.visit.draw();
+    this.context.draw();
   }
 
   /** What stands under the list: the search's progress, a button while there is more, or why the list ends. */
   #footer(matchCount) {
-    const searched = f.count(this.feed.items.length, "entry", "entries");
+    const searched = format.count(this.feed.items.length, "entry", "entries");
     if (this.#isSearching) return h("p", { class: "empty" }, `Searching older blocks: ${searched} read …`);
     if (this.#searchError)
       return [
-        h("p", { class: "bad-text" }, `The search stopped after ${searched}: ${f.clean(this.#searchError.message)}`),
-        p.more(false, () => this.#search()),
+        h("p", { class: "bad-text" }, `The search stopped after ${searched}: ${format.sanitize(this.#searchError.message)}`),
+        ui.showMoreButton(false, () => this.#search()),
       ];
     if (matchCount > this.#wanted || this.#hasOlder())
-      return p.more(false, () => this.#show(this.#filter, this.#wanted + SHOWN));
+      return ui.showMoreButton(false, () => this.#show(this.#filter, this.#wanted + PAGE_SIZE));
     const nothing = this.#filter.isEmpty ? "This account has no history." : "No entry matches this filter.";
-    const indexStart = this.feed.next === null ? this.feed.button(this.visit) : null;
+    const indexStart = this.feed.next === null ? this.feed.button(this.context) : null;
     return [matchCount ? null : h("p", { class: "empty" }, nothing), indexStart];
   }
 
@@ -208,12 +211,12 @@ export class History {
       { type: "button", id: "save-csv", disabled: this.#isSaving, on: { click: () => this.#save() } },
       "Save as CSV",
     );
-    return p.section(
+    return ui.section(
       "History",
       "newest first",
-      this.#filter.form((filter) => this.#show(filter, SHOWN), save),
-      h("p", { class: "said dim", role: "status" }, this.#saveStatus || null),
-      h("ol", { class: "histories" }, fold(matches.slice(0, this.#wanted), nameHeartbeats()).map((row) => historyItem(row, this.account))),
+      this.#filter.form((filter) => this.#show(filter, PAGE_SIZE), save),
+      h("p", { class: "form-status dim", role: "status" }, this.#saveStatus || null),
+      h("ol", { class: "histories" }, groupRows(matches.slice(0, this.#wanted), nameHeartbeats()).map((row) => historyItem(row, this.account))),
       this.#footer(matches.length),
     );
   }

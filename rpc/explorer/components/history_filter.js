@@ -1,7 +1,7 @@
 // The filter of an account's history: what it matches, and its form.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
+import * as format from "../lib/format.js";
 import { nameOf } from "../lib/known_accounts.js";
 
 const DAY_MS = 86_400_000;
@@ -27,7 +27,7 @@ const KINDS = {
 function searchText({ extrinsic, events }) {
   const names = events.map((event) => [event.pallet, event.name]);
   if (extrinsic) names.push([extrinsic.pallet, extrinsic.call]);
-  const spellings = names.map(([pallet, name]) => `${pallet}.${name} ${f.words(name)}`);
+  const spellings = names.map(([pallet, name]) => `${pallet}.${name} ${format.words(name)}`);
   const values = events
     .flatMap((event) => Object.values(event.fields).flat())
     .filter((value) => typeof value === "string");

@@ -2,43 +2,43 @@
 
 import { h } from "../lib/dom.js";
 import { isEvaluation } from "../lib/labels.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 
 const columns = [
-  { head: "Task", cell: (one) => p.hash(one.task, { to: p.href("task", one.task), copy: "task id" }) },
+  { head: "Task", cell: (task) => ui.hash(task.task, { to: ui.href("task", task.task), copy: "task id" }) },
   {
     head: "Schedule steps",
     num: true,
-    cell: (one) => `${f.grouped(one.firstStep)} – ${f.grouped(Number(one.firstStep) + Number(one.steps) - 1)}`,
+    cell: (task) => `${format.grouped(task.firstStep)} – ${format.grouped(Number(task.firstStep) + Number(task.steps) - 1)}`,
   },
-  { head: "Mode", hide: true, cell: (one) => f.words(one.mode) },
-  { head: "Final state", cell: (one) => p.hash(one.finalRoot, { copy: "state root" }) },
+  { head: "Mode", hide: true, cell: (task) => format.words(task.mode) },
+  { head: "Final state", cell: (task) => ui.hash(task.finalRoot, { copy: "state root" }) },
 ];
 
 const links = (tasks) =>
-  tasks.map((one, place) => [place ? ", " : "", p.hash(one, { to: p.href("task", one), copy: "task id" })]);
+  tasks.map((task, index) => [index ? ", " : "", ui.hash(task, { to: ui.href("task", task), copy: "task id" })]);
 
-const origin = ({ task, root, tensors, bytes }, first) =>
+const uploadedWeights = ({ task, root, tensors, bytes }, first) =>
   h(
     "p",
     {},
     first ? "The earliest of these tasks started" : "Started",
-    ` from ${tensors === null ? "tensors" : f.count(tensors, "tensor")} that `,
-    first ? ["the submitter of ", p.hash(task, { to: p.href("task", task), copy: "task id" })] : "its submitter",
-    bytes === null ? " uploaded: state " : ` uploaded, ${f.bytes(bytes)}: state `,
-    p.hash(root, { copy: "state root" }),
+    ` from ${tensors === null ? "tensors" : format.count(tensors, "tensor")} that `,
+    first ? ["the submitter of ", ui.hash(task, { to: ui.href("task", task), copy: "task id" })] : "its submitter",
+    bytes === null ? " uploaded: state " : ` uploaded, ${format.bytes(bytes)}: state `,
+    ui.hash(root, { copy: "state root" }),
     ".",
   );
 
 /** Nothing for a task that began with fresh weights and that nobody has continued or evaluated. */
 export function lineagePanel({ kind, lineage = [], continuedBy = [], evaluatedBy = [], brought = null }) {
   if (!lineage.length && !continuedBy.length && !evaluatedBy.length && !brought) return null;
-  return p.section(
+  return ui.section(
     "Lineage",
     lineage.length ? `${isEvaluation({ kind }) ? "evaluates" : "continues"} ${lineage.length > 1 ? "the latest of these" : "this task"}` : null,
-    lineage.length ? p.table("Earlier tasks", columns, lineage, { key: (one) => one.task }) : null,
-    brought ? origin(brought, lineage.length > 0) : null,
+    lineage.length ? ui.table("Earlier tasks", columns, lineage, { key: (task) => task.task }) : null,
+    brought ? uploadedWeights(brought, lineage.length > 0) : null,
     continuedBy.length ? h("p", {}, "Continued by ", links(continuedBy), ".") : null,
     evaluatedBy.length ? h("p", {}, "Evaluated by ", links(evaluatedBy), ".") : null,
   );

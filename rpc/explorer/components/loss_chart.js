@@ -1,8 +1,8 @@
 // Loss curves on a logarithmic or linear scale, with marks where a loss is not finite, and a readout for the pointer or
 // the arrow keys. A series is `{name, style, points}`, and `style` a class of `styles/charts.css`.
 
-import { h, s } from "../lib/dom.js";
-import * as f from "../lib/format.js";
+import { h, svg } from "../lib/dom.js";
+import * as format from "../lib/format.js";
 import { linearAxis, logAxis, niceTicks } from "../lib/scales.js";
 
 const ID = "loss-curve";
@@ -55,27 +55,27 @@ function axes(scale) {
   const anchor = (tick) => (tick === 0 ? "start" : scale.x(tick) > WIDTH - 40 ? "end" : "middle");
   return [
     scale.ticks.map((tick) => [
-      s("line", { class: "grid", x1: LEFT, x2: WIDTH - RIGHT, y1: scale.y(tick), y2: scale.y(tick) }),
-      s("text", { class: "tick", x: LEFT - 6, y: scale.y(tick) + 4, "text-anchor": "end" }, tickText(tick)),
+      svg("line", { class: "grid", x1: LEFT, x2: WIDTH - RIGHT, y1: scale.y(tick), y2: scale.y(tick) }),
+      svg("text", { class: "tick", x: LEFT - 6, y: scale.y(tick) + 4, "text-anchor": "end" }, tickText(tick)),
     ]),
     stepTicks.map((tick) =>
-      s("text", { class: "tick", x: scale.x(tick), y: HEIGHT - 6, "text-anchor": anchor(tick) }, f.grouped(tick)),
+      svg("text", { class: "tick", x: scale.x(tick), y: HEIGHT - 6, "text-anchor": anchor(tick) }, format.grouped(tick)),
     ),
-    s("line", { class: "axis", x1: LEFT, x2: WIDTH - RIGHT, y1: HEIGHT - BOTTOM, y2: HEIGHT - BOTTOM }),
+    svg("line", { class: "axis", x1: LEFT, x2: WIDTH - RIGHT, y1: HEIGHT - BOTTOM, y2: HEIGHT - BOTTOM }),
   ];
 }
 
 function drawSeries({ style, points }, scale) {
   const mark = (point) =>
-    s(
+    svg(
       "path",
-      { class: "odd", d: `M${scale.x(point.step) - 4} ${TOP}l8 8m0-8l-8 8` },
-      s("title", {}, `step ${point.step}: ${f.float(point.loss)}`),
+      { class: "not-finite", d: `M${scale.x(point.step) - 4} ${TOP}l8 8m0-8l-8 8` },
+      svg("title", {}, `step ${point.step}: ${format.float(point.loss)}`),
     );
   const drawn = points.filter(scale.canDraw);
-  const dot = (point) => s("circle", { class: `dot ${style}`, cx: scale.x(point.step), cy: scale.y(point.loss), r: 3 });
+  const dot = (point) => svg("circle", { class: `dot ${style}`, cx: scale.x(point.step), cy: scale.y(point.loss), r: 3 });
   return [
-    s("path", { class: `line ${style}`, d: pathOf(points, scale) }),
+    svg("path", { class: `line ${style}`, d: pathOf(points, scale) }),
     drawn.length === 1 ? dot(drawn[0]) : null,
     points.filter((point) => !isFinite(point)).map(mark),
   ];
@@ -87,29 +87,29 @@ const nearest = (items, distance) => items.reduce((best, item) => (distance(item
  * Shows the losses at one step. Plain DOM, because it follows the pointer. Its text stays when the focus leaves: else the
  * page would shift under the click that took the focus.
  */
-class Reading {
+class Readout {
   constructor(series, scale) {
     this.series = series;
     this.scale = scale;
     const steps = new Set(series.flatMap(({ points }) => points.map((point) => point.step)));
-    this.steps = [...steps].sort((one, other) => one - other);
+    this.steps = [...steps].sort((step, other) => step - other);
   }
 
   /** The text for one series. One that has no loss at this very step gives its nearest, and says so. */
   #describe({ name, points }, step) {
     if (step < points[0].step || step > points.at(-1).step) return null;
     const point = nearest(points, (other) => Math.abs(other.step - step));
-    return `${name} ${f.float(point.loss, 6)}${point.step === step ? "" : ` (step ${f.grouped(point.step)})`}`;
+    return `${name} ${format.float(point.loss, 6)}${point.step === step ? "" : ` (step ${format.grouped(point.step)})`}`;
   }
 
   show(step) {
     const figure = document.getElementById(ID);
     figure.shownStep = step; // a redraw makes a new `Reading`, and keeps the element
-    const cross = figure.querySelector(".cross");
-    cross.setAttribute("transform", `translate(${this.scale.x(step)} 0)`);
-    cross.classList.add("on");
-    const losses = this.series.map((one) => this.#describe(one, step)).filter(Boolean);
-    figure.querySelector(".reading").textContent = `step ${f.grouped(step)}: ${losses.join(", ")}`;
+    const crosshair = figure.querySelector(".cross");
+    crosshair.setAttribute("transform", `translate(${this.scale.x(step)} 0)`);
+    crosshair.classList.add("on");
+    const losses = this.series.map((curve) => this.#describe(curve, step)).filter(Boolean);
+    figure.querySelector(".reading").textContent = `step ${format.grouped(step)}: ${losses.join(", ")}`;
   }
 
   at(event) {
@@ -130,7 +130,7 @@ class Reading {
 
 function summary({ name, points }) {
   const [first, last] = [points[0], points.at(-1)];
-  return `${name}: ${f.float(first.loss)} at step ${first.step}, ${f.float(last.loss)} at step ${last.step}.`;
+  return `${name}: ${format.float(first.loss)} at step ${first.step}, ${format.float(last.loss)} at step ${last.step}.`;
 }
 
 /** What the lines leave out. */
@@ -141,11 +141,11 @@ function omissions(points, scale) {
   return counts.length ? h("span", { class: "dim" }, `Not drawn: ${counts.join(", ")}.`) : null;
 }
 
-function scaleSwitch(isLog, visit) {
+function scaleSwitch(isLog, context) {
   const button = (text, value) => {
     const click = () => {
-      visit.state.isLogScale = value;
-      visit.draw();
+      context.state.isLogScale = value;
+      context.draw();
     };
     return h("button", { type: "button", "aria-pressed": String(value === isLog), on: { click } }, text);
   };
@@ -155,48 +155,48 @@ function scaleSwitch(isLog, visit) {
 
 /** A piece of a series' line, for a legend. */
 export const seriesKey = (style) =>
-  s(
+  svg(
     "svg",
     { class: "series-key", viewBox: "0 0 22 8", width: 22, height: 8, "aria-hidden": "true" },
-    s("path", { class: style, d: "M0 4h22" }),
+    svg("path", { class: style, d: "M0 4h22" }),
   );
 
 /** A chart of at least `steps` steps. Until the reader chooses a scale, it is logarithmic if that hides no loss. */
-export function lossChart(allSeries, steps, visit) {
-  const series = allSeries.filter(({ points }) => points.length);
+export function lossChart(allSeries, steps, context) {
+  const series = allSeries.filter((curve) => curve.points.length);
   if (!series.length) return h("p", { class: "empty" }, "No loss has been reported yet.");
-  const points = series.flatMap((one) => one.points);
-  const isLog = visit.state.isLogScale ?? points.filter(isFinite).every((point) => point.loss > 0);
+  const points = series.flatMap((curve) => curve.points);
+  const isLog = context.state.isLogScale ?? points.filter(isFinite).every((point) => point.loss > 0);
   const scale = buildScale(points, steps, isLog);
-  const reading = new Reading(series, scale);
+  const readout = new Readout(series, scale);
   const props = {
     viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
     role: "img",
     tabindex: 0,
     "aria-label": `${series.map(summary).join(" ")} Use the arrow keys to read single steps.`,
     on: {
-      pointermove: (event) => reading.at(event),
-      pointerdown: (event) => reading.at(event),
-      keydown: (event) => reading.key(event),
+      pointermove: (event) => readout.at(event),
+      pointerdown: (event) => readout.at(event),
+      keydown: (event) => readout.key(event),
     },
   };
-  const cross = s("g", { class: "cross" }, s("line", { y1: TOP, y2: HEIGHT - BOTTOM }));
+  const crosshair = svg("g", { class: "cross" }, svg("line", { y1: TOP, y2: HEIGHT - BOTTOM }));
   return h(
     "figure",
     { class: "chart", id: ID },
-    s("svg", props, axes(scale), series.map((one) => drawSeries(one, scale)), cross),
+    svg("svg", props, axes(scale), series.map((curve) => drawSeries(curve, scale)), crosshair),
     h(
       "figcaption",
       {},
-      scaleSwitch(isLog, visit),
+      scaleSwitch(isLog, context),
       omissions(points, scale),
-      h("span", { class: "reading", role: "status", keep: true, key: series.map((one) => one.name).join() }),
+      h("span", { class: "reading", role: "status", keep: true, key: series.map((curve) => curve.name).join() }),
     ),
   );
 }
 
 /** One task's chart, with a line for each attempt. */
-export function lossCurve(points, steps, visit) {
+export function lossCurve(points, steps, context) {
   const attempts = [...new Set(points.map((point) => point.attempt))];
   const series = attempts.map((attempt) => ({
     name: attempts.length > 1 ? `attempt ${attempt} loss` : "loss",
@@ -204,5 +204,5 @@ export function lossCurve(points, steps, visit) {
     points: points.filter((point) => point.attempt === attempt),
   }));
   const legend = h("p", { class: "dim small" }, "Grey: earlier attempts, which were refuted or timed out.");
-  return [lossChart(series, steps, visit), attempts.length > 1 ? legend : null];
+  return [lossChart(series, steps, context), attempts.length > 1 ? legend : null];
 }

@@ -1,94 +1,94 @@
 // Placements: their contents, the holders' receipts, and their progress.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { track } from "./progress_track.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { progressTrack } from "./progress_track.js";
 import { DEMAND_STATUS, PLACEMENT_STATUS } from "../lib/labels.js";
 
 /** What a placement holds: "data of task 0x…", or "state before segment 3 of task 0x…". */
-export const contentsOf = (one) => [
-  one.segment === null ? "data of task " : ["checkpoint before segment ", p.number(one.segment), " of task "],
-  p.task(one.task),
+export const contentsOf = (placement) => [
+  placement.segment === null ? "data of task " : ["checkpoint before segment ", ui.number(placement.segment), " of task "],
+  ui.task(placement.task),
 ];
 
-export const receiptsOf = (one) => one.seats.filter((seat) => seat.signed).length;
+export const receiptCount = (placement) => placement.seats.filter((seat) => seat.signed).length;
 
 /** "2 of 3", or "5" where no more are needed. */
-const enough = (one) => [
-  receiptsOf(one),
-  receiptsOf(one) < one.needed && one.status !== "released" ? h("span", { class: "dim" }, ` of ${one.needed}`) : null,
+const receiptProgress = (placement) => [
+  receiptCount(placement),
+  receiptCount(placement) < placement.needed && placement.status !== "released" ? h("span", { class: "dim" }, ` of ${placement.needed}`) : null,
 ];
 
 /** The committee as a row of seats, filled where their holder has signed. */
-export const seats = (one) =>
+export const committeeSeats = (placement) =>
   h(
     "span",
     { class: "seats" },
-    one.seats.map((seat) => h("i", { class: seat.signed ? "seat signed" : "seat" })),
-    h("span", { class: "num" }, enough(one)),
+    placement.seats.map((seat) => h("i", { class: seat.signed ? "seat signed" : "seat" })),
+    h("span", { class: "num" }, receiptProgress(placement)),
   );
 
-export const placementBadge = (one) => p.wordBadge(PLACEMENT_STATUS, one.status);
+export const placementBadge = (placement) => ui.enumBadge(PLACEMENT_STATUS, placement.status);
 
 export const placementColumns = [
   {
     head: "Contents",
-    cell: (one) =>
+    cell: (placement) =>
       h(
         "a",
-        { href: p.href("placement", one.placement) },
-        one.segment === null ? "data" : `checkpoint before segment ${one.segment}`,
+        { href: ui.href("placement", placement.placement) },
+        placement.segment === null ? "data" : `checkpoint before segment ${placement.segment}`,
       ),
   },
-  { head: "Task", hide: true, cell: (one) => p.task(one.task) },
+  { head: "Task", hide: true, cell: (placement) => ui.task(placement.task) },
   { head: "Status", cell: placementBadge },
-  { head: "Receipts", cell: seats },
-  { head: "Size", num: true, cell: (one) => h("span", { class: "num" }, f.bytes(one.size)) },
-  { head: "Fees", num: true, hide: true, cell: (one) => p.rounded(one.pot) },
-  { head: "Opened", cell: (one) => p.time(one.opened.time) },
+  { head: "Receipts", cell: committeeSeats },
+  { head: "Size", num: true, cell: (placement) => h("span", { class: "num" }, format.bytes(placement.size)) },
+  { head: "Fees", num: true, hide: true, cell: (placement) => ui.roundedAmount(placement.pot) },
+  { head: "Opened", cell: (placement) => ui.time(placement.opened.time) },
 ];
 
 /** The way of a placement: asked for, drawn, signed for, let go. */
-export function placementTrack(one) {
-  const signed = receiptsOf(one);
-  const isOver = one.status === "released";
-  const isPlaced = isOver || one.status === "placed" || one.status === "lost";
-  const receipts = [enough(one), signed === 1 && one.needed === 1 ? " receipt" : " receipts"];
-  return track("Placement progress", [
-    { name: "Opened", state: "done", note: p.time(one.opened.time) },
+export function placementTrack(placement) {
+  const signed = receiptCount(placement);
+  const isOver = placement.status === "released";
+  const isPlaced = isOver || placement.status === "placed" || placement.status === "lost";
+  const receipts = [receiptProgress(placement), signed === 1 && placement.needed === 1 ? " receipt" : " receipts"];
+  return progressTrack("Placement progress", [
+    { name: "Opened", state: "done", note: ui.time(placement.opened.time) },
     {
       name: "Committee",
-      state: one.status === "drawing" ? "now" : "done",
-      note: one.status === "drawing" ? "waiting for the beacon" : f.count(one.seats.length, "holder"),
+      state: placement.status === "drawing" ? "now" : "done",
+      note: placement.status === "drawing" ? "waiting for the beacon" : format.count(placement.seats.length, "holder"),
     },
-    one.status === "failed"
+    placement.status === "failed"
       ? { name: "Not available", state: "bad", note: "too few receipts" }
       : {
           name: "Available",
-          state: isPlaced ? "done" : one.status === "placing" ? "now" : "todo",
-          note: one.deadline ? [receipts, ", until ", p.until(one.deadline)] : one.seats.length ? receipts : null,
+          state: isPlaced ? "done" : placement.status === "placing" ? "now" : "todo",
+          note: placement.deadline ? [receipts, ", until ", ui.deadline(placement.deadline)] : placement.seats.length ? receipts : null,
         },
-    one.status === "lost" ? { name: "Lost", state: "bad", note: "too few holders remain" } : null,
+    placement.status === "lost" ? { name: "Lost", state: "bad", note: "too few holders remain" } : null,
     { name: "Released", state: isOver ? "done" : "todo", note: isOver ? "the task has ended" : "when the task ends" },
   ]);
 }
 
 export const demandColumns = [
-  { head: "Checkpoint before", cell: (one) => ["segment ", p.number(one.segment)] },
-  { head: "Task", hide: true, cell: (one) => p.task(one.task) },
-  { head: "Outcome", cell: (one) => p.wordBadge(DEMAND_STATUS, one.status) },
+  { head: "Checkpoint before", cell: (demand) => ["segment ", ui.number(demand.segment)] },
+  { head: "Task", hide: true, cell: (demand) => ui.task(demand.task) },
+  { head: "Outcome", cell: (demand) => ui.enumBadge(DEMAND_STATUS, demand.status) },
   {
     head: "Demanded by",
-    cell: (one) => [p.account(one.demander), one.byVerifier ? h("span", { class: "dim" }, " (auditing this segment)") : null],
+    cell: (demand) => [ui.account(demand.demander), demand.byVerifier ? h("span", { class: "dim" }, " (auditing this segment)") : null],
   },
   {
     head: "Holders",
     hide: true,
-    cell: (one) =>
-      one.placement
-        ? h("a", { href: p.href("placement", one.placement.placement), class: "plain" }, seats(one.placement))
+    cell: (demand) =>
+      demand.placement
+        ? h("a", { href: ui.href("placement", demand.placement.placement), class: "plain" }, committeeSeats(demand.placement))
         : h("span", { class: "dim" }, "–"),
   },
-  { head: "Opened", cell: (one) => p.time(one.opened.time) },
+  { head: "Opened", cell: (demand) => ui.time(demand.opened.time) },
 ];

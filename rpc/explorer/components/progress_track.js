@@ -2,21 +2,21 @@
 
 import { h } from "../lib/dom.js";
 
-const WORDS = { done: "done", now: "now", bad: "failed", todo: "upcoming" };
+const STATE_LABELS = { done: "done", now: "now", bad: "failed", todo: "upcoming" };
 
 /** `stations`: {name, state: "done" | "now" | "bad" | "todo", note}. Later ones than the last that happened are drawn pale. */
-export const track = (label, stations) =>
+export const progressTrack = (label, stages) =>
   h(
     "ol",
     { class: "track", "aria-label": label },
-    stations
+    stages
       .filter(Boolean)
       .map(({ name, state, note }) =>
         h(
           "li",
-          { class: `station ${state}`, key: name },
-          h("span", { class: "station-name" }, name, h("span", { class: "offscreen" }, ` (${WORDS[state]})`)),
-          note ? h("span", { class: "station-note" }, note) : null,
+          { class: `stage ${state}`, key: name },
+          h("span", { class: "stage-name" }, name, h("span", { class: "offscreen" }, ` (${STATE_LABELS[state]})`)),
+          note ? h("span", { class: "stage-note" }, note) : null,
         ),
       ),
   );

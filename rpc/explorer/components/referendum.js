@@ -1,58 +1,58 @@
 // Referendum charts: the tally, the approval threshold at the current turnout, and the stages.
 
-import { h, s } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { timeTo, when } from "../lib/clock.js";
-import { track } from "./progress_track.js";
+import { h, svg } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { timeTo, relativeTime } from "../lib/clock.js";
+import { progressTrack } from "./progress_track.js";
 import { REFERENDUM_STATUS } from "../lib/labels.js";
 
-const PARTS = 1_000_000_000;
+const BILLION = 1_000_000_000;
 
-export const isOpen = (one) => one.status === "voting";
-const hasVotes = (one) => one.ayes !== "0" || one.nays !== "0";
-const CARRIED = new Set(["passed", "enacted", "failed"]);
+export const isOpen = (referendum) => referendum.status === "voting";
+const hasVotes = (referendum) => referendum.ayes !== "0" || referendum.nays !== "0";
+const PASSED = new Set(["passed", "enacted", "failed"]);
 
 /** How it ended, or would if it ended as it stands. */
-export function verdict(one) {
-  if (!isOpen(one)) return p.wordBadge(REFERENDUM_STATUS, one.status);
-  if (!hasVotes(one)) return p.badge("no votes", "plain", "no votes yet");
-  return one.carried
-    ? p.badge("carried", "good", "passing")
-    : p.badge("not carried", "plain", "not passing");
+export function referendumBadge(referendum) {
+  if (!isOpen(referendum)) return ui.enumBadge(REFERENDUM_STATUS, referendum.status);
+  if (!hasVotes(referendum)) return ui.badge("no votes", "plain", "no votes yet");
+  return referendum.carried
+    ? ui.badge("carried", "good", "passing")
+    : ui.badge("not carried", "plain", "not passing");
 }
 
 /** Why the mark is where it is. */
-export function whyNeeded(one) {
-  if (one.threshold === "majority") return "Simple majority: it passes with more yes than no votes, at any turnout.";
-  const turnout = `${f.percent(one.turnout, one.electorate)} of all tokens`;
-  if (one.threshold === "approve") return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;
+export function thresholdText(referendum) {
+  if (referendum.threshold === "majority") return "Simple majority: it passes with more yes than no votes, at any turnout.";
+  const turnout = `${format.percent(referendum.turnout, referendum.electorate)} of all tokens`;
+  if (referendum.threshold === "approve") return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;
   return `Supermajority to reject, because the council is unanimous: the lower the turnout, the more no votes are needed. Turnout is ${turnout}.`;
 }
 
 /** Yes from the left, no from the right, and a mark at what is needed. */
-export function ballotBar(one) {
-  const [yes, needed] = [(100 * one.share) / PARTS, (100 * one.needed) / PARTS];
-  const mark = f.percent(one.needed, PARTS);
-  const label = hasVotes(one)
-    ? `${f.percent(one.share, PARTS)} yes, ${mark} needed`
+export function ballotBar(referendum) {
+  const [yes, needed] = [(100 * referendum.share) / BILLION, (100 * referendum.needed) / BILLION];
+  const mark = format.percent(referendum.needed, BILLION);
+  const label = hasVotes(referendum)
+    ? `${format.percent(referendum.share, BILLION)} yes, ${mark} needed`
     : `No votes yet; ${mark} yes needed`;
   const side = (name, votes) =>
-    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, p.rounded(votes)));
+    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, ui.roundedAmount(votes)));
   return h(
     "div",
-    { class: `ballot ${isOpen(one) ? "open" : CARRIED.has(one.status) ? "carried" : "over"}` },
+    { class: `ballot ${isOpen(referendum) ? "open" : PASSED.has(referendum.status) ? "carried" : "over"}` },
     h(
       "div",
       { class: "ballot-sides" },
-      side(hasVotes(one) ? `Yes ${f.percent(one.share, PARTS)}` : "Yes", one.ayes),
-      side("No", one.nays),
+      side(hasVotes(referendum) ? `Yes ${format.percent(referendum.share, BILLION)}` : "Yes", referendum.ayes),
+      side("No", referendum.nays),
     ),
     h(
       "div",
       { class: "ballot-bar", role: "img", "aria-label": label },
       yes ? h("span", { class: "yes", style: { width: `${yes}%` } }) : null,
-      hasVotes(one) && yes < 100 ? h("span", { class: "no", style: { width: `${100 - yes}%` } }) : null,
+      hasVotes(referendum) && yes < 100 ? h("span", { class: "no", style: { width: `${100 - yes}%` } }) : null,
       h("span", { class: "mark-needed", style: { left: `${needed}%` } }),
     ),
     h(
@@ -64,8 +64,8 @@ export function ballotBar(one) {
 }
 
 /** How long people can still vote, or what came of it. */
-export const timeLeft = (one, clock) =>
-  isOpen(one) ? h("strong", { class: "left" }, `${timeTo(clock, one.end)} left`) : when(clock, one.end);
+export const timeLeft = (referendum, clock) =>
+  isOpen(referendum) ? h("strong", { class: "left" }, `${timeTo(clock, referendum.end)} left`) : relativeTime(clock, referendum.end);
 
 const ENDED = {
   voting: ["Voting ends", "now"],
@@ -80,20 +80,20 @@ const EFFECT = {
 };
 
 /** From the beginning of the vote to what comes of it. */
-export function wayOf(one, clock) {
-  const [end, endState] = ENDED[one.status] ?? ["Passed", "done"];
-  const effect = EFFECT[one.status];
-  return track("Referendum progress", [
+export function referendumTrack(referendum, clock) {
+  const [end, endState] = ENDED[referendum.status] ?? ["Passed", "done"];
+  const effect = EFFECT[referendum.status];
+  return progressTrack("Referendum progress", [
     {
-      name: one.origin === "council" ? "Started by the council" : "Started by a public proposal",
+      name: referendum.origin === "council" ? "Started by the council" : "Started by a public proposal",
       state: "done",
-      note: when(clock, one.begun),
+      note: relativeTime(clock, referendum.begun),
     },
-    { name: end, state: endState, note: when(clock, one.end) },
+    { name: end, state: endState, note: relativeTime(clock, referendum.end) },
     effect && {
       name: effect[0],
       state: effect[1],
-      note: [when(clock, one.effective), isOpen(one) ? ", if it passes" : null],
+      note: [relativeTime(clock, referendum.effective), isOpen(referendum) ? ", if it passes" : null],
     },
   ]);
 }
@@ -113,33 +113,33 @@ function neededAt(threshold, turnout) {
 }
 
 /** All turnouts and shares: above the line a vote is carried, and the dot is where this one stands. */
-export function quorumChart(one) {
-  const places = Array.from({ length: 101 }, (_, place) => (place / 100) ** 2);
-  const line = places.map((at) => `${x(at).toFixed(1)} ${y(neededAt(one.threshold, at)).toFixed(1)}`).join("L");
-  const [turnout, share] = [Math.min(Number(one.turnout) / (Number(one.electorate) || 1), 1), one.share / PARTS];
+export function quorumChart(referendum) {
+  const turnouts = Array.from({ length: 101 }, (_, index) => (index / 100) ** 2);
+  const line = turnouts.map((at) => `${x(at).toFixed(1)} ${y(neededAt(referendum.threshold, at)).toFixed(1)}`).join("L");
+  const [turnout, share] = [Math.min(Number(referendum.turnout) / (Number(referendum.electorate) || 1), 1), referendum.share / BILLION];
   const percents = [0, 0.25, 0.5, 0.75, 1];
-  const text = (kind, at, words) => s("text", { class: kind, ...at }, words);
+  const text = (kind, at, words) => svg("text", { class: kind, ...at }, words);
   return h(
     "figure",
     { class: "chart quorum" },
-    s(
+    svg(
       "svg",
       {
         viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
         role: "img",
-        "aria-label": `${f.percent(one.share, PARTS)} yes at a turnout of ${f.percent(one.turnout, one.electorate)}; ${f.percent(one.needed, PARTS)} needed`,
+        "aria-label": `${format.percent(referendum.share, BILLION)} yes at a turnout of ${format.percent(referendum.turnout, referendum.electorate)}; ${format.percent(referendum.needed, BILLION)} needed`,
       },
-      s("path", { class: "carries", d: `M${x(0)} ${y(1)}L${line}L${x(1)} ${y(1)}z` }),
+      svg("path", { class: "pass-region", d: `M${x(0)} ${y(1)}L${line}L${x(1)} ${y(1)}z` }),
       percents.map((at) => [
-        s("line", { class: "grid", x1: LEFT, x2: WIDTH - RIGHT, y1: y(at), y2: y(at) }),
+        svg("line", { class: "grid", x1: LEFT, x2: WIDTH - RIGHT, y1: y(at), y2: y(at) }),
         text("tick", { x: LEFT - 6, y: y(at) + 4, "text-anchor": "end" }, `${100 * at}\u202f%`),
         text("tick", { x: x(at), y: HEIGHT - 30, "text-anchor": ANCHORS[at] ?? "middle" }, `${100 * at}\u202f%`),
       ]),
-      s("path", { class: "line", d: `M${line}` }),
+      svg("path", { class: "line", d: `M${line}` }),
       text("tick", { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" }, "turnout (share of all tokens)"),
       text("tick label", { x: x(0.98), y: y(0.9), "text-anchor": "end" }, "passes"),
       text("tick label", { x: x(0.98), y: y(0.08), "text-anchor": "end" }, "fails"),
-      hasVotes(one) ? s("circle", { class: "stand", cx: x(turnout), cy: y(share), r: 6 }) : null,
+      hasVotes(referendum) ? svg("circle", { class: "tally-point", cx: x(turnout), cy: y(share), r: 6 }) : null,
     ),
   );
 }

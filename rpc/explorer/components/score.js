@@ -1,9 +1,9 @@
 // An evaluation's score, which the node computes from its results.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { FRUITLESS, isEvaluation } from "../lib/labels.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { ENDED_WITHOUT_RESULT, isEvaluation } from "../lib/labels.js";
 
 const POLL_MS = 1000;
 const RETRY_MS = 15_000;
@@ -22,27 +22,27 @@ const WITHOUT_SCORE = {
 };
 
 /** How long until the node's answer may change; other answers are final once the task has settled. */
-const ASK_AGAIN_MS = { computing: POLL_MS, unavailable: RETRY_MS };
+const RELOAD_MS = { computing: POLL_MS, unavailable: RETRY_MS };
 
-async function scoreOf(visit, task) {
+async function scoreOf(context, task) {
   if (!isEvaluation(task)) return null;
-  visit.state.scores ??= new Map();
-  const known = visit.state.scores.get(task.task);
+  context.state.scores ??= new Map();
+  const known = context.state.scores.get(task.task);
   if (known) return known;
-  const score = await visit.call("tasks_score", [task.task]);
-  if (score?.status in ASK_AGAIN_MS) visit.reloadAfter(ASK_AGAIN_MS[score.status]);
-  else if (score && score.status !== "unsettled") visit.state.scores.set(task.task, score);
+  const score = await context.call("tasks_score", [task.task]);
+  if (score?.status in RELOAD_MS) context.reloadAfter(RELOAD_MS[score.status]);
+  else if (score && score.status !== "unsettled") context.state.scores.set(task.task, score);
   return score;
 }
 
 /** Give each of these tasks its `score`: null unless it is an evaluation. */
-export const addScores = (visit, tasks) =>
-  Promise.all(tasks.map(async (task) => (task.score = await scoreOf(visit, task))));
+export const addScores = (context, tasks) =>
+  Promise.all(tasks.map(async (task) => (task.score = await scoreOf(context, task))));
 
-const metric = (value, digits) => h("span", { class: "num" }, value === null ? "not finite" : f.float(value, digits));
+const metric = (value, digits) => h("span", { class: "num" }, value === null ? "not finite" : format.float(value, digits));
 
 /** A language model's accuracy is that of single tokens, and must not be taken for a benchmark's. */
-const metricName = ({ scorer }, name) => (scorer === "tokens" && name === "accuracy" ? "token_accuracy" : f.clean(name, 40));
+const metricName = ({ scorer }, name) => (scorer === "tokens" && name === "accuracy" ? "token_accuracy" : format.sanitize(name, 40));
 
 /** The main metric, for a list. */
 export function scoreCell({ score }) {
@@ -53,13 +53,13 @@ export function scoreCell({ score }) {
 
 export function scorePanel({ score, status, result }) {
   if (score?.status !== "scored") {
-    const reason = FRUITLESS.has(status) ? "The evaluation ended without results." : WITHOUT_SCORE[score?.status]?.[1];
-    return p.section("Score", null, h("p", { class: "empty" }, reason ?? "This node has no score for it."));
+    const reason = ENDED_WITHOUT_RESULT.has(status) ? "The evaluation ended without results." : WITHOUT_SCORE[score?.status]?.[1];
+    return ui.section("Score", null, h("p", { class: "empty" }, reason ?? "This node has no score for it."));
   }
-  return p.section(
+  return ui.section(
     "Score",
     "computed by this node from the settled results",
-    p.figures(Object.entries(score.metrics).map(([name, value]) => [metricName(score, name), metric(value, 6)])),
+    ui.metrics(Object.entries(score.metrics).map(([name, value]) => [metricName(score, name), metric(value, 6)])),
     result?.audited === false ? h("p", { class: "bad-text" }, "No verifier audited these results.") : null,
     score.scorer === "tokens"
       ? h("p", { class: "dim" }, "These are over all scored tokens. For a benchmark, that includes its wrong choices, so they are not its score.")

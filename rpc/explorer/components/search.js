@@ -2,19 +2,19 @@
 // over the referenda.
 
 import { h, patch } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 import { diagnoseAddress } from "../lib/addresses.js";
 import { accountsNamed } from "../lib/known_accounts.js";
 import { NO_INDEX, UNKNOWN } from "../lib/rpc.js";
 
-const WAIT_MS = 140;
+const DEBOUNCE_MS = 140;
 
 /** Where a result leads. */
-export const target = ({ kind, id }) => p.href(kind, id);
+export const resultHref = ({ kind, id }) => ui.href(kind, id);
 
 /** What a query can only be, for nodes without an index. */
-function guess(query) {
+function guessResults(query) {
   const text = query.trim();
   if (/^#?\d{1,15}$/.test(text)) return [{ kind: "block", id: text.replace("#", ""), label: `block ${text}` }];
   if (/^5[1-9A-HJ-NP-Za-km-z]{46,47}$/.test(text)) return [{ kind: "account", id: text, label: text }];
@@ -35,19 +35,19 @@ async function findReferendum(rpc, query) {
 }
 
 /** The results for a query, best first. */
-export async function find(rpc, query) {
+export async function findResults(rpc, query) {
   if (!query.trim()) return [];
   try {
-    const asked = [rpc.call("explorer_search", [query.trim().slice(0, 200)]), findReferendum(rpc, query)];
-    return [accountsNamed(query), ...(await Promise.all(asked))].flat();
+    const requests = [rpc.call("explorer_search", [query.trim().slice(0, 200)]), findReferendum(rpc, query)];
+    return [accountsNamed(query), ...(await Promise.all(requests))].flat();
   } catch (error) {
     if (diagnoseAddress(query) && [NO_INDEX, UNKNOWN].includes(error.code)) return [];
-    if (error.code === NO_INDEX) return guess(query);
+    if (error.code === NO_INDEX) return guessResults(query);
     throw error;
   }
 }
 
-export function mountSearch(place, rpc) {
+export function mountSearch(container, rpc) {
   const state = { results: [], active: -1, asked: "", message: "", timer: null };
   const input = h("input", {
     id: "search-input",
@@ -66,11 +66,11 @@ export function mountSearch(place, rpc) {
     on: { input: onInput, keydown: onKey, focus: onInput, blur: () => setTimeout(close, 150) },
   });
   const list = h("ul", { id: "search-results", role: "listbox", "aria-label": "Results", hidden: true });
-  place.append(
+  container.append(
     h(
       "form",
       { role: "search", on: { submit: (event) => event.preventDefault() } },
-      p.icon("M7 2.500a4.500 4.500 0 1 0 0 9 4.500 4.500 0 0 0 0-9zM10.500 10.500l3.500 3.500"),
+      ui.icon("M7 2.500a4.500 4.500 0 1 0 0 9 4.500 4.500 0 0 0 0-9zM10.500 10.500l3.500 3.500"),
       input,
       h("kbd", { class: "hide-narrow", "aria-hidden": "true" }, "/"),
       list,
@@ -90,17 +90,17 @@ export function mountSearch(place, rpc) {
     state.results = [];
     close();
     input.blur();
-    location.hash = target(result);
+    location.hash = resultHref(result);
   }
 
   function draw() {
-    const item = (result, place) =>
+    const item = (result, index) =>
       h(
         "li",
         {
-          id: `result-${place}`,
+          id: `result-${index}`,
           role: "option",
-          "aria-selected": place === state.active ? "true" : "false",
+          "aria-selected": index === state.active ? "true" : "false",
           on: {
             mousedown: (event) => {
               event.preventDefault();
@@ -109,7 +109,7 @@ export function mountSearch(place, rpc) {
           },
         },
         h("span", { class: "kind" }, result.kind),
-        h("span", { class: "label" }, h("bdi", {}, f.clean(result.label || result.id, 90))),
+        h("span", { class: "label" }, h("bdi", {}, format.sanitize(result.label || result.id, 90))),
       );
     const rows = state.results.map(item);
     if (!rows.length && state.message) rows.push(h("li", { class: "none", role: "presentation" }, state.message));
@@ -121,18 +121,18 @@ export function mountSearch(place, rpc) {
     list.querySelector("[aria-selected=true]")?.scrollIntoView({ block: "nearest" });
   }
 
-  async function ask() {
+  async function runQuery() {
     const query = input.value;
     state.asked = query;
     try {
-      const results = await find(rpc, query);
+      const results = await findResults(rpc, query);
       if (state.asked !== query) return;
       state.results = results;
       state.message = query.trim() ? (diagnoseAddress(query)?.title ?? "Nothing found") : "";
     } catch (error) {
       if (state.asked !== query) return;
       state.results = [];
-      state.message = f.clean(error.message, 120);
+      state.message = format.sanitize(error.message, 120);
     }
     state.active = -1;
     draw();
@@ -140,7 +140,7 @@ export function mountSearch(place, rpc) {
 
   function onInput() {
     clearTimeout(state.timer);
-    state.timer = setTimeout(ask, WAIT_MS);
+    state.timer = setTimeout(runQuery, DEBOUNCE_MS);
   }
 
   async function enter() {
@@ -149,30 +149,30 @@ export function mountSearch(place, rpc) {
     if (!query) return;
     if (state.active >= 0) return open(state.results[state.active]);
     // Asked anew even if an answer to the same text is on its way: Enter must never act on results of an earlier text.
-    await ask();
+    await runQuery();
     if (input.value.trim() !== query) return undefined;
     if (state.results.length) open(state.results[0]);
     else {
       close();
       input.blur();
-      location.hash = p.href("search", query);
+      location.hash = ui.href("search", query);
     }
   }
 
   function onKey(event) {
-    const many = state.results.length;
+    const count = state.results.length;
     if (event.key === "Enter") enter();
     else if (event.key === "Escape") {
       if (list.hidden) input.blur();
       close();
-    } else if ((event.key === "ArrowDown" || event.key === "ArrowUp") && many) {
+    } else if ((event.key === "ArrowDown" || event.key === "ArrowUp") && count) {
       event.preventDefault();
       state.active =
         (state.active +
           (event.key === "ArrowDown" ? 1 : -1) +
-          many +
+          count +
           (state.active < 0 && event.key === "ArrowUp" ? 1 : 0)) %
-        many;
+        count;
       draw();
     }
   }

@@ -1,14 +1,14 @@
 // The segments of a proof as a bar: which were replayed, by whom, and with what result.
 
-import { h, s } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
+import { h, svg } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
 import { AUDIT_STATUS, MODE } from "../lib/labels.js";
 
 const WIDTH = 1000;
 const HEIGHT = 26;
-const MOST_CELLS = 250;
-const RANK = ["plain", "audit", "passed", "failed"];
+const MAX_CELLS = 250;
+const SEVERITY_ORDER = ["plain", "audit", "passed", "failed"];
 
 /** Segment -> the state that it is drawn in. */
 export function stateOf(segment, audited) {
@@ -26,13 +26,13 @@ const auditedNow = (proof) =>
 
 /** At most `MOST_CELLS` cells; a cell of several segments shows the gravest of them. */
 function cellsOf(segments, audited) {
-  const size = Math.ceil(segments.length / MOST_CELLS);
+  const size = Math.ceil(segments.length / MAX_CELLS);
   const cells = [];
   for (let first = 0; first < segments.length; first += size) {
     const own = segments.slice(first, first + size);
     const state = own
-      .map((one) => stateOf(one, audited))
-      .reduce((worst, one) => (RANK.indexOf(one) > RANK.indexOf(worst) ? one : worst), "plain");
+      .map((segment) => stateOf(segment, audited))
+      .reduce((worst, next) => (SEVERITY_ORDER.indexOf(next) > SEVERITY_ORDER.indexOf(worst) ? next : worst), "plain");
     cells.push({ state, first: own[0], last: own.at(-1) });
   }
   return cells;
@@ -55,31 +55,31 @@ export function segmentBar(proof, mode) {
   const pitch = WIDTH / cells.length;
   const gap = Math.min(3, pitch / 5);
   const counts = {};
-  for (const one of proof.segments) counts[stateOf(one, audited)] = (counts[stateOf(one, audited)] ?? 0) + 1;
-  const label = RANK.filter((name) => counts[name])
+  for (const segment of proof.segments) counts[stateOf(segment, audited)] = (counts[stateOf(segment, audited)] ?? 0) + 1;
+  const label = SEVERITY_ORDER.filter((name) => counts[name])
     .map((name) => `${counts[name]} ${names[name]}`)
     .join(", ");
-  const bars = cells.map((cell, place) =>
-    s(
+  const bars = cells.map((cell, index) =>
+    svg(
       "g",
       {},
-      s("title", {}, cellTitle(cell, names)),
-      s("rect", {
+      svg("title", {}, cellTitle(cell, names)),
+      svg("rect", {
         class: `segment ${cell.state}`,
-        x: place * pitch + gap / 2,
+        x: index * pitch + gap / 2,
         y: 3,
         width: pitch - gap,
         height: HEIGHT - 6,
       }),
       cell.state === "failed"
-        ? s("rect", { class: "segment flag", x: place * pitch + gap / 2, y: 0, width: pitch - gap, height: 3 })
+        ? svg("rect", { class: "segment flag", x: index * pitch + gap / 2, y: 0, width: pitch - gap, height: 3 })
         : null,
     ),
   );
   return h(
     "div",
     { class: "segments" },
-    s(
+    svg(
       "svg",
       {
         viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
@@ -92,7 +92,7 @@ export function segmentBar(proof, mode) {
     h(
       "ul",
       { class: "legend" },
-      RANK.filter((name) => counts[name]).map((name) =>
+      SEVERITY_ORDER.filter((name) => counts[name]).map((name) =>
         h(
           "li",
           { key: name },
@@ -106,47 +106,47 @@ export function segmentBar(proof, mode) {
 }
 
 const columns = [
-  { head: "Segment", num: true, cell: (one) => p.number(one.segment) },
+  { head: "Segment", num: true, cell: (segment) => ui.number(segment.segment) },
   {
     head: "Steps",
-    cell: (one) =>
-      one.segment === 0
+    cell: (segment) =>
+      segment.segment === 0
         ? "initialisation"
         : h(
             "span",
             { class: "num" },
-            `${f.grouped(one.firstStep)} – ${f.grouped(Number(one.firstStep) + Number(one.steps) - 1)}`,
+            `${format.grouped(segment.firstStep)} – ${format.grouped(Number(segment.firstStep) + Number(segment.steps) - 1)}`,
           ),
   },
-  { head: "Start state", hide: true, cell: (one) => p.hash(one.start, { copy: "state root" }) },
-  { head: "End state", cell: (one) => p.hash(one.end, { copy: "state root" }) },
-  { head: "Passed by", cell: (one) => accounts(one.passedBy) },
-  { head: "Failed by", cell: (one) => accounts(one.failedBy) },
+  { head: "Start state", hide: true, cell: (segment) => ui.hash(segment.start, { copy: "state root" }) },
+  { head: "End state", cell: (segment) => ui.hash(segment.end, { copy: "state root" }) },
+  { head: "Passed by", cell: (segment) => accountLinks(segment.passedBy) },
+  { head: "Failed by", cell: (segment) => accountLinks(segment.failedBy) },
 ];
 
-const WHY = {
+const MANDATORY_AUDIT_REASONS = {
   largest: "largest update",
   standstill: "precedes a zero update",
   refuted: "a report was refuted",
 };
 
 /** What only proofs of tolerant tasks, or few others, have to say. */
-const moreColumns = (segments) => [
-  segments.some((one) => one.magnitude !== null) && {
+const optionalColumns = (segments) => [
+  segments.some((segment) => segment.magnitude !== null) && {
     head: "Update size",
     num: true,
-    cell: (one) => h("span", { class: "num" }, one.magnitude === null ? "–" : figure(one.magnitude)),
+    cell: (segment) => h("span", { class: "num" }, segment.magnitude === null ? "–" : formatMagnitude(segment.magnitude)),
   },
-  segments.some((one) => one.required) && {
+  segments.some((segment) => segment.required) && {
     head: "Mandatory audit",
-    cell: (one) => WHY[one.required] ?? h("span", { class: "dim" }, "–"),
+    cell: (segment) => MANDATORY_AUDIT_REASONS[segment.required] ?? h("span", { class: "dim" }, "–"),
   },
 ];
 
-const figure = (value) => (typeof value === "number" ? String(Number(value.toPrecision(4))) : value);
+const formatMagnitude = (value) => (typeof value === "number" ? String(Number(value.toPrecision(4))) : value);
 
-const accounts = (list) =>
-  list.length ? list.map((one, place) => [place ? ", " : "", p.account(one)]) : h("span", { class: "dim" }, "–");
+const accountLinks = (list) =>
+  list.length ? list.map((account, index) => [index ? ", " : "", ui.account(account)]) : h("span", { class: "dim" }, "–");
 
 const TABLE_ROWS = 200;
 
@@ -155,42 +155,42 @@ export const segmentTable = (proof) =>
   h(
     "details",
     { class: "disclosure" },
-    h("summary", {}, `All ${f.grouped(proof.segments.length)} segments with their state roots`),
-    p.table(
+    h("summary", {}, `All ${format.grouped(proof.segments.length)} segments with their state roots`),
+    ui.table(
       "Segments",
-      [...columns, ...moreColumns(proof.segments)].filter(Boolean),
+      [...columns, ...optionalColumns(proof.segments)].filter(Boolean),
       proof.segments.slice(0, TABLE_ROWS),
-      { key: (one) => String(one.segment) },
+      { key: (segment) => String(segment.segment) },
     ),
     proof.segments.length > TABLE_ROWS ? h("p", { class: "dim" }, `The first ${TABLE_ROWS} are listed.`) : null,
   );
 
 export const auditColumns = [
-  { head: "Verifier", cell: (one) => p.account(one.verifier, { copy: true }) },
-  { head: "Status", cell: (one) => p.wordBadge(AUDIT_STATUS, one.status) },
+  { head: "Verifier", cell: (audit) => ui.account(audit.verifier, { copy: true }) },
+  { head: "Status", cell: (audit) => ui.enumBadge(AUDIT_STATUS, audit.status) },
   {
     head: "Segments replayed",
-    cell: (one) =>
-      one.segments.length
-        ? h("span", { class: "numbers" }, one.segments.slice(0, 40).join(", "), one.segments.length > 40 ? " …" : "")
-        : h("span", { class: "dim" }, one.secretOpened ? "none" : "hidden until revealed"),
+    cell: (audit) =>
+      audit.segments.length
+        ? h("span", { class: "numbers" }, audit.segments.slice(0, 40).join(", "), audit.segments.length > 40 ? " …" : "")
+        : h("span", { class: "dim" }, audit.secretOpened ? "none" : "hidden until revealed"),
   },
   {
     head: "Mismatches",
-    cell: (one) =>
-      one.failed.length
-        ? h("span", { class: "bad-text numbers" }, one.failed.join(", "))
+    cell: (audit) =>
+      audit.failed.length
+        ? h("span", { class: "bad-text numbers" }, audit.failed.join(", "))
         : h("span", { class: "dim" }, "–"),
   },
   {
     head: "Gas",
     num: true,
     hide: true,
-    cell: (one) => h("span", { class: "num", title: f.grouped(one.gas ?? 0) }, one.gas ? f.rough(one.gas) : "–"),
+    cell: (audit) => h("span", { class: "num", title: format.grouped(audit.gas ?? 0) }, audit.gas ? format.compact(audit.gas) : "–"),
   },
   {
     head: "Deadline",
     hide: true,
-    cell: (one) => (Number(one.deadline) ? p.until(one.deadline) : h("span", { class: "dim" }, "–")),
+    cell: (audit) => (Number(audit.deadline) ? ui.deadline(audit.deadline) : h("span", { class: "dim" }, "–")),
   },
 ];

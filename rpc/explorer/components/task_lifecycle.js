@@ -1,78 +1,78 @@
 // The lifecycle of a task, from submission to settlement: completed stages, the current one, and its deadline.
 
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { share } from "./segment_errors.js";
-import { track } from "./progress_track.js";
-import { FRUITLESS, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { formatRelativeError } from "./segment_errors.js";
+import { progressTrack } from "./progress_track.js";
+import { ENDED_WITHOUT_RESULT, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
 
-const NAMES = ["Submitted", "Calibration", "Solver", "Training", "Proof", "Audits", "Challenge window", "Settled"];
-const [SUBMITTED, NOISE, SOLVER, TRAINING, PROOF, AUDITS, WINDOW, SETTLED] = NAMES.keys();
+const STAGES = ["Submitted", "Calibration", "Solver", "Training", "Proof", "Audits", "Challenge window", "Settled"];
+const [SUBMITTED, CALIBRATION, SOLVER, TRAINING, PROOF, AUDITS, WINDOW, SETTLED] = STAGES.keys();
 
 /** The station at which a task is. */
-export function placeOf({ status, proof, step, attempt, profile }) {
+export function currentStage({ status, proof, step, attempt, profile }) {
   if (status === "settled") return SETTLED;
-  if (status === "profiling") return NOISE;
+  if (status === "profiling") return CALIBRATION;
   if (status === "pooled" || status === "assigned") return SOLVER;
   if (status === "training") return TRAINING;
-  if (FRUITLESS.has(status)) return proof ? AUDITS : step ? TRAINING : attempt ? SOLVER : profile ? NOISE : SUBMITTED;
+  if (ENDED_WITHOUT_RESULT.has(status)) return proof ? AUDITS : step ? TRAINING : attempt ? SOLVER : profile ? CALIBRATION : SUBMITTED;
   return ["window", "hearing", "revealing"].includes(proof?.phase) ? WINDOW : AUDITS;
 }
 
 /** When the last event of a kind was. */
-const timeOf = (entries, kind) => entries?.findLast((one) => one.kind === kind)?.time;
+const timeOf = (entries, kind) => entries?.findLast((entry) => entry.kind === kind)?.time;
 
-function notes(task, entries, data) {
+function stageNotes(task, entries, data) {
   const { proof, status, solver, profile } = task;
   const isPlacing = ["drawing", "placing"].includes(data?.status);
-  const able = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
-  const waiting = status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${able}`;
+  const requirement = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
+  const waiting = status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${requirement}`;
   const attempt = task.attempt > 1 ? `, attempt ${task.attempt}` : null;
   const isCurrent = proof && proof.attempt === task.attempt;
   const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;
   const wanted = Number(task.spec.verifiers);
   return {
-    [SUBMITTED]: task.submitted ? p.time(task.submitted.time) : null,
-    [NOISE]:
+    [SUBMITTED]: task.submitted ? ui.time(task.submitted.time) : null,
+    [CALIBRATION]:
       profile?.distance && profile.status !== "refuted"
-        ? ["noise ", share(profile.distance), ", tolerance ", share(profile.threshold)]
+        ? ["noise ", formatRelativeError(profile.distance), ", tolerance ", formatRelativeError(profile.threshold)]
         : profile
-          ? [p.account(profile.verifier), " ", PROFILE_STATUS[profile.status] ?? f.words(profile.status)]
+          ? [ui.account(profile.verifier), " ", PROFILE_STATUS[profile.status] ?? format.words(profile.status)]
           : isPlacing
             ? "waiting for data availability"
-            : `waiting for a verifier${able}`,
-    [SOLVER]: solver ? [p.account(solver), status === "assigned" ? " must accept" : null, attempt] : waiting,
-    [TRAINING]: status === "training" ? f.percent(task.step, task.steps, 0) : null,
-    [PROOF]: isCurrent ? f.count(proof.segments.length, "checkpoint") : null,
+            : `waiting for a verifier${requirement}`,
+    [SOLVER]: solver ? [ui.account(solver), status === "assigned" ? " must accept" : null, attempt] : waiting,
+    [TRAINING]: status === "training" ? format.percent(task.step, task.steps, 0) : null,
+    [PROOF]: isCurrent ? format.count(proof.segments.length, "checkpoint") : null,
     [AUDITS]: isCurrent ? `${passed} of ${wanted} passed` : null,
     [WINDOW]:
       status === "settled"
         ? "not refuted"
         : isCurrent && Number(proof.windowEnd) && proof.phase !== "hearing"
-          ? p.until(proof.windowEnd)
+          ? ui.deadline(proof.windowEnd)
           : null,
-    [SETTLED]: timeOf(entries, "settled") ? p.time(timeOf(entries, "settled")) : null,
+    [SETTLED]: timeOf(entries, "settled") ? ui.time(timeOf(entries, "settled")) : null,
   };
 }
 
 /** The line of a task; `entries` are its timeline and `data` the placement of its data, or null. */
-export function lifeOf(task, entries, data) {
-  const [here, beside] = [placeOf(task), notes(task, entries, data)];
-  const isEnded = FRUITLESS.has(task.status);
-  const stations = NAMES.map((name, place) => ({
-    name: place === TRAINING && isEvaluation(task) ? "Evaluation" : name,
-    state: place < here || task.status === "settled" ? "done" : place === here && !isEnded ? "now" : "todo",
-    note: place <= here ? beside[place] : null,
+export function lifecycleTrack(task, entries, data) {
+  const [current, notes] = [currentStage(task), stageNotes(task, entries, data)];
+  const isEnded = ENDED_WITHOUT_RESULT.has(task.status);
+  const stages = STAGES.map((name, index) => ({
+    name: index === TRAINING && isEvaluation(task) ? "Evaluation" : name,
+    state: index < current || task.status === "settled" ? "done" : index === current && !isEnded ? "now" : "todo",
+    note: index <= current ? notes[index] : null,
   }));
   // An exact task has no noise to be measured.
-  const passed = (list) => list.filter((one) => one.name !== NAMES[NOISE] || task.spec.mode === "tolerant");
-  const quarrel = task.disputes.find((one) => one.status === "open");
+  const applicable = (list) => list.filter((stage) => stage.name !== STAGES[CALIBRATION] || task.spec.mode === "tolerant");
+  const openDispute = task.disputes.find((dispute) => dispute.status === "open");
   if (task.status === "disputed")
-    Object.assign(stations[here], {
+    Object.assign(stages[current], {
       state: "bad",
-      note: quarrel ? ["dispute ", p.dispute(quarrel.dispute)] : "disputed",
+      note: openDispute ? ["dispute ", ui.dispute(openDispute.dispute)] : "disputed",
     });
   if (isEnded)
-    return track("Task lifecycle", [...passed(stations.slice(0, here)), { name: f.words(task.status), state: "bad" }]);
-  return track("Task lifecycle", passed(stations));
+    return progressTrack("Task lifecycle", [...applicable(stages.slice(0, current)), { name: format.words(task.status), state: "bad" }]);
+  return progressTrack("Task lifecycle", applicable(stages));
 }

@@ -1,9 +1,9 @@
 // The timeline: events in order, each with its block and time. Minor events are shown smaller.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { kindOf, tell } from "../lib/event_text.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { eventKind, describeEvent } from "../lib/event_text.js";
 
 const TONE = {
   settled: "good",
@@ -64,12 +64,12 @@ const MINOR = new Set([
 
 function heartbeats(run) {
   const [first, last] = [run[0], run.at(-1)];
-  if (run.length === 1) return ["The solver reported step ", p.number(first.step), "."];
-  return [f.count(run.length, "report"), ": step ", p.number(first.step), " → ", p.number(last.step), "."];
+  if (run.length === 1) return ["The solver reported step ", ui.number(first.step), "."];
+  return [format.count(run.length, "report"), ": step ", ui.number(first.step), " → ", ui.number(last.step), "."];
 }
 
 /** Bookkeeping that the sentence of another event of the same block tells, too. */
-const TOLD_BY = {
+const COVERED_BY = {
   bond_locked: ["assigned", "verifier_drawn", "profiler_drawn"],
   dispute_claimed: ["dispute_opened", "state_demanded"],
   slashed: [
@@ -88,14 +88,14 @@ const IMPLIED = new Set(["status", "bond_unlocked", "paid", "continued", "tasks.
 /** The events that tell a story: no bookkeeping, and runs of heartbeats as one item. */
 export function condense(entries) {
   const items = [];
-  const kinds = new Set(entries.map((one) => `${one.block} ${one.kind}`));
+  const kinds = new Set(entries.map((event) => `${event.block} ${event.kind}`));
   // Where verifiers report distances, no state has to be equal.
-  const isTolerant = entries.some((one) => one.kind === "segment_reported");
-  for (const told of entries) {
-    const entry = isTolerant && told.kind === "verdict" ? { ...told, kind: "verdict_near" } : told;
+  const isTolerant = entries.some((event) => event.kind === "segment_reported");
+  for (const original of entries) {
+    const entry = isTolerant && original.kind === "verdict" ? { ...original, kind: "verdict_near" } : original;
     const last = items.at(-1);
     if (IMPLIED.has(entry.kind)) continue;
-    if (TOLD_BY[entry.kind]?.some((kind) => kinds.has(`${entry.block} ${kind}`))) continue;
+    if (COVERED_BY[entry.kind]?.some((kind) => kinds.has(`${entry.block} ${kind}`))) continue;
     if (entry.kind !== "heartbeat") items.push(entry);
     else if (last?.kind === "heartbeats" && last.attempt === entry.attempt) last.run.push(entry);
     else items.push({ ...entry, kind: "heartbeats", run: [entry] });
@@ -103,26 +103,26 @@ export function condense(entries) {
   return items;
 }
 
-function item(entry) {
+function timelineItem(entry) {
   const end = entry.kind === "heartbeats" ? entry.run.at(-1) : entry;
-  const kind = kindOf(entry);
+  const kind = eventKind(entry);
   return h(
     "li",
     {
-      class: `story-item ${TONE[kind] ?? "plain"}${MINOR.has(kind) ? " minor" : ""}`,
+      class: `timeline-item ${TONE[kind] ?? "plain"}${MINOR.has(kind) ? " minor" : ""}`,
       key: `${entry.blockHash}-${entry.index}`,
     },
-    h("div", { class: "story-text" }, entry.kind === "heartbeats" ? heartbeats(entry.run) : tell(entry)),
+    h("div", { class: "timeline-text" }, entry.kind === "heartbeats" ? heartbeats(entry.run) : describeEvent(entry)),
     h(
       "div",
-      { class: "story-when" },
-      p.block(end.block),
+      { class: "timeline-when" },
+      ui.block(end.block),
       " · ",
-      p.time(end.time),
+      ui.time(end.time),
       entry.extrinsicHash && entry.kind !== "heartbeats"
         ? [
             " · ",
-            h("a", { href: p.href("extrinsic", entry.extrinsicHash), "aria-label": "its extrinsic" }, "extrinsic"),
+            h("a", { href: ui.href("extrinsic", entry.extrinsicHash), "aria-label": "its extrinsic" }, "extrinsic"),
           ]
         : null,
     ),
@@ -130,19 +130,19 @@ function item(entry) {
 }
 
 /** The whole story, oldest first, cut into attempts where there were several. */
-export function story(entries) {
+export function timeline(entries) {
   if (!entries.length) return h("p", { class: "empty" }, "No events yet.");
   const items = condense(entries);
-  const several = new Set(items.map((one) => one.attempt ?? 0)).size > 1;
+  const hasSeveralAttempts = new Set(items.map((event) => event.attempt ?? 0)).size > 1;
   const rows = [];
   let attempt = null;
   for (const entry of items) {
-    if (several && entry.attempt !== attempt && entry.attempt > 0)
+    if (hasSeveralAttempts && entry.attempt !== attempt && entry.attempt > 0)
       rows.push(
-        h("li", { class: "story-attempt", key: `attempt-${entry.attempt}-${entry.index}` }, `Attempt ${entry.attempt}`),
+        h("li", { class: "timeline-attempt", key: `attempt-${entry.attempt}-${entry.index}` }, `Attempt ${entry.attempt}`),
       );
     attempt = entry.attempt;
-    rows.push(item(entry));
+    rows.push(timelineItem(entry));
   }
-  return h("ol", { class: "story" }, rows);
+  return h("ol", { class: "timeline" }, rows);
 }

@@ -1,9 +1,9 @@
 // An account's votes, delegations and locks.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { when } from "../lib/clock.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { relativeTime } from "../lib/clock.js";
 
 const PURPOSES = {
   ballot: "council ballot",
@@ -16,59 +16,59 @@ const PURPOSES = {
 const WEIGHTS = ["0.1", "1", "2", "3", "4", "5", "6"];
 
 const voteColumns = (clock) => [
-  { head: "Referendum", cell: (one) => p.referendum(one.referendum) },
-  { head: "Vote", cell: (one) => (one.aye ? "yes" : "no") },
+  { head: "Referendum", cell: (vote) => ui.referendum(vote.referendum) },
+  { head: "Vote", cell: (vote) => (vote.aye ? "yes" : "no") },
   {
     head: "Amount",
     num: true,
-    cell: (one) => [
-      p.amount(one.amount),
-      h("span", { class: "num dim" }, ` × ${WEIGHTS[one.conviction]}`),
+    cell: (vote) => [
+      ui.amount(vote.amount),
+      h("span", { class: "num dim" }, ` × ${WEIGHTS[vote.conviction]}`),
     ],
   },
-  { head: "Unlocks", cell: (one) => freeFrom(one.free, clock) },
+  { head: "Unlocks", cell: (vote) => unlockTime(vote.free, clock) },
 ];
 
 const lockColumns = (clock) => [
-  { head: "Locked for", wide: true, cell: (one) => PURPOSES[one.purpose] ?? f.words(one.purpose) },
-  { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
+  { head: "Locked for", wide: true, cell: (lock) => PURPOSES[lock.purpose] ?? format.words(lock.purpose) },
+  { head: "Amount", num: true, cell: (lock) => ui.amount(lock.amount) },
   {
     head: "Unlocks",
-    cell: (one) => (one.until === null ? h("span", { class: "dim" }, "when it ends") : freeFrom(one.until, clock)),
+    cell: (lock) => (lock.until === null ? h("span", { class: "dim" }, "when it ends") : unlockTime(lock.until, clock)),
   },
 ];
 
-const freeFrom = (height, clock) => (clock.isAt(height) ? "now, with `solvent gov unlock`" : when(clock, height));
+const unlockTime = (height, clock) => (clock.isAt(height) ? "now, with `solvent gov unlock`" : relativeTime(clock, height));
 
-const people = (accounts) => accounts.map((one, place) => [place ? ", " : "", p.account(one)]);
+const accountLinks = (accounts) => accounts.map((account, index) => [index ? ", " : "", ui.account(account)]);
 
-const isVoter = (one) =>
-  one.locks.length > 0 || one.votes.length > 0 || one.ballot.length > 0 || one.delegate !== null || one.trusted !== "0";
+const isVoter = (voter) =>
+  voter.locks.length > 0 || voter.votes.length > 0 || voter.ballot.length > 0 || voter.delegate !== null || voter.trusted !== "0";
 
 /** The section of an account's page; null for those who leave that to others. */
-export function voterSection(one, clock) {
-  if (!isVoter(one)) return null;
+export function voterSection(voter, clock) {
+  if (!isVoter(voter)) return null;
   const facts = [
-    one.delegate && [
+    voter.delegate && [
       "delegates to",
-      [p.account(one.delegate), " with ", p.amount(one.delegated), ` × ${WEIGHTS[one.conviction]}`],
+      [ui.account(voter.delegate), " with ", ui.amount(voter.delegated), ` × ${WEIGHTS[voter.conviction]}`],
     ],
-    one.trusted !== "0" && ["delegated to this account", p.amount(one.trusted)],
-    one.ballot.length > 0 && [
+    voter.trusted !== "0" && ["delegated to this account", ui.amount(voter.trusted)],
+    voter.ballot.length > 0 && [
       "council ballot",
-      [people(one.ballot), ", each with ", p.amount(one.ballotAmount)],
+      [accountLinks(voter.ballot), ", each with ", ui.amount(voter.ballotAmount)],
     ],
-    one.ballotFree && ["ballot locked until", ["the next election, ", when(clock, one.ballotFree)]],
-    Number(one.pledged) > 0 && ["bonds used for voting", p.amount(one.pledged)],
+    voter.ballotFree && ["ballot locked until", ["the next election, ", relativeTime(clock, voter.ballotFree)]],
+    Number(voter.pledged) > 0 && ["bonds used for voting", ui.amount(voter.pledged)],
   ].filter(Boolean);
-  return p.section(
+  return ui.section(
     "Votes",
-    h("a", { href: p.href("governance") }, "governance"),
-    facts.length ? p.facts(facts) : null,
-    one.votes.length ? p.table("Votes", voteColumns(clock), one.votes, { key: (vote) => vote.referendum }) : null,
-    one.locks.length
+    h("a", { href: ui.href("governance") }, "governance"),
+    facts.length ? ui.facts(facts) : null,
+    voter.votes.length ? ui.table("Votes", voteColumns(clock), voter.votes, { key: (vote) => vote.referendum }) : null,
+    voter.locks.length
       ? [
-          p.table("Locks", lockColumns(clock), one.locks),
+          ui.table("Locks", lockColumns(clock), voter.locks),
           h("p", { class: "dim small" }, "Locks overlap: the largest one counts."),
         ]
       : null,

@@ -1,33 +1,33 @@
 // The stages of a verifier's witness: committed, revealed, open to challenges, secret revealed, then upheld or refuted.
 
 import { h } from "../lib/dom.js";
-import * as f from "../lib/format.js";
-import * as p from "./common.js";
-import { track } from "./progress_track.js";
+import * as format from "../lib/format.js";
+import * as ui from "./common.js";
+import { progressTrack } from "./progress_track.js";
 
 const PASSED = new Set(["sealed", "called", "passed", "replaced", "voided"]);
 
 /** The last event of a kind about a verifier, in the proof's attempt. */
-function finder(entries, proof, verifier) {
-  const own = (entries ?? []).filter((one) => one.attempt === proof.attempt && one.fields?.verifier === verifier);
+function eventFinder(entries, proof, verifier) {
+  const own = (entries ?? []).filter((entry) => entry.attempt === proof.attempt && entry.fields?.verifier === verifier);
   return {
-    all: (kind) => own.filter((one) => one.kind === kind),
-    last: (kind) => own.findLast((one) => one.kind === kind),
+    all: (kind) => own.filter((entry) => entry.kind === kind),
+    last: (kind) => own.findLast((entry) => entry.kind === kind),
   };
 }
 
-function ending(find, audit, bets) {
-  const [stood, refuted] = [find.last("witness_stood"), find.last("witness_refuted")];
+function finalStage(find, audit, challenges) {
+  const [upheld, refuted] = [find.last("witness_stood"), find.last("witness_refuted")];
   if (refuted)
-    return { name: "Refuted", state: "bad", note: ["slashed ", p.amount(refuted.fields.slashed)] };
-  if (stood?.fields.winners.length)
+    return { name: "Refuted", state: "bad", note: ["slashed ", ui.amount(refuted.fields.slashed)] };
+  if (upheld?.fields.winners.length)
     return {
       name: "Jackpot",
       state: "done",
-      note: [p.amount(stood.fields.share), " for ", stood.fields.winners.map((one) => p.account(one))],
+      note: [ui.amount(upheld.fields.share), " for ", upheld.fields.winners.map((winner) => ui.account(winner))],
     };
   if (audit.proven) return { name: "Upheld", state: "done", note: "not refuted" };
-  return { name: "Upheld", state: "todo", note: bets ? "unless refuted" : null };
+  return { name: "Upheld", state: "todo", note: challenges ? "unless refuted" : null };
 }
 
 function secretNote(exposed, audit) {
@@ -36,12 +36,12 @@ function secretNote(exposed, audit) {
 }
 
 /** One audit's stations, or null before its verdict and where it found the proof false. */
-function stations(audit, proof, entries) {
-  const find = finder(entries, proof, audit.verifier);
+function witnessStages(audit, proof, entries) {
+  const find = eventFinder(entries, proof, audit.verifier);
   const verdict = find.last("verdict");
   if (!PASSED.has(audit.status) || !verdict || verdict.fields.failed.length) return null;
   const shown = find.last("witness_opened");
-  const bets = find.all("witness_committed").length;
+  const challenges = find.all("witness_committed").length;
   const exposed = find.last("witness_exposed");
   const isOpen = ["window", "revealing"].includes(proof.phase) && !audit.proven;
   return [
@@ -49,29 +49,29 @@ function stations(audit, proof, entries) {
     {
       name: "Witness revealed",
       state: shown ? "done" : "now",
-      note: shown ? p.hash(audit.witness) : "when the beacon is known",
+      note: shown ? ui.hash(audit.witness) : "when the beacon is known",
     },
     {
       name: "Open to challenges",
       state: exposed || audit.proven ? "done" : shown && isOpen ? "now" : "todo",
-      note: bets ? f.count(bets, "challenge") : isOpen ? ["until ", p.until(proof.windowEnd)] : shown ? "no challenges" : null,
+      note: challenges ? format.count(challenges, "challenge") : isOpen ? ["until ", ui.deadline(proof.windowEnd)] : shown ? "no challenges" : null,
     },
     {
       name: "Secret revealed",
       state: exposed ? "done" : isOpen && proof.phase === "revealing" ? "now" : "todo",
       note: secretNote(exposed, audit),
     },
-    ending(find, audit, bets),
+    finalStage(find, audit, challenges),
   ];
 }
 
 /** The witnesses of a proof's audits, each as a line with its stations; null while there is none. */
 export function witnessPanel(proof, entries) {
   const rows = proof.audits
-    .map((audit) => ({ audit, line: stations(audit, proof, entries) }))
-    .filter((one) => one.line !== null);
+    .map((audit) => ({ audit, line: witnessStages(audit, proof, entries) }))
+    .filter((row) => row.line !== null);
   if (!rows.length) return null;
-  return p.section(
+  return ui.section(
     "Witnesses",
     h("a", { href: "#/jackpots" }, "about witnesses"),
     rows.map(({ audit, line }) =>
@@ -81,12 +81,12 @@ export function witnessPanel(proof, entries) {
         h(
           "p",
           { class: "witness-who" },
-          p.account(audit.verifier),
+          ui.account(audit.verifier),
           Number(audit.jackpot)
-            ? h("span", { class: "dim" }, "jackpot ", p.rounded(audit.jackpot))
+            ? h("span", { class: "dim" }, "jackpot ", ui.roundedAmount(audit.jackpot))
             : null,
         ),
-        track("The verifier's witness", line),
+        progressTrack("The verifier's witness", line),
       ),
     ),
   );

@@ -1,12 +1,12 @@
 // The current chain head, shared by all pages: the best and the finalized block.
 
 import { h } from "./dom.js";
-import { pace } from "../components/common.js";
+import { finalityClock } from "../components/common.js";
 
 const POLL_MS = 3000;
-const REMEMBERED = 64;
+const MAX_BLOCKS = 64;
 
-export class Live extends EventTarget {
+export class ChainHead extends EventTarget {
   constructor(rpc) {
     super();
     this.rpc = rpc;
@@ -29,7 +29,7 @@ export class Live extends EventTarget {
   }
 
   notify(summary) {
-    pace.finalized = this.finalized?.number ?? null;
+    finalityClock.finalized = this.finalized?.number ?? null;
     this.dispatchEvent(new Event("change"));
     for (const listener of this.listeners) listener(summary);
   }
@@ -54,7 +54,7 @@ export class Live extends EventTarget {
     }
     const before = `${this.best?.hash} ${this.finalized?.hash}`;
     this.statistics = statistics;
-    pace.milliseconds = statistics.blockMilliseconds;
+    finalityClock.milliseconds = statistics.blockMilliseconds;
     this.best = { number: Number(statistics.best.number), hash: statistics.best.hash };
     this.finalized = { number: Number(statistics.finalized.number), hash: statistics.finalized.hash };
     if (before !== `${this.best.hash} ${this.finalized.hash}`) this.notify(null);
@@ -63,13 +63,13 @@ export class Live extends EventTarget {
 }
 
 /** The newest summaries, newest first, for a strip or a list; pure, so that a reload and a notice merge alike. */
-export function mergeBlocks(known, fresh, limit = REMEMBERED) {
-  const byHash = new Map([...known, ...fresh].map((one) => [one.hash, one]));
+export function mergeBlocks(known, fresh, limit = MAX_BLOCKS) {
+  const byHash = new Map([...known, ...fresh].map((block) => [block.hash, block]));
   const byNumber = new Map();
-  for (const one of byHash.values()) byNumber.set(Number(one.number), one);
+  for (const block of byHash.values()) byNumber.set(Number(block.number), block);
   return [...byNumber.values()].sort((a, b) => Number(b.number) - Number(a.number)).slice(0, limit);
 }
 
-export const lagOf = (live) => (live.best && live.finalized ? live.best.number - live.finalized.number : null);
+export const finalityLag = (chainHead) => (chainHead.best && chainHead.finalized ? chainHead.best.number - chainHead.finalized.number : null);
 
-export const heightText = (live) => (live.best ? h("span", { class: "num" }, `#${live.best.number}`) : null);
+export const heightText = (chainHead) => (chainHead.best ? h("span", { class: "num" }, `#${chainHead.best.number}`) : null);

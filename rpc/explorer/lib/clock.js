@@ -1,26 +1,26 @@
 // The chain's clock, which times referenda and payments: converts its heights to relative times.
 
 import { h } from "./dom.js";
-import * as f from "./format.js";
-import { pace } from "../components/common.js";
+import * as format from "./format.js";
+import { finalityClock } from "../components/common.js";
 
 /** `governance_status` has the clock's height; how fast it moves is measured, where there are blocks to measure. */
 export const clockOf = (status) => ({
   height: Number(status.clock),
-  milliseconds: pace.milliseconds || status.blockMilliseconds,
+  milliseconds: finalityClock.milliseconds || status.blockMilliseconds,
   isAt: (height) => Number(height) <= Number(status.clock),
 });
 
 /** The time until or since a height, without saying which: "3 minutes". */
-export const timeTo = (clock, height) => f.span(Math.abs(Number(height) - clock.height) * clock.milliseconds);
+export const timeTo = (clock, height) => format.durationInWords(Math.abs(Number(height) - clock.height) * clock.milliseconds);
 
 /** "in 3 minutes" or "3 minutes ago", with the height under the pointer. */
-export const when = (clock, height) =>
+export const relativeTime = (clock, height) =>
   h(
     "span",
     {
       class: "when",
-      title: `clock height ${f.grouped(height)} (now ${f.grouped(clock.height)})`,
+      title: `clock height ${format.grouped(height)} (now ${format.grouped(clock.height)})`,
     },
     clock.isAt(height) ? `${timeTo(clock, height)} ago` : `in ${timeTo(clock, height)}`,
   );

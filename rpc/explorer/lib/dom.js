@@ -1,11 +1,11 @@
 // Building and patching the page. Data only ever becomes text nodes and attributes that are set by name: there is no
 // innerHTML anywhere in the explorer, so nothing that comes from the chain can become markup.
 
-const SVG = "http://www.w3.org/2000/svg";
+const SVG_NAMESPACE = "http://www.w3.org/2000/svg";
 
 function append(element, child) {
   if (child === null || child === undefined || child === false || child === true) return;
-  if (Array.isArray(child)) child.forEach((one) => append(element, one));
+  if (Array.isArray(child)) child.forEach((item) => append(element, item));
   else element.append(child instanceof Node ? child : document.createTextNode(String(child)));
 }
 
@@ -24,7 +24,7 @@ function build(element, props, children) {
   for (const [name, value] of Object.entries(props ?? {})) {
     if (value === null || value === undefined || value === false) continue;
     if (name === "on") Object.entries(value).forEach(([type, handler]) => listen(element, type, handler));
-    else if (name === "style") Object.entries(value).forEach(([key, one]) => element.style.setProperty(key, one));
+    else if (name === "style") Object.entries(value).forEach(([key, setting]) => element.style.setProperty(key, setting));
     else if (name === "keep") element.keep = value;
     else element.setAttribute(name, value === true ? "" : String(value));
   }
@@ -36,19 +36,19 @@ function build(element, props, children) {
 export const h = (tag, props, ...children) => build(document.createElement(tag), props, children);
 
 /** An SVG element, likewise. */
-export const s = (tag, props, ...children) => build(document.createElementNS(SVG, tag), props, children);
+export const svg = (tag, props, ...children) => build(document.createElementNS(SVG_NAMESPACE, tag), props, children);
 
 const keyOf = (node) => (node.nodeType === Node.ELEMENT_NODE ? node.getAttribute("key") : null);
 
 /** Attributes that belong to the reader: an opened section stays open, a chosen value stays chosen, "copied" is read. */
-const OWNED = new Set(["open", "value", "data-copied"]);
+const USER_ATTRIBUTES = new Set(["open", "value", "data-copied"]);
 
 function patchElement(old, fresh) {
   for (const { name } of [...old.attributes]) {
-    if (!fresh.hasAttribute(name) && !OWNED.has(name)) old.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && !USER_ATTRIBUTES.has(name)) old.removeAttribute(name);
   }
   for (const { name, value } of [...fresh.attributes]) {
-    if (old.getAttribute(name) === value || OWNED.has(name)) continue;
+    if (old.getAttribute(name) === value || USER_ATTRIBUTES.has(name)) continue;
     if (name === "style")
       old.style.cssText = fresh.style.cssText; // as an attribute the page's policy forbids it
     else old.setAttribute(name, value);
@@ -57,7 +57,7 @@ function patchElement(old, fresh) {
   if (!fresh.keep) patch(old, [...fresh.childNodes]);
 }
 
-const alike = (old, fresh) =>
+const canPatch = (old, fresh) =>
   old.nodeType === fresh.nodeType && old.nodeName === fresh.nodeName && keyOf(old) === keyOf(fresh);
 
 /**
@@ -71,23 +71,23 @@ export function patch(parent, fresh, isNew = false) {
     if (key !== null) keyed.set(key, child);
   }
   const updating = parent.hasChildNodes() && !isNew;
-  let place = parent.firstChild;
+  let cursor = parent.firstChild;
   for (const node of fresh) {
     const key = keyOf(node);
-    const match = key !== null ? keyed.get(key) : place;
-    if (match && alike(match, node)) {
-      if (match !== place) parent.insertBefore(match, place);
-      else place = place.nextSibling;
+    const match = key !== null ? keyed.get(key) : cursor;
+    if (match && canPatch(match, node)) {
+      if (match !== cursor) parent.insertBefore(match, cursor);
+      else cursor = cursor.nextSibling;
       if (node.nodeType === Node.ELEMENT_NODE) patchElement(match, node);
       else if (match.data !== node.data) match.data = node.data;
     } else {
       if (updating && key !== null) node.classList.add("fresh");
-      parent.insertBefore(node, place);
+      parent.insertBefore(node, cursor);
     }
   }
-  while (place) {
-    const next = place.nextSibling;
-    place.remove();
-    place = next;
+  while (cursor) {
+    const next = cursor.nextSibling;
+    cursor.remove();
+    cursor = next;
   }
 }

@@ -2,44 +2,44 @@
 // kinds read as their event, so that a newer node never breaks the page.
 
 import { h } from "./dom.js";
-import * as f from "./format.js";
-import * as p from "../components/common.js";
-import { share } from "../components/segment_errors.js";
-import { record } from "../components/value.js";
+import * as format from "./format.js";
+import * as ui from "../components/common.js";
+import { formatRelativeError } from "../components/segment_errors.js";
+import { renderRecord } from "../components/value.js";
 
-const shortened = (numbers = []) =>
+const numberList = (numbers = []) =>
   h("span", { class: "numbers" }, numbers.slice(0, 24).join(", "), numbers.length > 24 ? " …" : "");
 
 /** "//Alice", "//Alice and //Bob", "//Alice, //Bob and //Charlie". */
-const people = (accounts = []) =>
-  accounts.map((one, place) => [place === 0 ? "" : place === accounts.length - 1 ? " and " : ", ", p.account(one)]);
+const accountLinks = (accounts = []) =>
+  accounts.map((account, index) => [index === 0 ? "" : index === accounts.length - 1 ? " and " : ", ", ui.account(account)]);
 
 /** How a field is shown where a sentence names it as `{shape:field}`. */
-const SHAPES = {
-  who: (account) => p.account(account),
-  people,
+const FIELD_RENDERERS = {
+  who: (account) => ui.account(account),
+  people: accountLinks,
   each: (accounts) => (accounts?.length > 1 ? " each" : null),
-  amount: (units) => p.amount(units),
-  number: (value) => p.number(value),
-  bytes: (count) => h("span", { class: "num" }, f.bytes(count)),
-  words: (text) => f.words(text),
-  strong: (text) => h("strong", {}, f.words(text)),
-  root: (hash) => p.hash(hash, { copy: "root" }),
-  task: (hash) => p.hash(hash, { to: p.href("task", hash), copy: "task id" }),
-  dispute: (number) => h("a", { href: p.href("dispute", number) }, `dispute #${number}`),
-  placement: (name) => h("a", { href: p.href("placement", name) }, "the blobs"),
-  candidates: (number) => f.count(number, "candidate"),
-  tensors: (number) => f.count(number, "tensor"),
-  blobs: (number) => f.count(number, "blob"),
-  holders: (number) => f.count(number, "holder"),
-  chosen: (number) => f.count(number, "allowlisted worker"),
+  amount: (units) => ui.amount(units),
+  number: (value) => ui.number(value),
+  bytes: (count) => h("span", { class: "num" }, format.bytes(count)),
+  words: (text) => format.words(text),
+  strong: (text) => h("strong", {}, format.words(text)),
+  root: (hash) => ui.hash(hash, { copy: "root" }),
+  task: (hash) => ui.hash(hash, { to: ui.href("task", hash), copy: "task id" }),
+  dispute: (number) => h("a", { href: ui.href("dispute", number) }, `dispute #${number}`),
+  placement: (name) => h("a", { href: ui.href("placement", name) }, "the blobs"),
+  candidates: (number) => format.count(number, "candidate"),
+  tensors: (number) => format.count(number, "tensor"),
+  blobs: (number) => format.count(number, "blob"),
+  holders: (number) => format.count(number, "holder"),
+  chosen: (number) => format.count(number, "allowlisted worker"),
   group: (name) => (name ? [" of the group ", h("strong", {}, name)] : null),
-  share,
-  segments: (numbers) => [numbers?.length === 1 ? "segment " : "segments ", shortened(numbers)],
-  failed: (numbers) => h("strong", {}, SHAPES.segments(numbers)),
+  share: formatRelativeError,
+  segments: (numbers) => [numbers?.length === 1 ? "segment " : "segments ", numberList(numbers)],
+  failed: (numbers) => h("strong", {}, FIELD_RENDERERS.segments(numbers)),
   until: (deadline) =>
-    Number(deadline) ? h("span", { class: "dim" }, " Deadline: block ", p.number(Number(deadline)), ".") : null,
-  because: (reason) => (reason ? h("span", { class: "dim" }, ` (${f.words(reason)})`) : null),
+    Number(deadline) ? h("span", { class: "dim" }, " Deadline: block ", ui.number(Number(deadline)), ".") : null,
+  because: (reason) => (reason ? h("span", { class: "dim" }, ` (${format.words(reason)})`) : null),
   attempt: (number) => (number > 1 ? `, attempt ${number}` : null),
 };
 
@@ -160,29 +160,29 @@ const VARIANTS = {
   witness_stood: ({ winners }) => winners?.length && "witness_won",
 };
 
-const snake = (name) => name.replace(/(?!^)([A-Z])/g, "_$1").toLowerCase();
+const toSnakeCase = (name) => name.replace(/(?!^)([A-Z])/g, "_$1").toLowerCase();
 
 /** What an entry tells: a task's timeline says so itself, other events are called as they are. */
-export function kindOf(entry) {
-  const kind = entry.kind ?? snake(entry.name);
+export function eventKind(entry) {
+  const kind = entry.kind ?? toSnakeCase(entry.name);
   return VARIANTS[kind]?.(entry.fields ?? {}) || kind;
 }
 
 /** The words of a sentence with its fields between them: split by a pattern with two groups, (text, shape, field) repeat. */
-function write(sentence, fields) {
+function fillTemplate(sentence, fields) {
   const parts = sentence.split(/\{(\w+):(\w+)\}/);
-  return parts.map((part, place) =>
-    place % 3 === 0 ? part : place % 3 === 1 ? SHAPES[part](fields[parts[place + 1]]) : null,
+  return parts.map((part, index) =>
+    index % 3 === 0 ? part : index % 3 === 1 ? FIELD_RENDERERS[part](fields[parts[index + 1]]) : null,
   );
 }
 
 /** An event as a sentence, or as its record where there is none. */
-export function tell(entry) {
-  const sentence = SENTENCES[kindOf(entry)];
+export function describeEvent(entry) {
+  const sentence = SENTENCES[eventKind(entry)];
   try {
-    if (sentence) return write(sentence, entry.fields ?? {});
+    if (sentence) return fillTemplate(sentence, entry.fields ?? {});
   } catch {
     // Fields that this page does not expect: fall through to the record itself.
   }
-  return [`${f.words(entry.pallet)} · ${f.words(entry.name)}`, record(entry.fields, entry.pallet)];
+  return [`${format.words(entry.pallet)} · ${format.words(entry.name)}`, renderRecord(entry.fields, entry.pallet)];
 }

@@ -53,7 +53,7 @@ export function roundedTokens(units, rounding = "nearest") {
 }
 
 /** Dispatch errors in whose messages every number is an amount in units. */
-const ABOUT_MONEY = /^(InsufficientBalance|KeepAlive|ExistentialDeposit|BondTooSmall|BondInUse|StakeTooSmall)$/;
+const ERRORS_WITH_AMOUNTS = /^(InsufficientBalance|KeepAlive|ExistentialDeposit|BondTooSmall|BondInUse|StakeTooSmall)$/;
 
 /** As `mark_padded_amounts` in Python: a sealed runtime keeps four digits of an amount, and pads the rest with zeros. */
 const markPaddedAmounts = (message) =>
@@ -64,12 +64,12 @@ const markPaddedAmounts = (message) =>
 /** The message of a dispatch error. Its amounts in units become exact SOLV, because the signer chose them. */
 export const errorText = ({ code, message }) =>
   markPaddedAmounts(String(message)).replace(
-    ABOUT_MONEY.test(code) ? /(\d+)(?: units)?/g : /(\d+) units(?! per)/g,
+    ERRORS_WITH_AMOUNTS.test(code) ? /(\d+)(?: units)?/g : /(\d+) units(?! per)/g,
     (_, units) => `${tokens(units)} SOLV`,
   );
 
 /** A large count in four characters or so: 1234567 -> "1.23 M". */
-export function rough(value) {
+export function compact(value) {
   const number = Number(value);
   if (!Number.isFinite(number)) return String(value);
   for (const [size, suffix] of [
@@ -84,8 +84,8 @@ export function rough(value) {
   return grouped(value);
 }
 
-export function bytes(count) {
-  const number = Number(count);
+export function bytes(size) {
+  const number = Number(size);
   if (number < 1024) return `${number}\u202fB`;
   return number < 1048576 ? `${(number / 1024).toFixed(1)}\u202fKiB` : `${(number / 1048576).toFixed(1)}\u202fMiB`;
 }
@@ -120,9 +120,9 @@ export const percent = (parts, whole, digits = 1) => {
 };
 
 /** "3 blocks", "1 block". */
-export const count = (number, one, many = `${one}s`) => `${grouped(number)} ${Number(number) === 1 ? one : many}`;
+export const count = (number, singular, plural = `${singular}s`) => `${grouped(number)} ${Number(number) === 1 ? singular : plural}`;
 
-const STEPS = [
+const SHORT_TIME_UNITS = [
   [60, 1, "s"],
   [3600, 60, "min"],
   [86400, 3600, "h"],
@@ -132,11 +132,11 @@ const STEPS = [
 export function duration(milliseconds) {
   const seconds = Math.max(0, Number(milliseconds) / 1000);
   if (seconds < 10) return `${seconds.toFixed(1)}\u202fs`;
-  const [, size, unit] = STEPS.find(([limit]) => seconds < limit);
+  const [, size, unit] = SHORT_TIME_UNITS.find(([limit]) => seconds < limit);
   return `${Math.floor(seconds / size)}\u202f${unit}`;
 }
 
-const SPANS = [
+const LONG_TIME_UNITS = [
   [86400, "day"],
   [3600, "hour"],
   [60, "minute"],
@@ -144,46 +144,46 @@ const SPANS = [
 ];
 
 /** A time for a sentence, in whole units of which there are two at least: "3 minutes", "28 days". */
-export function span(milliseconds) {
+export function durationInWords(milliseconds) {
   const seconds = Math.max(0, Number(milliseconds) / 1000);
-  const [size, unit] = SPANS.find(([one]) => seconds >= 2 * one) ?? SPANS.at(-1);
+  const [size, unit] = LONG_TIME_UNITS.find(([unitSeconds]) => seconds >= 2 * unitSeconds) ?? LONG_TIME_UNITS.at(-1);
   return count(Math.round(seconds / size), unit);
 }
 
 export function ago(milliseconds, now = Date.now()) {
   const seconds = (now - milliseconds) / 1000;
   if (seconds < 1.5) return "now";
-  const [, size, unit] = STEPS.find(([limit]) => seconds < limit);
+  const [, size, unit] = SHORT_TIME_UNITS.find(([limit]) => seconds < limit);
   return `${Math.floor(seconds / size)}\u202f${unit} ago`;
 }
 
 const pad = (number, width = 2) => String(number).padStart(width, "0");
 
 /** Local time, to the second: "2026-11-22 19:16:39". */
-export function absolute(milliseconds) {
-  const at = new Date(milliseconds);
-  if (Number.isNaN(at.getTime())) return "invalid time";
-  const day = `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())}`;
-  return `${day} ${pad(at.getHours())}:${pad(at.getMinutes())}:${pad(at.getSeconds())}`;
+export function localTime(milliseconds) {
+  const date = new Date(milliseconds);
+  if (Number.isNaN(date.getTime())) return "invalid time";
+  const day = `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())}`;
+  return `${day} ${pad(date.getHours())}:${pad(date.getMinutes())}:${pad(date.getSeconds())}`;
 }
 
 export const isoTime = (milliseconds) => {
-  const at = new Date(milliseconds);
-  return Number.isNaN(at.getTime()) ? "" : at.toISOString();
+  const date = new Date(milliseconds);
+  return Number.isNaN(date.getTime()) ? "" : date.toISOString();
 };
 
 // eslint-disable-next-line no-control-regex
 const UNSAFE = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]/gu;
 
 /** Untrusted text for the eye: control characters and those that reorder or hide text become a visible mark. */
-export function clean(text, limit = 400) {
+export function sanitize(text, limit = 400) {
   const shown = String(text).slice(0, limit).replace(UNSAFE, "\ufffd");
   return String(text).length > limit ? `${shown}…` : shown;
 }
 
 /** snake_case and CamelCase to words: "bond_locked" -> "bond locked", "SegmentRoot" -> "segment root". */
 export const words = (name) =>
-  clean(name, 80)
+  sanitize(name, 80)
     .replace(/_/g, " ")
     .replace(/([a-z])([A-Z])/g, "$1 $2")
     .toLowerCase();

@@ -1,7 +1,7 @@
 // An account's history as the rows of a CSV file, one for each event.
 
 import { jsonCell } from "./csv.js";
-import * as f from "./format.js";
+import * as format from "./format.js";
 import { movementOf } from "./movements.js";
 
 const HEADER = "time,block,extrinsic,call,result,event,from,to,amount,balance_change,fields".split(",");
@@ -18,7 +18,7 @@ function itemRows(account, { time, block, extrinsic, events }) {
   const call = extrinsic
     ? [extrinsic.hash, `${extrinsic.pallet}.${extrinsic.call}`, extrinsic.ok ? "ok" : "failed"]
     : [null, null, null];
-  const start = [time === null ? null : f.isoTime(time), Number(block), ...call];
+  const start = [time === null ? null : format.isoTime(time), Number(block), ...call];
   // A proxy pays the fee, so its call may have no event that names the account.
   if (!events.length) return [HEADER.map((_, column) => start[column])];
   return events.map((event) => [...start, ...eventCells(account, event)]);

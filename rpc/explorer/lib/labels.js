@@ -26,7 +26,7 @@ export const FOOTING = {
   fallen: ["bad", "A source task ended without a proven result, so this result is not proven."],
 };
 /** The ends of a task that leave no model. */
-export const FRUITLESS = new Set(["failed", "cancelled", "expired"]);
+export const ENDED_WITHOUT_RESULT = new Set(["failed", "cancelled", "expired"]);
 
 /** Where a referendum is on its way; a failed one was carried, and then was not possible. */
 export const REFERENDUM_STATUS = {

@@ -1,7 +1,7 @@
 // Scalars of the on-chain machine: bit patterns in hexadecimal, their values, and their bit fields.
 
 import { h } from "./dom.js";
-import * as f from "./format.js";
+import * as format from "./format.js";
 
 const WIDTHS = { f32: 32, f64: 64, i32: 32, u32: 32, i8: 32 };
 const FIELDS = { f32: [1, 9, 32], f64: [1, 12, 64] };
@@ -13,13 +13,13 @@ export function decimalOf(bits, kind) {
   if (!isHex(bits)) return null;
   const view = new DataView(new ArrayBuffer(8));
   view.setBigUint64(0, BigInt(bits));
-  if (kind === "f64") return number(view.getFloat64(0), 17);
-  if (kind === "f32") return number(view.getFloat32(4), 9);
+  if (kind === "f64") return formatFloat(view.getFloat64(0), 17);
+  if (kind === "f32") return formatFloat(view.getFloat32(4), 9);
   if (kind === "i8") return String(view.getInt8(7));
   return String(kind === "i32" ? view.getInt32(4) : view.getUint32(4));
 }
 
-function number(value, digits) {
+function formatFloat(value, digits) {
   if (Number.isNaN(value)) return "NaN";
   if (!Number.isFinite(value)) return value > 0 ? "∞" : "−∞";
   if (value === 0) return Object.is(value, -0) ? "−0" : "0";
@@ -30,15 +30,15 @@ function number(value, digits) {
 }
 
 /** What an opcode reads at each place and what it gives: FMA_F32 -> f32; F64_TO_F32 -> f64 to f32. */
-export function kindsOf(opcode) {
+export function opcodeTypes(opcode) {
   const name = String(opcode).toUpperCase();
   const conversion = /^([FIU]\d\d)_TO_([FIU]\d+)$/.exec(name);
   if (conversion) return { source: () => conversion[1].toLowerCase(), result: conversion[2].toLowerCase() };
-  if (name === "MULTIPLY_ADD_I8") return { source: (place) => (place < 2 ? "i8" : "i32"), result: "i32" };
+  if (name === "MULTIPLY_ADD_I8") return { source: (index) => (index < 2 ? "i8" : "i32"), result: "i32" };
   if (name === "PHILOX") return { source: () => "u32", result: "u32" };
   const kind = /_([FIU]\d\d)$/.exec(name)?.[1].toLowerCase() ?? null;
   if (/^(EQUAL|LESS|LESS_EQUAL)_/.test(name)) return { source: () => kind, result: "i32" };
-  if (/^SELECT_/.test(name)) return { source: (place) => (place === 0 ? "i32" : kind), result: kind };
+  if (/^SELECT_/.test(name)) return { source: (index) => (index === 0 ? "i32" : kind), result: kind };
   return { source: () => kind, result: kind };
 }
 
@@ -77,7 +77,7 @@ export function formula(opcode, count, show) {
   const name = String(opcode).toUpperCase();
   const pattern = INFIX[name] ?? INFIX[name.replace(/_[FIU]\d\d$/, "")];
   if (!pattern)
-    return [f.words(name), " ( ", Array.from({ length: count }, (_, place) => [place ? ", " : "", show(place)]), " )"];
+    return [format.words(name), " ( ", Array.from({ length: count }, (_, index) => [index ? ", " : "", show(index)]), " )"];
   return pattern
     .split(/(\{\d\})/)
     .filter(Boolean)
@@ -92,20 +92,20 @@ export function formula(opcode, count, show) {
 export function bitField(bits, kind, other = null) {
   if (!isHex(bits) || !WIDTHS[kind]) return null;
   const width = WIDTHS[kind];
-  const digits = (one) => BigInt(one).toString(2).padStart(width, "0");
+  const digits = (pattern) => BigInt(pattern).toString(2).padStart(width, "0");
   const [own, theirs] = [digits(bits), isHex(other) ? digits(other) : null];
   const ends = FIELDS[kind] ?? [width];
   let start = 0;
   const groups = ends.map((end) => {
     const cells = [];
-    for (let at = start; at < end; at++)
+    for (let bit = start; bit < end; bit++)
       cells.push(
-        h("i", { class: `${own[at] === "1" ? "one" : "zero"}${theirs && theirs[at] !== own[at] ? " differs" : ""}` }),
+        h("i", { class: `${own[bit] === "1" ? "one" : "zero"}${theirs && theirs[bit] !== own[bit] ? " differs" : ""}` }),
       );
     start = end;
     return h("span", { class: "bit-group" }, cells);
   });
-  const count = theirs ? [...own].filter((one, at) => one !== theirs[at]).length : 0;
+  const count = theirs ? [...own].filter((digit, bit) => digit !== theirs[bit]).length : 0;
   return h(
     "span",
     { class: "bits", role: "img", "aria-label": theirs ? `${count} of ${width} bits differ` : `${width} bits` },
@@ -121,8 +121,8 @@ export const scalar = (bits, kind, decimal = decimalOf(bits, kind)) =>
     h(
       "span",
       { class: "num" },
-      decimal === null || decimal === undefined ? "?" : f.clean(decimal, 40).replace(/^-/, "−"),
+      decimal === null || decimal === undefined ? "?" : format.sanitize(decimal, 40).replace(/^-/, "−"),
     ),
     " ",
-    h("span", { class: "mono dim" }, f.clean(bits ?? "–", 70)),
+    h("span", { class: "mono dim" }, format.sanitize(bits ?? "–", 70)),
   );

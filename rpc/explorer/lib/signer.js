@@ -8,15 +8,15 @@ const RATE_LIMITED = -32999;
 const UNAVAILABLE = -32002;
 
 /** Whether the machine that served the page is the reader's own, by the page's host name. */
-export const isOwnMachine = (host = location.hostname) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
+export const isLoopback = (host = location.hostname) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
 
 let account = null;
 
 export const signerAddress = () => account?.address ?? null;
 
 /** Sign with the account of a secret from now on. */
-export async function takeKey(secret) {
-  if (!isOwnMachine()) throw new Error("Keys are accepted only on a page served by your own machine.");
+export async function importKey(secret) {
+  if (!isLoopback()) throw new Error("Keys are accepted only on a page served by your own machine.");
   account = await Account.from(secret);
 }
 
@@ -25,18 +25,18 @@ export function forgetKey() {
 }
 
 /** Units of an amount in tokens, as people type it. Throws an `Error` that says what is wrong. */
-export function unitsOf(text) {
+export function parseAmount(text) {
   const [, whole, part = ""] = /^(\d{1,9})(?:\.(\d{1,9}))?$/.exec(text.trim()) ?? [];
   if (whole === undefined) throw new Error("Enter an amount in SOLV with at most 9 decimals, such as 1.5.");
   return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
 }
 
 /** Sign a call and have the node try it, so that nothing is sent that would fail. Gives {signed, fee}. */
-export async function prepare(rpc, name, args) {
+export async function signAndDryRun(rpc, name, args) {
   const signed = await rpc.sign(account, name, args);
-  let tried;
+  let dryRun;
   try {
-    tried = await rpc.call("author_tryExtrinsic", [signed.raw]);
+    dryRun = await rpc.call("author_tryExtrinsic", [signed.raw]);
   } catch (error) {
     if (error.data?.code === "unaffordable")
       throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
@@ -44,6 +44,6 @@ export async function prepare(rpc, name, args) {
     if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
     return { signed, fee: await rpc.estimateFee(account.address, name, args) };
   }
-  if (!tried.ok) throw new Error(`The dry run failed: ${errorText(tried.error)}`);
-  return { signed, fee: tried.fee };
+  if (!dryRun.ok) throw new Error(`The dry run failed: ${errorText(dryRun.error)}`);
+  return { signed, fee: dryRun.fee };
 }

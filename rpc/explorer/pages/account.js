@@ -1,18 +1,21 @@
 // The account page: balances, holds, roles and history.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
 import { addressNotice } from "../components/address_notice.js";
 import { History } from "../components/history.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { clockOf } from "../lib/clock.js";
 import { voterSection } from "../components/voter.js";
 
-async function load(visit, id) {
-  const account = await visit.call("explorer_account", [id]);
+async function load(context, id) {
+  const account = await context.call("explorer_account", [id]);
   if (account === null) return null;
-  const [voter, votes] = await Promise.all([visit.call("governance_voter", [id]), visit.call("governance_status", [])]);
-  visit.state.history ??= new History(visit, account.account);
-  const history = (await visit.indexed("explorer_statistics", [])).indexed ? await visit.state.history.refresh() : null;
+  const [voter, votes] = await Promise.all([context.call("governance_voter", [id]), context.call("governance_status", [])]);
+  context.state.history ??= new History(context, account.account);
+  const history = (await context.callIndexed("explorer_statistics", [])).indexed ? await context.state.history.refresh() : null;
   return { account, history, voter, votes };
 }
 
@@ -31,68 +34,68 @@ const REASONS = {
   payment: "bond of a treasury request",
 };
 
-const GOVERNING = new Set(["governance", "proposal", "payment"]);
+const GOVERNANCE_REASONS = new Set(["governance", "proposal", "payment"]);
 
-function holds(account) {
+function holdTable(account) {
   const columns = [
-    { head: "Reason", cell: (one) => REASONS[one.reason] ?? f.words(one.reason) },
-    { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
+    { head: "Reason", cell: (hold) => REASONS[hold.reason] ?? format.words(hold.reason) },
+    { head: "Amount", num: true, cell: (hold) => ui.amount(hold.amount) },
     {
       head: "For",
-      cell: (one) =>
-        one.placement
-          ? h("a", { href: p.href("placement", one.placement) }, "blob placement")
-          : one.task
-            ? ["task ", p.task(one.task)]
-            : one.dispute !== null && one.dispute !== undefined
-              ? ["dispute ", p.dispute(one.dispute)]
-              : one.role
-                ? p.role(one.role)
-                : GOVERNING.has(one.reason)
-                  ? h("a", { href: p.href("governance") }, "governance")
+      cell: (hold) =>
+        hold.placement
+          ? h("a", { href: ui.href("placement", hold.placement) }, "blob placement")
+          : hold.task
+            ? ["task ", ui.task(hold.task)]
+            : hold.dispute !== null && hold.dispute !== undefined
+              ? ["dispute ", ui.dispute(hold.dispute)]
+              : hold.role
+                ? ui.role(hold.role)
+                : GOVERNANCE_REASONS.has(hold.reason)
+                  ? h("a", { href: ui.href("governance") }, "governance")
                   : "–",
     },
   ];
-  return p.table("Holds", columns, account.holds, { empty: "No holds: the whole balance is free." });
+  return ui.table("Holds", columns, account.holds, { empty: "No holds: the whole balance is free." });
 }
 
-export const workerFacts = (one, kind = "") =>
-  p.facts(
+export const workerFacts = (worker, kind = "") =>
+  ui.facts(
     [
       [
         "price",
-        one.price === null ? null : [p.number(one.price), h("span", { class: "unit" }, " nano-SOLV per gas")],
+        worker.price === null ? null : [ui.number(worker.price), h("span", { class: "unit" }, " nano-SOLV per gas")],
       ],
-      ["bond", p.amount(one.bond)],
-      ["locked", p.amount(one.locked)],
-      ["completed", p.number(one.completed)],
-      ["faults", p.number(one.faults)],
-      ["slashed", p.rounded(one.slashed)],
-      ["earned", p.rounded(one.earned)],
+      ["bond", ui.amount(worker.bond)],
+      ["locked", ui.amount(worker.locked)],
+      ["completed", ui.number(worker.completed)],
+      ["faults", ui.number(worker.faults)],
+      ["slashed", ui.roundedAmount(worker.slashed)],
+      ["earned", ui.roundedAmount(worker.earned)],
     ],
     kind,
   );
 
-function parts(account) {
+function rolesPanel(account) {
   if (!account.workers.length && !account.validator) return null;
   const { validator } = account;
-  return p.section(
+  return ui.section(
     "Roles",
-    account.workers.length ? h("a", { href: p.href("worker", account.account) }, "work and earnings") : null,
+    account.workers.length ? h("a", { href: ui.href("worker", account.account) }, "work and earnings") : null,
     h(
       "div",
       { class: "cards" },
-      account.workers.map((one) =>
-        h("div", { class: "card", key: one.role }, h("h3", {}, f.words(one.role)), workerFacts(one)),
+      account.workers.map((worker) =>
+        h("div", { class: "card", key: worker.role }, h("h3", {}, format.words(worker.role)), workerFacts(worker)),
       ),
       validator
         ? h(
             "div",
             { class: "card", key: "validator" },
             h("h3", {}, "validator"),
-            p.facts([
-              ["stake", p.amount(validator.stake)],
-              ["session key", p.hash(validator.sessionKey, { copy: "session key" })],
+            ui.facts([
+              ["stake", ui.amount(validator.stake)],
+              ["session key", ui.hash(validator.sessionKey, { copy: "session key" })],
               ["active", validator.active ? "yes" : "no"],
               ...(validator.earnings ? earningsFacts(validator.earnings) : []),
             ]),
@@ -103,58 +106,58 @@ function parts(account) {
 }
 
 const earningsFacts = (earnings) => [
-  ["blocks authored", p.number(earnings.blocks)],
-  ["task fees earned", p.rounded(earnings.taskFees)],
-  ["tx fees earned", p.rounded(earnings.transactionFees)],
-  ["due at session end", p.rounded(earnings.pending)],
+  ["blocks authored", ui.number(earnings.blocks)],
+  ["task fees earned", ui.roundedAmount(earnings.taskFees)],
+  ["tx fees earned", ui.roundedAmount(earnings.transactionFees)],
+  ["due at session end", ui.roundedAmount(earnings.pending)],
 ];
 
 function view({ account, history, voter, votes }) {
   const total = BigInt(account.free) + BigInt(account.held);
   const name = nameOf(account.account);
   return [
-    p.heading(
+    ui.heading(
       "Account",
-      name ?? f.shortAccount(account.account),
-      account.exists ? null : p.badge("empty", "plain", "unused"),
-      h("a", { href: p.href("send", "transfer", account.account) }, "send tokens"),
+      name ?? format.shortAccount(account.account),
+      account.exists ? null : ui.badge("empty", "plain", "unused"),
+      h("a", { href: ui.href("send", "transfer", account.account) }, "send tokens"),
     ),
-    p.figures([
-      ["Free", p.amount(account.free), "transferable"],
-      ["Held", p.amount(account.held), account.holds.length ? "see Holds below" : null],
-      ["Total", p.amount(total)],
-      ["Nonce", p.number(account.nonce)],
+    ui.metrics([
+      ["Free", ui.amount(account.free), "transferable"],
+      ["Held", ui.amount(account.held), account.holds.length ? "see Holds below" : null],
+      ["Total", ui.amount(total)],
+      ["Nonce", ui.number(account.nonce)],
     ]),
-    p.facts([
-      ["address", p.account(account.account, { copy: true, full: true, link: false })],
-      ["public key", p.hash(account.publicKey, { copy: "public key", full: true })],
+    ui.facts([
+      ["address", ui.account(account.account, { copy: true, full: true, link: false })],
+      ["public key", ui.hash(account.publicKey, { copy: "public key", full: true })],
     ]),
     account.exists
       ? null
-      : p.notice(
+      : ui.notice(
           "plain",
           "This account has no balance",
           h("p", {}, "The address is valid. The first transfer to it creates the account."),
         ),
-    parts(account),
+    rolesPanel(account),
     voterSection(voter, clockOf(votes)),
-    account.holds.length || account.exists ? p.section("Holds", null, holds(account)) : null,
-    history === null ? p.section("History", null, p.noIndex("History")) : history.view(),
+    account.holds.length || account.exists ? ui.section("Holds", null, holdTable(account)) : null,
+    history === null ? ui.section("History", null, ui.noIndex("History")) : history.view(),
   ].filter(Boolean);
 }
 
-function unknown(id) {
+function accountNotFound(id) {
   const notice = addressNotice(id);
-  if (notice) return [p.heading("Account", "No such account"), notice];
-  return missing("Account", id, "This is not a valid address. Addresses begin with 5 and have 48 letters and digits.");
+  if (notice) return [ui.heading("Account", "No such account"), notice];
+  return notFound("Account", id, "This is not a valid address. Addresses begin with 5 and have 48 letters and digits.");
 }
 
-export const account = {
+export const accountPage = {
   name: "account",
-  title: ({ account: one }) => `Account ${nameOf(one.account) ?? f.shortAccount(one.account)}`,
-  unknown,
+  title: ({ account: details }) => `Account ${nameOf(details.account) ?? format.shortAccount(details.account)}`,
+  notFound: accountNotFound,
   load,
-  watch: (visit) =>
-    visit.onBlock((summary) => (summary === null || summary.extrinsics > 0 || summary.events > 1) && visit.reload()),
+  watch: (context) =>
+    context.onBlock((summary) => (summary === null || summary.extrinsics > 0 || summary.events > 1) && context.reload()),
   view,
 };

@@ -1,91 +1,94 @@
 // Blocks: the list, and one block with its body, hooks and header.
 
-import { h, p, f, blockColumns, extrinsicColumns, isFinal, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { blockColumns, extrinsicColumns, isFinal, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
-import { eventList, record } from "../components/value.js";
+import { eventList, renderRecord } from "../components/value.js";
 import { chevron } from "../components/frame.js";
 
-export const blocks = {
+export const blocksPage = {
   name: "blocks",
   title: () => "Blocks",
-  unknown: (id) => missing("Block", id),
-  load: (visit) =>
+  notFound: (id) => notFound("Block", id),
+  load: (context) =>
     feedOf(
-      visit,
+      context,
       "blocks",
-      (cursor) => visit.call("explorer_blocks", { limit: 30, cursor }),
-      (one) => one.hash,
+      (cursor) => context.call("explorer_blocks", { limit: 30, cursor }),
+      (block) => block.hash,
     ).refresh(),
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: (feed, visit) => [
-    p.heading("Chain", "Blocks"),
-    p.section(
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: (feed, context) => [
+    ui.heading("Chain", "Blocks"),
+    ui.section(
       "Newest first",
       null,
-      p.table("Blocks", blockColumns(visit.live), feed.items, { key: (one) => one.hash }),
-      feed.button(visit),
+      ui.table("Blocks", blockColumns(context.chainHead), feed.items, { key: (block) => block.hash }),
+      feed.button(context),
     ),
   ],
 };
 
 const asNumber = (id) => (/^#?\d+$/.test(id) ? Number(id.replace("#", "")) : id);
 
-function head(one, visit) {
-  const number = Number(one.number);
-  const isLast = visit.live.best && number >= visit.live.best.number;
-  return p.heading(
+function blockHeading(block, context) {
+  const number = Number(block.number);
+  const isLast = context.chainHead.best && number >= context.chainHead.best.number;
+  return ui.heading(
     "Block",
-    [h("span", { class: "num" }, f.grouped(number))],
-    isFinal(one, visit.live) ? p.badge("finalized", "good", "final") : p.badge("pending", "live", "not final"),
+    [h("span", { class: "num" }, format.grouped(number))],
+    isFinal(block, context.chainHead) ? ui.badge("finalized", "good", "final") : ui.badge("pending", "live", "not final"),
     h(
       "span",
       { class: "steps" },
-      number > 0 ? chevron("prev", p.href("block", number - 1), "Previous block") : null,
-      isLast ? null : chevron("next", p.href("block", number + 1), "Next block"),
+      number > 0 ? chevron("prev", ui.href("block", number - 1), "Previous block") : null,
+      isLast ? null : chevron("next", ui.href("block", number + 1), "Next block"),
     ),
   );
 }
 
 function digestItem(item) {
-  if (item === null || typeof item !== "object") return f.clean(item, 700);
+  if (item === null || typeof item !== "object") return format.sanitize(item, 700);
   const { kind, ...fields } = item;
-  return [h("span", { class: "role" }, f.words(kind ?? "item")), record(fields)];
+  return [h("span", { class: "role" }, format.words(kind ?? "item")), renderRecord(fields)];
 }
 
-function summary(one) {
-  return p.facts([
-    ["hash", p.hash(one.hash, { copy: "block hash", full: true })],
+function summary(block) {
+  return ui.facts([
+    ["hash", ui.hash(block.hash, { copy: "block hash", full: true })],
     [
       "parent",
-      Number(one.number) > 0
-        ? p.hash(one.parentHash, { to: p.href("block", one.parentHash), copy: "parent hash", full: true })
+      Number(block.number) > 0
+        ? ui.hash(block.parentHash, { to: ui.href("block", block.parentHash), copy: "parent hash", full: true })
         : h("span", { class: "dim" }, "none (genesis block)"),
     ],
-    ["time", p.time(one.time, { both: true })],
-    ["author", one.author ? p.account(one.author, { copy: true }) : h("span", { class: "dim" }, "none")],
-    ["slot", p.number(one.slot)],
+    ["time", ui.time(block.time, { both: true })],
+    ["author", block.author ? ui.account(block.author, { copy: true }) : h("span", { class: "dim" }, "none")],
+    ["slot", ui.number(block.slot)],
     [
       "contents",
       [
-        f.count(one.extrinsics, "extrinsic"),
-        one.failed ? [", ", h("span", { class: "bad-text" }, `${one.failed} failed`)] : null,
-        `, ${f.count(one.events, "event")}`,
+        format.count(block.extrinsics, "extrinsic"),
+        block.failed ? [", ", h("span", { class: "bad-text" }, `${block.failed} failed`)] : null,
+        `, ${format.count(block.events, "event")}`,
       ],
     ],
     [
       "weight",
-      one.weight === null
+      block.weight === null
         ? null
-        : h("span", { class: "num", title: `${f.grouped(one.weight)} ns on the reference core` }, f.weight(one.weight)),
+        : h("span", { class: "num", title: `${format.grouped(block.weight)} ns on the reference core` }, format.weight(block.weight)),
     ],
-    ["length", h("span", { class: "num" }, f.bytes(one.length))],
+    ["length", h("span", { class: "num" }, format.bytes(block.length))],
   ]);
 }
 
 const headerFacts = (header) =>
-  p.facts([
-    ["state root", p.hash(header.stateRoot, { copy: "state root", full: true })],
-    ["extrinsics root", p.hash(header.extrinsicsRoot, { copy: "extrinsics root", full: true })],
+  ui.facts([
+    ["state root", ui.hash(header.stateRoot, { copy: "state root", full: true })],
+    ["extrinsics root", ui.hash(header.extrinsicsRoot, { copy: "extrinsics root", full: true })],
     [
       "digest",
       h(
@@ -96,26 +99,26 @@ const headerFacts = (header) =>
     ],
   ]);
 
-function view(one, visit) {
-  const signed = one.body.filter((item) => item.signer !== null);
-  const inherent = one.body.filter((item) => item.signer === null);
+function view(block, context) {
+  const signed = block.body.filter((item) => item.signer !== null);
+  const inherent = block.body.filter((item) => item.signer === null);
   const columns = extrinsicColumns.filter((column) => !["Block", "Age"].includes(column.head));
   return [
-    head(one, visit),
-    summary(one),
-    p.section(
+    blockHeading(block, context),
+    summary(block),
+    ui.section(
       "Extrinsics",
-      f.count(signed.length, "signed", "signed"),
-      p.table("Signed extrinsics", columns, signed, {
+      format.count(signed.length, "signed", "signed"),
+      ui.table("Signed extrinsics", columns, signed, {
         key: (item) => item.hash,
         empty: "This block has no signed extrinsics.",
       }),
     ),
     inherent.length
-      ? p.section(
+      ? ui.section(
           "Inherents",
           null,
-          p.table(
+          ui.table(
             "Inherents",
             columns.filter((column) => ["Call", "Result", "Extrinsic"].includes(column.head)),
             inherent,
@@ -123,25 +126,25 @@ function view(one, visit) {
           ),
         )
       : null,
-    p.section(
+    ui.section(
       "Hook events",
       "emitted during block initialization and finalization",
-      eventList(one.hooks, "None in this block."),
+      eventList(block.hooks, "None in this block."),
     ),
-    p.section("Header", null, headerFacts(one.header)),
+    ui.section("Header", null, headerFacts(block.header)),
   ].filter(Boolean);
 }
 
-export const block = {
+export const blockPage = {
   name: "block",
-  title: (one) => `Block ${Number(one.number)}`,
-  unknown: (id) =>
-    missing(
+  title: (block) => `Block ${Number(block.number)}`,
+  notFound: (id) =>
+    notFound(
       "Block",
       id,
       "The block does not exist yet, is on an abandoned fork, or was pruned from this node.",
     ),
-  load: (visit, id) => visit.call("explorer_block", [asNumber(id)]),
-  watch: (visit) => visit.onBlock(() => (visit.data && !visit.data.finalized ? visit.reload() : visit.draw())),
+  load: (context, id) => context.call("explorer_block", [asNumber(id)]),
+  watch: (context) => context.onBlock(() => (context.data && !context.data.finalized ? context.reload() : context.draw())),
   view,
 };

@@ -1,7 +1,10 @@
 // The dispute page: the claim, the bisection to the first disagreement, the chain's result, and the payments.
 
-import { h, p, f, disputeBadge, unknown as missing } from "../components/tables.js";
-import { descent, trail } from "../components/bisection.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { disputeBadge, notFound } from "../components/tables.js";
+import { bisectionDiagram, bisectionBreadcrumbs } from "../components/bisection.js";
 import { leafPanel } from "../components/dispute_leaf.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { chevron } from "../components/frame.js";
@@ -9,65 +12,65 @@ import { CLAIM_KIND, PARTY, PHASE, REASON } from "../lib/labels.js";
 
 const PLAY_MS = 650;
 
-const shortName = (account) => nameOf(account) ?? f.shortAccount(account);
-const loserOf = (one) =>
-  one.status === "challenger_won" ? one.defender : one.status === "defender_won" ? one.challenger : null;
-const winnerOf = (one) =>
-  one.status === "challenger_won" ? one.challenger : one.status === "defender_won" ? one.defender : null;
+const shortName = (account) => nameOf(account) ?? format.shortAccount(account);
+const loserOf = (dispute) =>
+  dispute.status === "challenger_won" ? dispute.defender : dispute.status === "defender_won" ? dispute.challenger : null;
+const winnerOf = (dispute) =>
+  dispute.status === "challenger_won" ? dispute.challenger : dispute.status === "defender_won" ? dispute.defender : null;
 
-function lede(one) {
-  const last = Number(one.claim.firstStep) + Number(one.claim.steps) - 1;
+function disputeSummary(dispute) {
+  const last = Number(dispute.claim.firstStep) + Number(dispute.claim.steps) - 1;
   const span =
-    one.segment === 0 ? "the initialisation" : [`steps ${f.grouped(one.claim.firstStep)} – `, f.grouped(last)];
-  const claim = CLAIM_KIND[one.kind];
+    dispute.segment === 0 ? "the initialisation" : [`steps ${format.grouped(dispute.claim.firstStep)} – `, format.grouped(last)];
+  const claim = CLAIM_KIND[dispute.kind];
   return h(
     "p",
     { class: "lede" },
-    p.account(one.challenger),
+    ui.account(dispute.challenger),
     " says that segment ",
-    p.number(one.segment),
+    ui.number(dispute.segment),
     " (",
     span,
     ") of task ",
-    p.task(one.task),
+    ui.task(dispute.task),
     ` ${claim?.fault ?? "is not what"} `,
-    p.account(one.defender),
+    ui.account(dispute.defender),
     ` ${claim?.made ?? "says"}. `,
-    ending(one),
+    outcomeText(dispute),
   );
 }
 
-function ending(one) {
-  if (one.status === "open")
-    return [`${f.count(one.moves.length, "move")} so far; the ${one.waitsFor ?? "defender"} moves next.`];
-  const blocks = one.ended && one.opened ? Number(one.ended.block) - Number(one.opened.block) : null;
-  const slashed = one.slashes.reduce((sum, item) => sum + BigInt(item.amount), 0n);
+function outcomeText(dispute) {
+  if (dispute.status === "open")
+    return [`${format.count(dispute.moves.length, "move")} so far; the ${dispute.waitsFor ?? "defender"} moves next.`];
+  const blocks = dispute.ended && dispute.opened ? Number(dispute.ended.block) - Number(dispute.opened.block) : null;
+  const slashed = dispute.slashes.reduce((sum, item) => sum + BigInt(item.amount), 0n);
   return [
-    `After ${f.count(one.moves.length, "move")}${blocks === null ? "" : ` in ${f.count(blocks, "block")}`} the chain decided for `,
-    p.account(winnerOf(one)),
-    slashed > 0n ? [". ", p.account(loserOf(one)), " lost ", p.amount(slashed)] : null,
+    `After ${format.count(dispute.moves.length, "move")}${blocks === null ? "" : ` in ${format.count(blocks, "block")}`} the chain decided for `,
+    ui.account(winnerOf(dispute)),
+    slashed > 0n ? [". ", ui.account(loserOf(dispute)), " lost ", ui.amount(slashed)] : null,
     ".",
   ];
 }
 
-function clocks(one) {
-  if (one.status !== "open") return null;
-  const clock = (name) => [p.number(one.clocks[name]), h("span", { class: "dim" }, " blocks left")];
-  return p.figures([
-    ["Next move", f.words(one.waitsFor ?? "–")],
+function clocks(dispute) {
+  if (dispute.status !== "open") return null;
+  const clock = (name) => [ui.number(dispute.clocks[name]), h("span", { class: "dim" }, " blocks left")];
+  return ui.metrics([
+    ["Next move", format.words(dispute.waitsFor ?? "–")],
     ...Object.entries(PARTY).map(([party, name]) => [`${name}'s clock`, clock(party)]),
-    ["Deadline", p.until(one.deadline)],
+    ["Deadline", ui.deadline(dispute.deadline)],
   ]);
 }
 
 // --- moving through the moves
 
 class Player {
-  constructor(visit) {
-    this.visit = visit;
+  constructor(context) {
+    this.context = context;
     this.at = null;
     this.timer = null;
-    visit.onEnd(() => this.stop());
+    context.onEnd(() => this.stop());
   }
 
   stop() {
@@ -76,10 +79,10 @@ class Player {
   }
 
   go(at) {
-    const most = this.visit.data.moves.length;
-    this.at = at >= most ? null : Math.max(0, at);
+    const maximum = this.context.data.moves.length;
+    this.at = at >= maximum ? null : Math.max(0, at);
     if (this.at === null) this.stop();
-    this.visit.draw();
+    this.context.draw();
   }
 
   toggle() {
@@ -88,21 +91,21 @@ class Player {
       if (this.at === null) this.at = 0;
       this.timer = setInterval(() => this.go((this.at ?? 0) + 1), PLAY_MS);
     }
-    this.visit.draw();
+    this.context.draw();
   }
 }
 
-function controls(one, player, shown) {
-  const move = one.moves[shown - 1];
+function controls(dispute, player, shown) {
+  const move = dispute.moves[shown - 1];
   const text =
     shown === 0
       ? "Before the first move"
-      : `Move ${shown} of ${one.moves.length}: ${shortName(move.account)} (${move.mover}) plays ${f.words(move.kind)}`;
+      : `Move ${shown} of ${dispute.moves.length}: ${shortName(move.account)} (${move.mover}) plays ${format.words(move.kind)}`;
   const slider = h("input", {
     type: "range",
     id: "move-slider",
     min: 0,
-    max: one.moves.length,
+    max: dispute.moves.length,
     step: 1,
     "aria-label": "Moves shown",
     "aria-valuetext": text,
@@ -148,7 +151,7 @@ const legend = h(
 // --- tables
 
 const moveColumns = [
-  { head: "No.", num: true, cell: (move) => p.number(move.number) },
+  { head: "No.", num: true, cell: (move) => ui.number(move.number) },
   {
     head: "Party",
     cell: (move) =>
@@ -159,151 +162,151 @@ const moveColumns = [
         h("span", { class: "dim" }, ` ${move.mover}`),
       ),
   },
-  { head: "Move", cell: (move) => h("a", { href: p.href("extrinsic", move.extrinsic) }, f.words(move.kind)) },
+  { head: "Move", cell: (move) => h("a", { href: ui.href("extrinsic", move.extrinsic) }, format.words(move.kind)) },
   {
     head: "Tree position",
     hide: true,
     cell: (move) =>
       move.before
         ? [
-            f.words(move.before.level),
+            format.words(move.before.level),
             h(
               "span",
               { class: "num dim" },
-              ` ${f.grouped(move.before.first)}–${f.grouped(move.before.last)} of ${f.grouped(move.before.width)}`,
+              ` ${format.grouped(move.before.first)}–${format.grouped(move.before.last)} of ${format.grouped(move.before.width)}`,
             ),
           ]
         : h("span", { class: "dim" }, "–"),
   },
-  { head: "Next move", hide: true, cell: (move) => PHASE[move.next] ?? f.words(move.next) },
-  { head: "Size", num: true, cell: (move) => h("span", { class: "num" }, f.bytes(move.bytes)) },
-  { head: "Block", num: true, cell: (move) => p.block(move.block) },
-  { head: "Age", hide: true, cell: (move) => p.time(move.time) },
+  { head: "Next move", hide: true, cell: (move) => PHASE[move.next] ?? format.words(move.next) },
+  { head: "Size", num: true, cell: (move) => h("span", { class: "num" }, format.bytes(move.bytes)) },
+  { head: "Block", num: true, cell: (move) => ui.block(move.block) },
+  { head: "Age", hide: true, cell: (move) => ui.time(move.time) },
 ];
 
 const moneyColumns = [
-  { head: "Account", cell: (row) => p.account(row.account, { copy: true }) },
-  { head: "Role", cell: (row) => (row.isSlash ? p.role(row.role) : p.paidAs(row.role)) },
+  { head: "Account", cell: (row) => ui.account(row.account, { copy: true }) },
+  { head: "Role", cell: (row) => (row.isSlash ? ui.role(row.role) : ui.paymentRole(row.role)) },
   {
     head: "Amount",
     num: true,
     cell: (row) =>
-      row.isSlash ? h("span", { class: "bad-text" }, "−", p.amount(row.amount)) : p.amount(row.amount, { sign: true }),
+      row.isSlash ? h("span", { class: "bad-text" }, "−", ui.amount(row.amount)) : ui.amount(row.amount, { sign: true }),
   },
 ];
 
-function verdictPanel(one) {
-  const rows = [...one.slashes.map((item) => ({ ...item, isSlash: true })), ...one.payments];
-  const reason = one.verdict?.reason ?? one.reason;
-  return p.section(
+function verdictPanel(dispute) {
+  const rows = [...dispute.slashes.map((item) => ({ ...item, isSlash: true })), ...dispute.payments];
+  const reason = dispute.verdict?.reason ?? dispute.reason;
+  return ui.section(
     "Verdict",
-    one.ended ? p.moment(one.ended) : null,
+    dispute.ended ? ui.blockAndTime(dispute.ended) : null,
     h(
       "p",
-      { class: `verdict ${one.status}` },
-      h("strong", {}, p.account(winnerOf(one)), " wins. "),
-      REASON[reason] ?? f.words(reason),
+      { class: `verdict ${dispute.status}` },
+      h("strong", {}, ui.account(winnerOf(dispute)), " wins. "),
+      REASON[reason] ?? format.words(reason),
     ),
-    p.table("Payments and slashes", moneyColumns, rows, {
+    ui.table("Payments and slashes", moneyColumns, rows, {
       empty: "The loser is slashed and the winners are paid once all disputes about the proof have ended.",
     }),
-    Number(one.feesFromBond)
-      ? h("p", { class: "dim" }, "The challenger's bond paid ", p.amount(one.feesFromBond), " in fees for the moves.")
+    Number(dispute.feesFromBond)
+      ? h("p", { class: "dim" }, "The challenger's bond paid ", ui.amount(dispute.feesFromBond), " in fees for the moves.")
       : null,
   );
 }
 
-const claimPanel = (one) =>
-  p.section(
+const claimPanel = (dispute) =>
+  ui.section(
     "Claim",
     null,
-    p.facts(
+    ui.facts(
       [
-        ["task", p.task(one.task, { copy: "task id" })],
-        one.attempt ? ["attempt", p.number(one.attempt)] : null,
-        ["segment", p.number(one.segment)],
-        ["claimed by", CLAIM_KIND[one.kind]?.source ?? f.words(one.kind)],
+        ["task", ui.task(dispute.task, { copy: "task id" })],
+        dispute.attempt ? ["attempt", ui.number(dispute.attempt)] : null,
+        ["segment", ui.number(dispute.segment)],
+        ["claimed by", CLAIM_KIND[dispute.kind]?.source ?? format.words(dispute.kind)],
         [
           "steps",
           h(
             "span",
             { class: "num" },
-            `${f.grouped(one.claim.firstStep)} – ${f.grouped(Number(one.claim.firstStep) + Number(one.claim.steps) - 1)}`,
+            `${format.grouped(dispute.claim.firstStep)} – ${format.grouped(Number(dispute.claim.firstStep) + Number(dispute.claim.steps) - 1)}`,
           ),
         ],
-        ["start state", p.hash(one.claim.start, { copy: "state root" })],
-        ["end state", p.hash(one.claim.end, { copy: "state root" })],
-        ["program", p.hash(one.claim.program, { to: p.href("program", one.claim.program), copy: "program hash" })],
-        ["bond", p.amount(one.bond)],
-        ["opened", p.moment(one.opened)],
+        ["start state", ui.hash(dispute.claim.start, { copy: "state root" })],
+        ["end state", ui.hash(dispute.claim.end, { copy: "state root" })],
+        ["program", ui.hash(dispute.claim.program, { to: ui.href("program", dispute.claim.program), copy: "program hash" })],
+        ["bond", ui.amount(dispute.bond)],
+        ["opened", ui.blockAndTime(dispute.opened)],
       ],
       "columns",
     ),
   );
 
-function view(one, visit) {
-  visit.state.player ??= new Player(visit);
-  const { player } = visit.state;
-  const shown = player.at ?? one.moves.length;
-  const seen = new Set(one.moves.slice(0, shown).map((move) => move.number));
-  const parties = { defender: shortName(one.defender), challenger: shortName(one.challenger) };
-  const isWhole = shown === one.moves.length;
-  const evidence = one.verdict?.evidence ?? {};
-  const total = visit.live.statistics?.disputes?.total ?? 0;
+function view(dispute, context) {
+  context.state.player ??= new Player(context);
+  const { player } = context.state;
+  const shown = player.at ?? dispute.moves.length;
+  const seen = new Set(dispute.moves.slice(0, shown).map((move) => move.number));
+  const parties = { defender: shortName(dispute.defender), challenger: shortName(dispute.challenger) };
+  const isWhole = shown === dispute.moves.length;
+  const evidence = dispute.verdict?.evidence ?? {};
+  const total = context.chainHead.statistics?.disputes?.total ?? 0;
   return [
-    p.heading(
+    ui.heading(
       "Dispute",
-      `#${one.dispute}`,
-      disputeBadge(one),
+      `#${dispute.dispute}`,
+      disputeBadge(dispute),
       h(
         "span",
         { class: "steps" },
-        one.dispute > 0 ? chevron("prev", p.href("dispute", one.dispute - 1), "Previous dispute") : null,
-        one.dispute + 1 < total ? chevron("next", p.href("dispute", one.dispute + 1), "Next dispute") : null,
+        dispute.dispute > 0 ? chevron("prev", ui.href("dispute", dispute.dispute - 1), "Previous dispute") : null,
+        dispute.dispute + 1 < total ? chevron("next", ui.href("dispute", dispute.dispute + 1), "Next dispute") : null,
       ),
     ),
-    lede(one),
-    clocks(one),
-    one.levels.some((level) => level.leaf !== null) ? trail(one) : null,
-    p.section(
+    disputeSummary(dispute),
+    clocks(dispute),
+    dispute.levels.some((level) => level.leaf !== null) ? bisectionBreadcrumbs(dispute) : null,
+    ui.section(
       "Bisection",
       legend.cloneNode(true),
-      one.moves.length ? controls(one, player, shown) : null,
-      descent(one, seen, parties),
+      dispute.moves.length ? controls(dispute, player, shown) : null,
+      bisectionDiagram(dispute, seen, parties),
     ),
-    one.leaf && isWhole
-      ? p.section(
-          one.leaf.kind === "silence"
+    dispute.leaf && isWhole
+      ? ui.section(
+          dispute.leaf.kind === "silence"
             ? "No operation"
-            : one.leaf.kind === "pack"
+            : dispute.leaf.kind === "pack"
               ? "Disputed state"
               : "Disputed operation",
-          one.leaf.kind === "group" ? "executed on chain" : null,
-          leafPanel(one.leaf, evidence, parties),
+          dispute.leaf.kind === "group" ? "executed on chain" : null,
+          leafPanel(dispute.leaf, evidence, parties),
         )
       : null,
-    one.status === "open" ? null : verdictPanel(one),
-    p.section(
+    dispute.status === "open" ? null : verdictPanel(dispute),
+    ui.section(
       "Moves",
-      `${f.bytes(one.moves.reduce((sum, move) => sum + move.bytes, 0))} in total`,
-      p.table("Moves", moveColumns, one.moves, { key: (move) => String(move.number), empty: "None yet." }),
+      `${format.bytes(dispute.moves.reduce((sum, move) => sum + move.bytes, 0))} in total`,
+      ui.table("Moves", moveColumns, dispute.moves, { key: (move) => String(move.number), empty: "None yet." }),
     ),
-    claimPanel(one),
+    claimPanel(dispute),
   ].filter(Boolean);
 }
 
-export const dispute = {
+export const disputePage = {
   name: "dispute",
-  needs: "The dispute page",
-  title: (one) => `Dispute ${one.dispute}`,
-  unknown: (id) => missing("Dispute", id),
-  load: async (visit, id) =>
-    /^#?\d{1,15}$/.test(id) ? visit.call("disputes_get", [Number(id.replace("#", ""))]) : null,
-  watch: (visit, id) => {
-    visit.subscribe("disputes_subscribe", [Number(id.replace("#", ""))], () => visit.reload());
-    visit.onBlock(
+  indexedFeature: "The dispute page",
+  title: (dispute) => `Dispute ${dispute.dispute}`,
+  notFound: (id) => notFound("Dispute", id),
+  load: async (context, id) =>
+    /^#?\d{1,15}$/.test(id) ? context.call("disputes_get", [Number(id.replace("#", ""))]) : null,
+  watch: (context, id) => {
+    context.subscribe("disputes_subscribe", [Number(id.replace("#", ""))], () => context.reload());
+    context.onBlock(
       (summary) =>
-        summary === null && visit.live.rpc.state !== "live" && visit.data?.status === "open" && visit.reload(),
+        summary === null && context.chainHead.rpc.state !== "live" && context.data?.status === "open" && context.reload(),
     );
   },
   view,

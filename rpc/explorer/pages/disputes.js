@@ -1,59 +1,60 @@
 // The list of disputes, optionally filtered by outcome.
 
-import { p, disputeColumns, filters, unknown as missing } from "../components/tables.js";
+import * as ui from "../components/common.js";
+import { disputeColumns, filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { demandColumns } from "../components/placement.js";
 import { DISPUTE_STATUS } from "../lib/labels.js";
 
-export const disputes = {
+export const disputesPage = {
   name: "disputes",
   title: () => "Disputes",
-  unknown: (status) => missing("Outcome", status),
-  load: async (visit, status) => {
+  notFound: (status) => notFound("Outcome", status),
+  load: async (context, status) => {
     const feed = feedOf(
-      visit,
+      context,
       "disputes",
-      (cursor) => visit.call("disputes_list", { status, limit: 30, cursor }),
-      (one) => String(one.dispute),
+      (cursor) => context.call("disputes_list", { status, limit: 30, cursor }),
+      (dispute) => String(dispute.dispute),
     );
     const demands = feedOf(
-      visit,
+      context,
       "demands",
-      (cursor) => visit.indexed("disputes_demands", { limit: 10, cursor }),
-      (one) => `${one.task}${one.segment}${one.opened.block}`,
+      (cursor) => context.callIndexed("disputes_demands", { limit: 10, cursor }),
+      (demand) => `${demand.task}${demand.segment}${demand.opened.block}`,
     );
     const [statistics] = await Promise.all([
-      visit.call("explorer_statistics", []),
+      context.call("explorer_statistics", []),
       feed.refresh(),
       status ? null : demands.refresh(),
     ]);
     return { feed, statistics, demands };
   },
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: ({ feed, statistics, demands }, visit, status) =>
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: ({ feed, statistics, demands }, context, status) =>
     [
-      p.heading("Verification", "Disputes"),
+      ui.heading("Verification", "Disputes"),
       filters("Outcome", "disputes", status, [
         ["", "all", statistics.disputes.total],
         ...Object.entries(DISPUTE_STATUS).map(([name, [, text]]) => [name, text, statistics.disputes[name]]),
       ]),
-      p.section(
+      ui.section(
         "Newest first",
         null,
-        p.table("Disputes", disputeColumns, feed.items, {
-          key: (one) => String(one.dispute),
+        ui.table("Disputes", disputeColumns, feed.items, {
+          key: (dispute) => String(dispute.dispute),
           empty: status ? "No disputes with this outcome." : "No disputes yet.",
         }),
-        feed.button(visit),
+        feed.button(context),
       ),
       demands.items.length
-        ? p.section(
+        ? ui.section(
             "Checkpoint demands",
             "on-chain requests that a solver make a checkpoint available",
-            p.table("Checkpoint demands", demandColumns, demands.items, {
-              key: (one) => `${one.task}${one.segment}${one.opened.block}`,
+            ui.table("Checkpoint demands", demandColumns, demands.items, {
+              key: (demand) => `${demand.task}${demand.segment}${demand.opened.block}`,
             }),
-            demands.button(visit),
+            demands.button(context),
           )
         : null,
     ].filter(Boolean),

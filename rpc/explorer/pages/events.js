@@ -1,16 +1,18 @@
 // Events of the whole chain, all or of one kind.
 
-import { h, p, f } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
 import { feedOf } from "../components/feed.js";
 import { eventItem } from "../components/value.js";
-import { filters, unknown as missing } from "../components/tables.js";
+import { filters, notFound } from "../components/tables.js";
 
 /** The pallets that tell of something, as links: asked once, because a node's rules stay while it runs. */
-async function kindsOf(visit) {
-  visit.state.kinds ??= (await visit.call("state_getMetadata", [])).pallets
+async function palletFilters(context) {
+  context.state.kinds ??= (await context.call("state_getMetadata", [])).pallets
     .filter((pallet) => pallet.events.length)
-    .map((pallet) => [pallet.name, f.words(pallet.name)]);
-  return [["", "all"], ...visit.state.kinds];
+    .map((pallet) => [pallet.name, format.words(pallet.name)]);
+  return [["", "all"], ...context.state.kinds];
 }
 
 /** Events of one block follow under one heading. */
@@ -23,25 +25,25 @@ function byBlock(items) {
   return groups;
 }
 
-export const events = {
+export const eventsPage = {
   name: "events",
-  needs: "The list of events",
-  title: (_, kind) => (kind ? `Events of ${f.clean(kind, 40)}` : "Events"),
-  unknown: (kind) => missing("Event type", kind),
-  load: async (visit, kind) => {
+  indexedFeature: "The list of events",
+  title: (_, kind) => (kind ? `Events of ${format.sanitize(kind, 40)}` : "Events"),
+  notFound: (kind) => notFound("Event type", kind),
+  load: async (context, kind) => {
     const feed = feedOf(
-      visit,
+      context,
       "events",
-      (cursor) => visit.call("explorer_events", { kind, limit: 50, cursor }),
-      (one) => `${one.blockHash}${one.index}`,
+      (cursor) => context.call("explorer_events", { kind, limit: 50, cursor }),
+      (event) => `${event.blockHash}${event.index}`,
     );
-    const [kinds] = await Promise.all([kindsOf(visit), feed.refresh()]);
+    const [kinds] = await Promise.all([palletFilters(context), feed.refresh()]);
     return { feed, kinds };
   },
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: ({ feed, kinds }, visit, kind) =>
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: ({ feed, kinds }, context, kind) =>
     [
-      p.heading("Chain", kind ? `Events: ${f.clean(kind, 40)}` : "Events"),
+      ui.heading("Chain", kind ? `Events: ${format.sanitize(kind, 40)}` : "Events"),
       filters("Event types", "events", kind, kinds),
       feed.items.length
         ? byBlock(feed.items).map((group) =>
@@ -52,15 +54,15 @@ export const events = {
                 "h2",
                 { class: "group-head" },
                 "Block ",
-                p.block(group.block),
+                ui.block(group.block),
                 h("span", { class: "dim" }, " · "),
-                p.time(group.time),
+                ui.time(group.time),
               ),
               h("ol", { class: "events" }, group.events.map(eventItem)),
             ),
           )
         : h("p", { class: "empty" }, "No matching events."),
-      feed.button(visit),
+      feed.button(context),
     ]
       .flat()
       .filter(Boolean),

@@ -1,31 +1,34 @@
 // Extrinsics: the newest, and one with its decoded arguments, events and fee.
 
-import { h, p, f, extrinsicColumns, fold, heartbeatOf, outcome, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { extrinsicColumns, groupRows, heartbeatKey, outcomeBadge, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
-import { record, eventList } from "../components/value.js";
+import { renderRecord, eventList } from "../components/value.js";
 
-export const extrinsics = {
+export const extrinsicsPage = {
   name: "extrinsics",
-  needs: "The list of extrinsics",
+  indexedFeature: "The list of extrinsics",
   title: () => "Extrinsics",
-  load: (visit) =>
+  load: (context) =>
     feedOf(
-      visit,
+      context,
       "extrinsics",
-      (cursor) => visit.call("explorer_extrinsics", { limit: 30, cursor }),
-      (one) => one.hash + one.block,
+      (cursor) => context.call("explorer_extrinsics", { limit: 30, cursor }),
+      (extrinsic) => extrinsic.hash + extrinsic.block,
     ).refresh(),
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: (feed, visit) => [
-    p.heading("Chain", "Extrinsics"),
-    p.section(
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: (feed, context) => [
+    ui.heading("Chain", "Extrinsics"),
+    ui.section(
       "Newest first",
       "signed extrinsics only",
-      p.table("Extrinsics", extrinsicColumns, fold(feed.items, heartbeatOf), {
-        key: (one) => one.hash,
+      ui.table("Extrinsics", extrinsicColumns, groupRows(feed.items, heartbeatKey), {
+        key: (extrinsic) => extrinsic.hash,
         empty: "No signed extrinsics yet.",
       }),
-      feed.button(visit),
+      feed.button(context),
     ),
   ],
 };
@@ -33,10 +36,10 @@ export const extrinsics = {
 /** Dispatch errors explain themselves; the message is untrusted text like everything else. */
 const failure = (error) =>
   error
-    ? p.notice(
+    ? ui.notice(
         "error",
-        [f.words(error.pallet), ": ", f.words(error.code)],
-        h("p", {}, h("bdi", {}, f.clean(f.errorText(error), 1000))),
+        [format.words(error.pallet), ": ", format.words(error.code)],
+        h("p", {}, h("bdi", {}, format.sanitize(format.errorText(error), 1000))),
         h("p", { class: "dim" }, "The call's changes were reverted. The fee was still charged."),
       )
     : null;
@@ -48,70 +51,70 @@ function eraText({ era, block }, best) {
   if (!period) return "in any block";
   const at = Number(block ?? best ?? phase);
   const birth = Math.max(at - phase, 0) - (Math.max(at - phase, 0) % period) + phase;
-  return `blocks ${f.grouped(birth + 1)} – ${f.grouped(birth + period - 1)}`;
+  return `blocks ${format.grouped(birth + 1)} – ${format.grouped(birth + period - 1)}`;
 }
 
-function facts(one, best) {
-  return p.facts([
-    ["hash", p.hash(one.hash, { copy: "extrinsic hash", full: true })],
-    one.pending
-      ? ["block", p.badge("pending", "live", "in the transaction pool")]
+function facts(extrinsic, best) {
+  return ui.facts([
+    ["hash", ui.hash(extrinsic.hash, { copy: "extrinsic hash", full: true })],
+    extrinsic.pending
+      ? ["block", ui.badge("pending", "live", "in the transaction pool")]
       : [
           "block",
           h(
             "span",
             {},
-            p.block(one.block),
-            h("span", { class: "dim" }, `, index ${one.index} · `),
-            p.time(one.time, { both: true }),
+            ui.block(extrinsic.block),
+            h("span", { class: "dim" }, `, index ${extrinsic.index} · `),
+            ui.time(extrinsic.time, { both: true }),
           ),
         ],
     [
       "signer",
-      one.signer
-        ? p.account(one.signer, { copy: true, full: true })
+      extrinsic.signer
+        ? ui.account(extrinsic.signer, { copy: true, full: true })
         : h("span", { class: "dim" }, "none (inherent)"),
     ],
-    one.proxyFor ? ["proxy for", p.account(one.proxyFor, { copy: true, full: true })] : null,
-    one.pending || one.signer === null ? null : ["fee", p.amount(one.fee)],
-    one.tip === null ? null : ["tip", p.amount(one.tip)],
-    one.nonce === null ? null : ["nonce", p.number(one.nonce)],
-    eraText(one, best) ? ["valid", eraText(one, best)] : null,
-    one.weight === undefined || one.weight === null
+    extrinsic.proxyFor ? ["proxy for", ui.account(extrinsic.proxyFor, { copy: true, full: true })] : null,
+    extrinsic.pending || extrinsic.signer === null ? null : ["fee", ui.amount(extrinsic.fee)],
+    extrinsic.tip === null ? null : ["tip", ui.amount(extrinsic.tip)],
+    extrinsic.nonce === null ? null : ["nonce", ui.number(extrinsic.nonce)],
+    eraText(extrinsic, best) ? ["valid", eraText(extrinsic, best)] : null,
+    extrinsic.weight === undefined || extrinsic.weight === null
       ? null
       : [
           "weight",
-          h("span", { class: "num", title: `${f.grouped(one.weight)} ns on the reference core` }, f.weight(one.weight)),
+          h("span", { class: "num", title: `${format.grouped(extrinsic.weight)} ns on the reference core` }, format.weight(extrinsic.weight)),
         ],
-    ["length", h("span", { class: "num" }, f.bytes(one.length))],
+    ["length", h("span", { class: "num" }, format.bytes(extrinsic.length))],
   ]);
 }
 
-function view(one, visit) {
+function view(extrinsic, context) {
   return [
-    p.heading(
+    ui.heading(
       "Extrinsic",
-      [f.words(one.pallet), h("span", { class: "dim" }, " · "), f.words(one.call)],
-      one.pending ? p.badge("pending", "live", "pending") : outcome(one),
-      one.pending
+      [format.words(extrinsic.pallet), h("span", { class: "dim" }, " · "), format.words(extrinsic.call)],
+      extrinsic.pending ? ui.badge("pending", "live", "pending") : outcomeBadge(extrinsic),
+      extrinsic.pending
         ? null
-        : one.finalized
-          ? p.badge("finalized", "good", "final")
-          : p.badge("pending", "live", "not final"),
+        : extrinsic.finalized
+          ? ui.badge("finalized", "good", "final")
+          : ui.badge("pending", "live", "not final"),
     ),
-    facts(one, visit.live.best?.number),
-    one.pending ? null : failure(one.error),
-    p.section("Arguments", null, record(one.arguments, one.pallet)),
-    one.pending ? null : p.section("Events", f.count(one.events.length, "event"), eventList(one.events)),
+    facts(extrinsic, context.chainHead.best?.number),
+    extrinsic.pending ? null : failure(extrinsic.error),
+    ui.section("Arguments", null, renderRecord(extrinsic.arguments, extrinsic.pallet)),
+    extrinsic.pending ? null : ui.section("Events", format.count(extrinsic.events.length, "event"), eventList(extrinsic.events)),
   ].filter(Boolean);
 }
 
-export const extrinsic = {
+export const extrinsicPage = {
   name: "extrinsic",
-  needs: "Looking up an extrinsic",
-  title: (one) => `${f.words(one.pallet)} ${f.words(one.call)}`,
-  unknown: (id) => missing("Extrinsic", id),
-  load: (visit, id) => visit.call("explorer_extrinsic", [id]),
-  watch: (visit) => visit.onBlock(() => !visit.data?.finalized && visit.reload()),
+  indexedFeature: "Looking up an extrinsic",
+  title: (extrinsic) => `${format.words(extrinsic.pallet)} ${format.words(extrinsic.call)}`,
+  notFound: (id) => notFound("Extrinsic", id),
+  load: (context, id) => context.call("explorer_extrinsic", [id]),
+  watch: (context) => context.onBlock(() => !context.data?.finalized && context.reload()),
   view,
 };

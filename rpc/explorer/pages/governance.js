@@ -1,27 +1,30 @@
 // The governance pages: referenda, upcoming decisions, the council and the treasury.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
-import { clockOf, when } from "../lib/clock.js";
-import { motions, seats, subject } from "../components/council.js";
-import { atLarge, inShort, purpose } from "../components/decision.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
+import { clockOf, relativeTime } from "../lib/clock.js";
+import { motionList, councilList, motionSubject } from "../components/council.js";
+import { decisionHeadline, decisionSummary, paymentPurpose } from "../components/decision.js";
 import { feedOf } from "../components/feed.js";
-import { purseChart, purseLegend } from "../components/treasury_chart.js";
-import { ballotBar, isOpen, quorumChart, timeLeft, verdict, wayOf, whyNeeded } from "../components/referendum.js";
+import { treasuryChart, treasuryLegend } from "../components/treasury_chart.js";
+import { ballotBar, isOpen, quorumChart, timeLeft, referendumBadge, referendumTrack, thresholdText } from "../components/referendum.js";
 import { PAYMENT_STATUS, REFERENDUM_STATUS } from "../lib/labels.js";
 
-async function load(visit) {
+async function load(context) {
   const votes = feedOf(
-    visit,
+    context,
     "votes",
-    (cursor) => visit.call("governance_referenda", { limit: 50, cursor }),
-    (one) => one.number,
+    (cursor) => context.call("governance_referenda", { limit: 50, cursor }),
+    (referendum) => referendum.number,
   );
   const [status, proposals, council, treasury, income] = await Promise.all([
-    visit.call("governance_status", []),
-    visit.call("governance_proposals", []),
-    visit.call("governance_council", []),
-    visit.call("governance_treasury", []),
-    visit.indexed("governance_income", []),
+    context.call("governance_status", []),
+    context.call("governance_proposals", []),
+    context.call("governance_council", []),
+    context.call("governance_treasury", []),
+    context.callIndexed("governance_income", []),
     votes.refresh(),
   ]);
   return { status, proposals, council, treasury, income, votes };
@@ -30,20 +33,20 @@ async function load(visit) {
 // --- who decides next
 
 function agendaOf({ status, proposals, council, treasury, votes }) {
-  const name = (one) => ["Referendum ", p.referendum(one.number)];
+  const name = (referendum) => ["Referendum ", ui.referendum(referendum.number)];
   const due = treasury.due[0];
   return [
-    ...votes.items.filter(isOpen).map((one) => [one.end, name(one), ["closes: ", inShort(one.decision)]]),
+    ...votes.items.filter(isOpen).map((referendum) => [referendum.end, name(referendum), ["closes: ", decisionSummary(referendum.decision)]]),
     ...votes.items
-      .filter((one) => one.status === "passed")
-      .map((one) => [one.effective, name(one), ["is enacted: ", inShort(one.decision)]]),
-    ...council.motions.map((one) => [one.end, "Council motion", ["closes: ", subject(one, treasury.payments)]]),
-    proposals.length && [status.nextLaunch, "Next referendum", ["starts: ", inShort(proposals[0].decision)]],
-    due && [due.height, "Treasury", ["pays ", p.amount(due.amount), " to ", p.account(due.to)]],
+      .filter((referendum) => referendum.status === "passed")
+      .map((referendum) => [referendum.effective, name(referendum), ["is enacted: ", decisionSummary(referendum.decision)]]),
+    ...council.motions.map((motion) => [motion.end, "Council motion", ["closes: ", motionSubject(motion, treasury.payments)]]),
+    proposals.length && [status.nextLaunch, "Next referendum", ["starts: ", decisionSummary(proposals[0].decision)]],
+    due && [due.height, "Treasury", ["pays ", ui.amount(due.amount), " to ", ui.account(due.to)]],
     [council.termEnd, "Council election", null],
   ]
     .filter(Boolean)
-    .sort((one, other) => Number(one[0]) - Number(other[0]));
+    .sort((entry, other) => Number(entry[0]) - Number(other[0]));
 }
 
 const agenda = (data, clock) =>
@@ -54,7 +57,7 @@ const agenda = (data, clock) =>
       h(
         "li",
         {},
-        h("span", { class: "agenda-when" }, when(clock, height)),
+        h("span", { class: "agenda-when" }, relativeTime(clock, height)),
         h("span", {}, h("strong", {}, who), " ", what),
       ),
     ),
@@ -62,50 +65,50 @@ const agenda = (data, clock) =>
 
 // --- votes
 
-const voteCard = (one, clock) =>
+const voteCard = (referendum, clock) =>
   h(
     "article",
-    { class: "vote", key: `vote-${one.number}` },
+    { class: "vote", key: `vote-${referendum.number}` },
     h(
       "div",
       { class: "vote-head" },
-      h("a", { class: "num", href: p.href("referendum", one.number) }, `Referendum #${one.number}`),
-      verdict(one),
-      timeLeft(one, clock),
+      h("a", { class: "num", href: ui.href("referendum", referendum.number) }, `Referendum #${referendum.number}`),
+      referendumBadge(referendum),
+      timeLeft(referendum, clock),
     ),
-    atLarge(one.decision),
-    ballotBar(one),
+    decisionHeadline(referendum.decision),
+    ballotBar(referendum),
   );
 
 const decidedColumns = (clock) => [
-  { head: "Referendum", cell: (one) => p.referendum(one.number) },
-  { head: "Subject", wide: true, cell: (one) => inShort(one.decision) },
-  { head: "Result", cell: (one) => p.wordBadge(REFERENDUM_STATUS, one.status) },
-  { head: "Yes", num: true, hide: true, cell: (one) => h("span", { class: "num" }, f.percent(one.share, 1e9)) },
-  { head: "Ended", hide: true, cell: (one) => when(clock, one.end) },
+  { head: "Referendum", cell: (referendum) => ui.referendum(referendum.number) },
+  { head: "Subject", wide: true, cell: (referendum) => decisionSummary(referendum.decision) },
+  { head: "Result", cell: (referendum) => ui.enumBadge(REFERENDUM_STATUS, referendum.status) },
+  { head: "Yes", num: true, hide: true, cell: (referendum) => h("span", { class: "num" }, format.percent(referendum.share, 1e9)) },
+  { head: "Ended", hide: true, cell: (referendum) => relativeTime(clock, referendum.end) },
 ];
 
 /** Proposals by the money behind them: the longest bar is put to the vote next. */
-function waiting(proposals) {
-  const most = Number(proposals[0]?.total ?? 1);
+function proposalList(proposals) {
+  const maximum = Number(proposals[0]?.total ?? 1);
   return h(
     "ol",
     { class: "ranks" },
-    proposals.map((one) =>
+    proposals.map((proposal) =>
       h(
         "li",
-        { key: `proposal-${one.number}` },
-        h("span", { class: "rank-what" }, inShort(one.decision)),
+        { key: `proposal-${proposal.number}` },
+        h("span", { class: "rank-what" }, decisionSummary(proposal.decision)),
         h(
           "span",
           { class: "rank-money" },
           h(
             "span",
             { class: "meter wide", "aria-hidden": "true" },
-            h("span", { style: { width: `${(100 * Number(one.total)) / most}%` } }),
+            h("span", { style: { width: `${(100 * Number(proposal.total)) / maximum}%` } }),
           ),
-          p.amount(one.total),
-          h("span", { class: "dim small" }, ` from ${f.count(new Set(one.backers).size, "account")}`),
+          ui.amount(proposal.total),
+          h("span", { class: "dim small" }, ` from ${format.count(new Set(proposal.backers).size, "account")}`),
         ),
       ),
     ),
@@ -115,142 +118,142 @@ function waiting(proposals) {
 // --- the treasury
 
 /** Whom money is for, and why. */
-const forWhom = (to, why) => [purpose(why), p.account(to)];
+const paymentSubject = (to, why) => [paymentPurpose(why), ui.account(to)];
 
 const dueColumns = (clock) => [
-  { head: "When", cell: (one) => when(clock, one.height) },
-  { head: "For", wide: true, cell: (one) => forWhom(one.to, one.purpose) },
-  { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
+  { head: "When", cell: (payment) => relativeTime(clock, payment.height) },
+  { head: "For", wide: true, cell: (payment) => paymentSubject(payment.to, payment.purpose) },
+  { head: "Amount", num: true, cell: (payment) => ui.amount(payment.amount) },
 ];
 
 const paymentColumns = [
-  { head: "Status", cell: (one) => p.wordBadge(PAYMENT_STATUS, one.status) },
-  { head: "For", wide: true, cell: (one) => forWhom(one.pay.to, one.pay.purpose) },
-  { head: "Paid", num: true, hide: true, cell: (one) => p.amount(one.paid) },
-  { head: "Requested", num: true, cell: (one) => p.amount(one.pay.amount) },
+  { head: "Status", cell: (payment) => ui.enumBadge(PAYMENT_STATUS, payment.status) },
+  { head: "For", wide: true, cell: (payment) => paymentSubject(payment.pay.to, payment.pay.purpose) },
+  { head: "Paid", num: true, hide: true, cell: (payment) => ui.amount(payment.paid) },
+  { head: "Requested", num: true, cell: (payment) => ui.amount(payment.pay.amount) },
 ];
 
 const treasurySection = ({ treasury, income }, clock) =>
-  p.section(
+  ui.section(
     "Treasury",
     [
-      h("span", {}, "balance ", p.amount(treasury.balance)),
-      treasury.councilBudget ? h("span", {}, "· council budget ", p.rounded(treasury.councilBudget, "down")) : null,
+      h("span", {}, "balance ", ui.amount(treasury.balance)),
+      treasury.councilBudget ? h("span", {}, "· council budget ", ui.roundedAmount(treasury.councilBudget, "down")) : null,
     ],
     h(
       "div",
       { class: "halves" },
       income === null
-        ? p.noIndex("The treasury's income history")
-        : h("div", {}, purseChart(income, treasury.due, clock), purseLegend(income, treasury)),
+        ? ui.noIndex("The treasury's income history")
+        : h("div", {}, treasuryChart(income, treasury.due, clock), treasuryLegend(income, treasury)),
       h(
         "div",
         {},
         h("h3", {}, "Upcoming payments"),
-        p.table("Upcoming payments", dueColumns(clock), treasury.due.slice(0, 6), {
+        ui.table("Upcoming payments", dueColumns(clock), treasury.due.slice(0, 6), {
           empty: "No payments are due.",
         }),
       ),
     ),
     h("h3", {}, "Requests and payments"),
-    p.table("Payments", paymentColumns, treasury.payments.slice(0, 20), {
-      key: (one) => one.number,
+    ui.table("Payments", paymentColumns, treasury.payments.slice(0, 20), {
+      key: (payment) => payment.number,
       empty: "No treasury requests yet.",
     }),
   );
 
 // --- the page
 
-const noVotes = () =>
-  p.notice(
+const inactiveNotice = () =>
+  ui.notice(
     "plain",
     "Governance is not active on this chain",
     h("p", {}, "Referenda and the council require runtime version 2 or later."),
   );
 
-function votesView(data, clock, visit) {
+function votesView(data, clock, context) {
   const { votes, proposals, council, status, treasury } = data;
-  const open = votes.items.filter(isOpen).sort((one, other) => Number(one.end) - Number(other.end));
-  const over = votes.items.filter((one) => !isOpen(one));
+  const open = votes.items.filter(isOpen).sort((referendum, other) => Number(referendum.end) - Number(other.end));
+  const closed = votes.items.filter((referendum) => !isOpen(referendum));
   return h(
     "div",
     { class: "split" },
     h(
       "div",
       {},
-      p.section(
+      ui.section(
         "Open referenda",
         null,
         open.length
-          ? open.map((one) => voteCard(one, clock))
+          ? open.map((referendum) => voteCard(referendum, clock))
           : h("p", { class: "empty" }, "No open referenda. Submit a proposal with `solvent gov propose`."),
       ),
       proposals.length
-        ? p.section("Proposals", ["the top one becomes a referendum ", when(clock, status.nextLaunch)], waiting(proposals))
+        ? ui.section("Proposals", ["the top one becomes a referendum ", relativeTime(clock, status.nextLaunch)], proposalList(proposals))
         : null,
-      over.length
-        ? p.section(
+      closed.length
+        ? ui.section(
             "Closed referenda",
             "newest first",
-            p.table("Closed referenda", decidedColumns(clock), over, { key: (one) => one.number }),
-            votes.button(visit),
+            ui.table("Closed referenda", decidedColumns(clock), closed, { key: (referendum) => referendum.number }),
+            votes.button(context),
           )
         : null,
     ),
     h(
       "div",
       {},
-      p.section("Upcoming", null, agenda(data, clock)),
-      p.section("Council", ["next election ", when(clock, council.termEnd)], seats(council)),
-      council.motions.length ? p.section("Council motions", null, motions(council, treasury.payments, clock)) : null,
+      ui.section("Upcoming", null, agenda(data, clock)),
+      ui.section("Council", ["next election ", relativeTime(clock, council.termEnd)], councilList(council)),
+      council.motions.length ? ui.section("Council motions", null, motionList(council, treasury.payments, clock)) : null,
     ),
   );
 }
 
-export const governance = {
+export const governancePage = {
   name: "governance",
   title: () => "Governance",
-  unknown: (id) => missing("Referendum", id),
+  notFound: (id) => notFound("Referendum", id),
   load,
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: (data, visit) => {
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: (data, context) => {
     const clock = clockOf(data.status);
     return [
-      p.heading("Network", "Governance"),
-      data.status.isPossible ? votesView(data, clock, visit) : noVotes(),
+      ui.heading("Network", "Governance"),
+      data.status.isPossible ? votesView(data, clock, context) : inactiveNotice(),
       treasurySection(data, clock),
     ];
   },
 };
 
-export const referendum = {
+export const referendumPage = {
   name: "referendum",
-  title: ({ one }) => `Referendum #${one.number}`,
-  unknown: (id) => missing("Referendum", id),
-  load: async (visit, id) => {
-    const [one, status] = await Promise.all([
-      visit.call("governance_referendum", [/^\d+$/.test(id) ? Number(id) : id]),
-      visit.call("governance_status", []),
+  title: ({ referendum }) => `Referendum #${referendum.number}`,
+  notFound: (id) => notFound("Referendum", id),
+  load: async (context, id) => {
+    const [referendum, status] = await Promise.all([
+      context.call("governance_referendum", [/^\d+$/.test(id) ? Number(id) : id]),
+      context.call("governance_status", []),
     ]);
-    return one && { one, status };
+    return referendum && { referendum, status };
   },
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: ({ one, status }) => {
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: ({ referendum, status }) => {
     const clock = clockOf(status);
     return [
-      p.heading(
+      ui.heading(
         "Referendum",
-        `#${one.number}`,
-        verdict(one),
-        timeLeft(one, clock),
-        isOpen(one) ? h("a", { href: p.href("send", "vote", one.number) }, "vote") : null,
+        `#${referendum.number}`,
+        referendumBadge(referendum),
+        timeLeft(referendum, clock),
+        isOpen(referendum) ? h("a", { href: ui.href("send", "vote", referendum.number) }, "vote") : null,
       ),
-      h("section", { class: "panel vote-alone" }, atLarge(one.decision), ballotBar(one)),
-      one.decision.problem
-        ? p.notice("error", "This cannot be enacted in the current state", h("p", {}, f.clean(one.decision.problem)))
+      h("section", { class: "panel vote-alone" }, decisionHeadline(referendum.decision), ballotBar(referendum)),
+      referendum.decision.problem
+        ? ui.notice("error", "This cannot be enacted in the current state", h("p", {}, format.sanitize(referendum.decision.problem)))
         : null,
-      p.section("Progress", null, wayOf(one, clock)),
-      p.section("Approval threshold", null, h("div", { class: "halves" }, quorumChart(one), h("p", {}, whyNeeded(one)))),
+      ui.section("Progress", null, referendumTrack(referendum, clock)),
+      ui.section("Approval threshold", null, h("div", { class: "halves" }, quorumChart(referendum), h("p", {}, thresholdText(referendum)))),
     ].filter(Boolean);
   },
 };

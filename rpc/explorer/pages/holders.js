@@ -1,54 +1,57 @@
 // The pages of holders (storage providers for datasets and checkpoints) and of one placement.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
-import { contentsOf, placementBadge, placementColumns, placementTrack, receiptsOf } from "../components/placement.js";
-import { story } from "../components/timeline.js";
+import { contentsOf, placementBadge, placementColumns, placementTrack, receiptCount } from "../components/placement.js";
+import { timeline } from "../components/timeline.js";
 
 const holderColumns = [
   {
     head: "Holder",
-    cell: (one) => h("a", { href: p.href("worker", one.account) }, p.account(one.account, { link: false })),
+    cell: (holder) => h("a", { href: ui.href("worker", holder.account) }, ui.account(holder.account, { link: false })),
   },
-  { head: "Seats", num: true, cell: (one) => p.number(one.seats) },
-  { head: "Bond", num: true, cell: (one) => p.amount(one.bond) },
-  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked) },
+  { head: "Seats", num: true, cell: (holder) => ui.number(holder.seats) },
+  { head: "Bond", num: true, cell: (holder) => ui.amount(holder.bond) },
+  { head: "Locked", num: true, hide: true, cell: (holder) => ui.amount(holder.locked) },
   {
     head: "Faults",
     num: true,
-    cell: (one) => (one.faults ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults)),
+    cell: (holder) => (holder.faults ? h("span", { class: "bad-text num" }, format.grouped(holder.faults)) : ui.number(holder.faults)),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.rounded(one.slashed) },
-  { head: "Earned", num: true, cell: (one) => p.rounded(one.earned) },
+  { head: "Slashed", num: true, hide: true, cell: (holder) => ui.roundedAmount(holder.slashed) },
+  { head: "Earned", num: true, cell: (holder) => ui.roundedAmount(holder.earned) },
 ];
 
-async function load(visit) {
+async function load(context) {
   const placements = feedOf(
-    visit,
+    context,
     "placements",
-    (cursor) => visit.indexed("blobs_placements", { limit: 25, cursor }),
-    (one) => `${one.placement}${one.opened.block}`,
+    (cursor) => context.callIndexed("blobs_placements", { limit: 25, cursor }),
+    (placement) => `${placement.placement}${placement.opened.block}`,
   );
   const holders = feedOf(
-    visit,
+    context,
     "holders",
-    (cursor) => visit.call("blobs_holders", { limit: 50, cursor }),
-    (one) => one.account,
+    (cursor) => context.call("blobs_holders", { limit: 50, cursor }),
+    (holder) => holder.account,
   );
-  const [terms] = await Promise.all([visit.call("blobs_terms", []), holders.refresh(), placements.refresh()]);
+  const [terms] = await Promise.all([context.call("blobs_terms", []), holders.refresh(), placements.refresh()]);
   return { terms, holders, placements };
 }
 
-const terms = (one) =>
-  p.figures([
-    ["Holders", p.number(one.holders), "bonded storage providers"],
-    ["Receipts", [p.number(one.receipts), h("span", { class: "dim" }, ` of ${one.committee}`)], "needed for availability"],
-    ["Storage fee", p.amount(one.price), "per holder and MiB, paid when the task ends"],
-    ["Stake", p.amount(one.lock), "per committee seat"],
+const termMetrics = (terms) =>
+  ui.metrics([
+    ["Holders", ui.number(terms.holders), "bonded storage providers"],
+    ["Receipts", [ui.number(terms.receipts), h("span", { class: "dim" }, ` of ${terms.committee}`)], "needed for availability"],
+    ["Storage fee", ui.amount(terms.price), "per holder and MiB, paid when the task ends"],
+    ["Stake", ui.amount(terms.lock), "per committee seat"],
   ]);
 
-const off = () =>
-  p.notice(
+const noCommitteesNotice = () =>
+  ui.notice(
     "plain",
     "This network has no data-availability committees",
     h(
@@ -58,119 +61,119 @@ const off = () =>
     ),
   );
 
-export const holders = {
+export const holdersPage = {
   name: "holders",
   title: () => "Holders",
-  unknown: (id) => missing("Holder", id),
+  notFound: (id) => notFound("Holder", id),
   load,
-  watch: (visit) => visit.onBlock((summary) => (summary === null || summary.events > 1) && visit.reload()),
-  view: ({ terms: figures, holders: known, placements }, visit) =>
+  watch: (context) => context.onBlock((summary) => (summary === null || summary.events > 1) && context.reload()),
+  view: ({ terms, holders, placements }, context) =>
     [
-      p.heading("Storage", "Holders"),
-      figures.receipts ? terms(figures) : off(),
-      figures.receipts || known.items.length
-        ? p.section(
+      ui.heading("Storage", "Holders"),
+      terms.receipts ? termMetrics(terms) : noCommitteesNotice(),
+      terms.receipts || holders.items.length
+        ? ui.section(
             "By bond",
             null,
-            p.table("Holders", holderColumns, known.items, {
-              key: (one) => one.account,
+            ui.table("Holders", holderColumns, holders.items, {
+              key: (holder) => holder.account,
               empty: "No holders are registered. Run `solvent node --holder` to become one.",
             }),
-            known.button(visit),
+            holders.button(context),
           )
         : null,
       placements.isMissing
-        ? p.section("Placements", null, p.noIndex("The list of placements"))
-        : figures.receipts || placements.items.length
-          ? p.section(
+        ? ui.section("Placements", null, ui.noIndex("The list of placements"))
+        : terms.receipts || placements.items.length
+          ? ui.section(
               "Placements",
               "newest first",
-              p.table("Placements", placementColumns, placements.items, {
-                key: (one) => one.placement,
+              ui.table("Placements", placementColumns, placements.items, {
+                key: (placement) => placement.placement,
                 empty: "No placements yet.",
               }),
-              placements.button(visit),
+              placements.button(context),
             )
           : null,
     ].filter(Boolean),
 };
 
 const seatColumns = [
-  { head: "Holder", cell: (one) => p.account(one.holder, { copy: true }) },
-  { head: "Receipt", cell: (one) => (one.signed ? p.badge("signed", "good") : p.badge("waiting", "live")) },
+  { head: "Holder", cell: (seat) => ui.account(seat.holder, { copy: true }) },
+  { head: "Receipt", cell: (seat) => (seat.signed ? ui.badge("signed", "good") : ui.badge("waiting", "live")) },
 ];
 
 const blobColumns = [
-  { head: "Blob", cell: (one) => p.hash(one.root, { copy: "root" }) },
-  { head: "Size", num: true, cell: (one) => h("span", { class: "num" }, f.bytes(one.size)) },
+  { head: "Blob", cell: (blob) => ui.hash(blob.root, { copy: "root" }) },
+  { head: "Size", num: true, cell: (blob) => h("span", { class: "num" }, format.bytes(blob.size)) },
 ];
 
 const challengeColumns = [
-  { head: "Holder", cell: (one) => p.account(one.holder) },
-  { head: "Challenger", cell: (one) => p.account(one.challenger) },
+  { head: "Holder", cell: (challenge) => ui.account(challenge.holder) },
+  { head: "Challenger", cell: (challenge) => ui.account(challenge.challenger) },
   {
     head: "Chunk",
     num: true,
-    cell: (one) => [p.number(one.chunk), h("span", { class: "dim" }, ` of blob ${one.blob}`)],
+    cell: (challenge) => [ui.number(challenge.chunk), h("span", { class: "dim" }, ` of blob ${challenge.blob}`)],
   },
-  { head: "Deadline", cell: (one) => p.until(one.deadline) },
+  { head: "Deadline", cell: (challenge) => ui.deadline(challenge.deadline) },
 ];
 
-function placementView(one) {
+function placementView(placement) {
   return [
-    p.heading(
+    ui.heading(
       "Placement",
-      one.segment === null ? "Task data" : `Checkpoint before segment ${one.segment}`,
-      placementBadge(one),
+      placement.segment === null ? "Task data" : `Checkpoint before segment ${placement.segment}`,
+      placementBadge(placement),
     ),
     h(
       "p",
       { class: "lede" },
-      receiptsOf(one)
-        ? [f.count(receiptsOf(one), "holder"), one.status === "released" ? " stored the " : receiptsOf(one) === 1 ? " stores the " : " store the "]
+      receiptCount(placement)
+        ? [format.count(receiptCount(placement), "holder"), placement.status === "released" ? " stored the " : receiptCount(placement) === 1 ? " stores the " : " store the "]
         : "No holder stores the ",
-      contentsOf(one),
-      one.status === "released"
+      contentsOf(placement),
+      placement.status === "released"
         ? " until the task ended."
-        : receiptsOf(one)
+        : receiptCount(placement)
           ? " for solvers, verifiers and whistleblowers."
           : " yet.",
     ),
-    p.section("Progress", null, placementTrack(one)),
+    ui.section("Progress", null, placementTrack(placement)),
     h(
       "div",
       { class: "split" },
       h(
         "div",
         {},
-        p.section(
+        ui.section(
           "Committee",
-          one.pay ? ["each is paid ", p.amount(one.pay)] : null,
-          p.table("Committee", seatColumns, one.seats, {
+          placement.pay ? ["each is paid ", ui.amount(placement.pay)] : null,
+          ui.table("Committee", seatColumns, placement.seats, {
             key: (seat) => seat.holder,
             empty: "No holder has been drawn yet.",
           }),
         ),
-        one.challenges.length
-          ? p.section("Chunk challenges", null, p.table("Challenges", challengeColumns, one.challenges))
+        placement.challenges.length
+          ? ui.section("Chunk challenges", null, ui.table("Challenges", challengeColumns, placement.challenges))
           : null,
-        p.section(
+        ui.section(
           "Blobs",
-          [f.count(one.blobs, "blob"), " · ", f.bytes(one.size)],
-          p.table("Blobs", blobColumns, one.contents.slice(0, 200), { empty: "Released when the task ended." }),
+          [format.count(placement.blobs, "blob"), " · ", format.bytes(placement.size)],
+          ui.table("Blobs", blobColumns, placement.contents.slice(0, 200), { empty: "Released when the task ended." }),
         ),
       ),
-      h("div", {}, p.section("Timeline", f.count(one.events.length, "event"), story(one.events))),
+      h("div", {}, ui.section("Timeline", format.count(placement.events.length, "event"), timeline(placement.events))),
     ),
   ];
 }
 
-export const placement = {
+export const placementPage = {
   name: "placement",
-  needs: "The placement page",
+  indexedFeature: "The placement page",
   title: () => "Placement",
-  unknown: (id) => missing("Placement", id),
-  load: (visit, id) => visit.call("blobs_placement", [id]),
-  watch: (visit) => visit.onBlock(() => visit.data?.status !== "released" && visit.reload()),
+  notFound: (id) => notFound("Placement", id),
+  load: (context, id) => context.call("blobs_placement", [id]),
+  watch: (context) => context.onBlock(() => context.data?.status !== "released" && context.reload()),
   view: placementView,
 };

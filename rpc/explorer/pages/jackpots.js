@@ -1,91 +1,94 @@
 // The jackpots page: witnesses that are open to challenges, their rewards, and past results.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
-import { story } from "../components/timeline.js";
+import { timeline } from "../components/timeline.js";
 
 const columns = [
-  { head: "Verifier", cell: (one) => p.account(one.verifier) },
-  { head: "Task", hide: true, cell: (one) => p.task(one.task) },
+  { head: "Verifier", cell: (witness) => ui.account(witness.verifier) },
+  { head: "Task", hide: true, cell: (witness) => ui.task(witness.task) },
   {
     head: "Replayed",
     hide: true,
-    cell: (one) => h("span", { class: "numbers" }, one.segments.slice(0, 24).join(", ")),
+    cell: (witness) => h("span", { class: "numbers" }, witness.segments.slice(0, 24).join(", ")),
   },
-  { head: "Jackpot", num: true, cell: (one) => p.rounded(one.jackpot) },
-  { head: "Challenges", num: true, cell: (one) => p.number(one.commitments) },
+  { head: "Jackpot", num: true, cell: (witness) => ui.roundedAmount(witness.jackpot) },
+  { head: "Challenges", num: true, cell: (witness) => ui.number(witness.commitments) },
   {
     head: "Deadline",
-    cell: (one) => [one.phase === "revealing" ? h("span", { class: "dim" }, "reveal phase, ") : null, p.until(one.until)],
+    cell: (witness) => [witness.phase === "revealing" ? h("span", { class: "dim" }, "reveal phase, ") : null, ui.deadline(witness.until)],
   },
 ];
 
-async function load(visit) {
+async function load(context) {
   const open = feedOf(
-    visit,
+    context,
     "open",
-    (cursor) => visit.indexed("jackpot_open", { limit: 25, cursor }),
-    (one) => `${one.task}${one.verifier}`,
+    (cursor) => context.callIndexed("jackpot_open", { limit: 25, cursor }),
+    (witness) => `${witness.task}${witness.verifier}`,
   );
   const found = feedOf(
-    visit,
+    context,
     "found",
-    (cursor) => visit.indexed("explorer_events", { kind: "jackpot", limit: 25, cursor }),
-    (one) => `${one.blockHash}${one.index}`,
+    (cursor) => context.callIndexed("explorer_events", { kind: "jackpot", limit: 25, cursor }),
+    (event) => `${event.blockHash}${event.index}`,
   );
-  const [terms] = await Promise.all([visit.call("jackpot_terms", []), open.refresh(), found.refresh()]);
+  const [terms] = await Promise.all([context.call("jackpot_terms", []), open.refresh(), found.refresh()]);
   return { terms, open, found };
 }
 
-const view = ({ terms, open, found }, visit) => [
-  p.heading("Market", "Jackpots"),
+const view = ({ terms, open, found }, context) => [
+  ui.heading("Market", "Jackpots"),
   h(
     "p",
     { class: "lede" },
-    `Jackpots reward whistleblowers for checking verifiers. With each audit, a verifier posts a witness: a state root that only a replay produces. In 1 of ${f.grouped(terms.rarity)} audits, the protocol requires a false witness (a forced error). A whistleblower who replays the same segments and detects it is paid from the pot. A verifier that posts a false witness at any other time is slashed.`,
+    `Jackpots reward whistleblowers for checking verifiers. With each audit, a verifier posts a witness: a state root that only a replay produces. In 1 of ${format.grouped(terms.rarity)} audits, the protocol requires a false witness (a forced error). A whistleblower who replays the same segments and detects it is paid from the pot. A verifier that posts a false witness at any other time is slashed.`,
   ),
-  p.figures([
-    ["Pot", p.amount(terms.pot), "funded by a share of every task's fee"],
+  ui.metrics([
+    ["Pot", ui.amount(terms.pot), "funded by a share of every task's fee"],
     [
       "Jackpot",
-      [f.grouped(terms.multiple), h("span", { class: "dim" }, " ×")],
+      [format.grouped(terms.multiple), h("span", { class: "dim" }, " ×")],
       "the audit fee, at most 10 % of the pot",
     ],
-    ["Challenge fee", p.amount(terms.fee), "not refunded"],
-    ["Challenge bond", p.amount(terms.bond), "plus the audit fee, held until the reveal"],
+    ["Challenge fee", ui.amount(terms.fee), "not refunded"],
+    ["Challenge bond", ui.amount(terms.bond), "plus the audit fee, held until the reveal"],
   ]),
-  p.section(
+  ui.section(
     "Witnesses open to challenges",
     null,
     open.isMissing
-      ? p.noIndex("The list of open witnesses")
+      ? ui.noIndex("The list of open witnesses")
       : [
-          p.table("Open witnesses", columns, open.items, {
-            key: (one) => `${one.task}${one.verifier}`,
+          ui.table("Open witnesses", columns, open.items, {
+            key: (witness) => `${witness.task}${witness.verifier}`,
             empty: "No witness is open to challenges. Witnesses open once a proof has passed its audits.",
           }),
-          open.button(visit),
+          open.button(context),
         ],
   ),
-  p.section(
+  ui.section(
     "Results",
     "newest first",
     found.isMissing
-      ? p.noIndex("The history of witnesses")
+      ? ui.noIndex("The history of witnesses")
       : [
           found.items.length
-            ? story(found.items)
+            ? timeline(found.items)
             : h("p", { class: "empty" }, "No verifier has revealed its secret yet."),
-          found.button(visit),
+          found.button(context),
         ],
   ),
 ];
 
-export const jackpots = {
+export const jackpotsPage = {
   name: "jackpots",
   title: () => "Jackpots",
-  unknown: (id) => missing("Jackpot", id),
+  notFound: (id) => notFound("Jackpot", id),
   load,
-  watch: (visit) => visit.onBlock(() => visit.reload()),
+  watch: (context) => context.onBlock(() => context.reload()),
   view,
 };

@@ -1,12 +1,15 @@
 // The program page: a task's operator graph, in execution order.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
 import { decimalOf } from "../lib/scalar.js";
 
 const FIRST_ROWS = 200;
 
-const typeText = (one) => f.clean(one.dtype, 10) + (one.shape?.length ? `[${one.shape.join(", ")}]` : "");
-const type = (one) => h("span", { class: "num" }, typeText(one));
+const typeText = (tensor) => format.sanitize(tensor.dtype, 10) + (tensor.shape?.length ? `[${tensor.shape.join(", ")}]` : "");
+const type = (tensor) => h("span", { class: "num" }, typeText(tensor));
 const valueName = (number) => h("span", { class: "num value-name" }, `v${number}`);
 
 /** An integer, or the float whose bits it is: no size or code is as large as the bits of 1e-9 to 1e9 are. */
@@ -18,96 +21,96 @@ function attribute(text) {
 }
 
 /** An operator's attributes are integers in the order that its definition names them. */
-function attributes(one) {
-  const items = (Array.isArray(one) ? one : Object.values(one ?? {})).map(attribute);
-  return items.length ? h("span", { class: "dim num" }, f.clean(items.join(", "), 80)) : null;
+function attributes(values) {
+  const items = (Array.isArray(values) ? values : Object.values(values ?? {})).map(attribute);
+  return items.length ? h("span", { class: "dim num" }, format.sanitize(items.join(", "), 80)) : null;
 }
 
-const nodeColumns = (most) => [
-  { head: "Node", num: true, cell: (one) => p.number(one.node) },
-  { head: "Operator", cell: (one) => h("strong", {}, f.words(one.op)) },
-  { head: "Inputs", cell: (one) => one.inputs.map((item, place) => [place ? " " : "", valueName(item)]) },
+const nodeColumns = (maximum) => [
+  { head: "Node", num: true, cell: (node) => ui.number(node.node) },
+  { head: "Operator", cell: (node) => h("strong", {}, format.words(node.op)) },
+  { head: "Inputs", cell: (node) => node.inputs.map((item, index) => [index ? " " : "", valueName(item)]) },
   {
     head: "Outputs",
-    cell: (one) => one.outputs.map((item, place) => [place ? ", " : "", valueName(item.value), " ", type(item)]),
+    cell: (node) => node.outputs.map((item, index) => [index ? ", " : "", valueName(item.value), " ", type(item)]),
   },
-  { head: "Attributes", hide: true, cell: (one) => attributes(one.attributes) ?? h("span", { class: "dim" }, "–") },
+  { head: "Attributes", hide: true, cell: (node) => attributes(node.attributes) ?? h("span", { class: "dim" }, "–") },
   {
     head: "Operations",
-    cell: (one) =>
+    cell: (node) =>
       h(
         "span",
         { class: "progress" },
         h(
           "span",
           { class: "meter", "aria-hidden": "true" },
-          h("span", { style: { width: `${most ? (100 * Number(one.gas)) / most : 0}%` } }),
+          h("span", { style: { width: `${maximum ? (100 * Number(node.gas)) / maximum : 0}%` } }),
         ),
-        h("span", { class: "num", title: `${f.grouped(one.gas)} scalar operations` }, f.rough(one.gas)),
+        h("span", { class: "num", title: `${format.grouped(node.gas)} scalar operations` }, format.compact(node.gas)),
       ),
   },
 ];
 
 const inputColumns = [
-  { head: "Value", cell: (one) => valueName(one.value) },
-  { head: "Kind", cell: (one) => p.role(one.kind) },
-  { head: "Name", cell: (one) => h("bdi", {}, f.clean(one.name, 80)) },
+  { head: "Value", cell: (input) => valueName(input.value) },
+  { head: "Kind", cell: (input) => ui.role(input.kind) },
+  { head: "Name", cell: (input) => h("bdi", {}, format.sanitize(input.name, 80)) },
   { head: "Type", cell: type },
 ];
 
-const named = (caption, rows) =>
-  p.table(
+const outputTable = (caption, rows) =>
+  ui.table(
     caption,
     [
-      { head: "Name", cell: (one) => h("bdi", {}, f.clean(one.name, 80)) },
-      { head: "Value", cell: (one) => valueName(one.value) },
+      { head: "Name", cell: (output) => h("bdi", {}, format.sanitize(output.name, 80)) },
+      { head: "Value", cell: (output) => valueName(output.value) },
     ],
     rows,
     { empty: "None." },
   );
 
-function view(one, visit, id) {
-  const shown = visit.state.all ? one.nodes : one.nodes.slice(0, FIRST_ROWS);
-  const total = one.nodes.reduce((sum, node) => sum + BigInt(node.gas), 0n);
-  const most = Math.max(...one.nodes.map((node) => Number(node.gas)), 1);
-  const all = () => {
-    visit.state.all = true;
-    visit.draw();
+function view(program, context, id) {
+  const shown = context.state.all ? program.nodes : program.nodes.slice(0, FIRST_ROWS);
+  const total = program.nodes.reduce((sum, node) => sum + BigInt(node.gas), 0n);
+  const maximum = Math.max(...program.nodes.map((node) => Number(node.gas)), 1);
+  const showAll = () => {
+    context.state.all = true;
+    context.draw();
   };
   return [
-    p.heading("Program", p.hash(id, { copy: "program hash" })),
-    p.figures([
-      ["Nodes", p.number(one.nodes.length)],
-      ["Inputs", p.number(one.inputs.length)],
-      ["State tensors", p.number(one.state.length)],
-      ["Work per step", h("span", { class: "num", title: f.grouped(total) }, f.rough(total)), "scalar operations"],
+    ui.heading("Program", ui.hash(id, { copy: "program hash" })),
+    ui.metrics([
+      ["Nodes", ui.number(program.nodes.length)],
+      ["Inputs", ui.number(program.inputs.length)],
+      ["State tensors", ui.number(program.state.length)],
+      ["Work per step", h("span", { class: "num", title: format.grouped(total) }, format.compact(total)), "scalar operations"],
     ]),
-    p.section(
+    ui.section(
       "Nodes",
       "in execution order",
-      p.table("Nodes", nodeColumns(most), shown, { key: (node) => String(node.node) }),
-      shown.length < one.nodes.length
+      ui.table("Nodes", nodeColumns(maximum), shown, { key: (node) => String(node.node) }),
+      shown.length < program.nodes.length
         ? h(
             "p",
             { class: "more" },
-            h("button", { type: "button", on: { click: all } }, `Show all ${f.grouped(one.nodes.length)}`),
+            h("button", { type: "button", on: { click: showAll } }, `Show all ${format.grouped(program.nodes.length)}`),
           )
         : null,
     ),
-    p.section("Inputs", null, p.table("Inputs", inputColumns, one.inputs.slice(0, 500), { empty: "None." })),
+    ui.section("Inputs", null, ui.table("Inputs", inputColumns, program.inputs.slice(0, 500), { empty: "None." })),
     h(
       "div",
       { class: "halves" },
-      p.section("Next state", null, named("Next state", one.state.slice(0, 500))),
-      p.section("Metrics", null, named("Metrics", one.metrics.slice(0, 100))),
+      ui.section("Next state", null, outputTable("Next state", program.state.slice(0, 500))),
+      ui.section("Metrics", null, outputTable("Metrics", program.metrics.slice(0, 100))),
     ),
   ];
 }
 
-export const program = {
+export const programPage = {
   name: "program",
-  title: (one, id) => `Program ${f.shortHash(id)}`,
-  unknown: (id) => missing("Program", id),
-  load: (visit, id) => visit.call("tasks_program", [id]),
+  title: (program, id) => `Program ${format.shortHash(id)}`,
+  notFound: (id) => notFound("Program", id),
+  load: (context, id) => context.call("tasks_program", [id]),
   view,
 };

@@ -1,8 +1,11 @@
 // The search results page: a list of matches, or search tips.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
 import { addressNotice } from "../components/address_notice.js";
-import { find, target } from "../components/search.js";
+import { findResults, resultHref } from "../components/search.js";
 
 const item = (result) =>
   h(
@@ -10,22 +13,22 @@ const item = (result) =>
     { key: result.kind + result.id },
     h(
       "a",
-      { href: target(result) },
-      h("span", { class: "role" }, f.clean(result.kind, 20)),
-      h("bdi", {}, f.clean(result.label || result.id, 90)),
+      { href: resultHref(result) },
+      h("span", { class: "role" }, format.sanitize(result.kind, 20)),
+      h("bdi", {}, format.sanitize(result.label || result.id, 90)),
     ),
   );
 
-export const search = {
+export const searchPage = {
   name: "search",
-  title: (results, query) => `Search ${f.clean(query, 40)}`,
-  load: (visit, query) => find(visit.rpc, query),
-  unknown: (query) => missing("Result", query, "This node's index lacks the earlier blocks. Another node may find it."),
-  view: (results, visit, query) => [
-    p.heading("Search", [h("bdi", {}, f.clean(query, 100))]),
+  title: (results, query) => `Search ${format.sanitize(query, 40)}`,
+  load: (context, query) => findResults(context.rpc, query),
+  notFound: (query) => notFound("Result", query, "This node's index lacks the earlier blocks. Another node may find it."),
+  view: (results, context, query) => [
+    ui.heading("Search", [h("bdi", {}, format.sanitize(query, 100))]),
     results.length
       ? h("ul", { class: "results" }, results.map(item))
-      : (addressNotice(query) ?? p.notice(
+      : (addressNotice(query) ?? ui.notice(
           "plain",
           "No results",
           h(

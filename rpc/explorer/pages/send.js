@@ -1,21 +1,23 @@
 // Signing in the browser: send tokens, vote, add to a bond, leave the market. Each call is dry-run, shown with its
 // fee, and submitted after confirmation.
 
-import { h, p, f } from "../components/tables.js";
-import { nextOf, remainsOf } from "../lib/leave_calls.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { nextLeaveCall, remainingLeaveSteps } from "../lib/leave_calls.js";
 import { isOpen } from "../components/referendum.js";
 import { NODE_URL } from "../lib/rpc.js";
-import { forgetKey, isOwnMachine, prepare, signerAddress, takeKey, unitsOf } from "../lib/signer.js";
+import { forgetKey, isLoopback, signAndDryRun, signerAddress, importKey, parseAmount } from "../lib/signer.js";
 
 /** What a vote counts by its conviction, from 0 on. */
 const WEIGHTS = ["0.1× (no lock)", "1×", "2×", "3×", "4×", "5×", "6×"];
 
-async function load(visit) {
+async function load(context) {
   const address = signerAddress();
   const [account, standing, votes] = await Promise.all([
-    address && visit.call("explorer_account", [address]),
-    address && visit.call("workers_standing", [address]),
-    visit.call("governance_referenda", { limit: 100 }),
+    address && context.call("explorer_account", [address]),
+    address && context.call("workers_standing", [address]),
+    context.call("governance_referenda", { limit: 100 }),
   ]);
   return { account, leaving: standing?.leaving ?? [], open: votes.items.filter(isOpen) };
 }
@@ -37,8 +39,8 @@ const choice = (name, options, chosen = null) =>
 const transfer = {
   title: "Send tokens",
   fields: (_, to) => [field("To", input("to", { value: to, placeholder: "address" })), field("Amount", amount())],
-  callOf: (values) => ["balances.transfer", { to: values.to.trim(), amount: unitsOf(values.amount) }],
-  words: ({ to, amount: units }) => [p.amount(units), " to ", p.account(to)],
+  callOf: (values) => ["balances.transfer", { to: values.to.trim(), amount: parseAmount(values.amount) }],
+  words: ({ to, amount: units }) => [ui.amount(units), " to ", ui.account(to)],
 };
 
 const vote = {
@@ -49,7 +51,7 @@ const vote = {
         "Referendum",
         choice(
           "referendum",
-          open.map((one) => [one.number, `#${one.number}: ${f.clean(one.decision.summary, 60)}`]),
+          open.map((referendum) => [referendum.number, `#${referendum.number}: ${format.sanitize(referendum.decision.summary, 60)}`]),
           number,
         ),
       ),
@@ -73,9 +75,9 @@ const vote = {
   none: "No open referenda.",
   callOf: ({ referendum, aye, conviction, amount: tokens }) => [
     "democracy.vote",
-    { referendum, aye: aye === "yes", conviction, amount: unitsOf(tokens) },
+    { referendum, aye: aye === "yes", conviction, amount: parseAmount(tokens) },
   ],
-  words: (args) => [args.aye ? "yes" : "no", " on ", p.referendum(args.referendum), " with ", p.amount(args.amount)],
+  words: (args) => [args.aye ? "yes" : "no", " on ", ui.referendum(args.referendum), " with ", ui.amount(args.amount)],
 };
 
 const bond = {
@@ -83,17 +85,17 @@ const bond = {
   fields: ({ account }, role) => [
     field(
       "Role",
-      choice("role", [["validator", "validator"], ...account.workers.map((one) => [one.role, one.role])], role),
+      choice("role", [["validator", "validator"], ...account.workers.map((worker) => [worker.role, worker.role])], role),
     ),
     field("Amount", amount()),
   ],
   notes: () => ["A worker posts its initial bond itself when it starts."],
   callOf: ({ role, amount: tokens }, { account }) => {
-    const units = unitsOf(tokens);
+    const units = parseAmount(tokens);
     if (role !== "validator") return ["workers.bond_more", { role, amount: units }];
     return [account.validator ? "staking.bond_more" : "staking.bond", { amount: units }];
   },
-  words: ({ role = "validator", amount: units }) => ["Bond ", p.amount(units), " more as ", role],
+  words: ({ role = "validator", amount: units }) => ["Bond ", ui.amount(units), " more as ", role],
 };
 
 const leave = {
@@ -104,16 +106,16 @@ const leave = {
         "Role",
         choice(
           "role",
-          account.workers.map((one) => [one.role, one.role]),
-          role || account.workers.find((one) => nextOf(one, leaving))?.role,
+          account.workers.map((worker) => [worker.role, worker.role]),
+          role || account.workers.find((worker) => nextLeaveCall(worker, leaving))?.role,
         ),
       ),
     ],
   none: "This account is neither a solver nor a verifier.",
-  notes: ({ account, leaving }) => account.workers.flatMap((one) => remainsOf(one, leaving)),
+  notes: ({ account, leaving }) => account.workers.flatMap((worker) => remainingLeaveSteps(worker, leaving)),
   callOf: ({ role }, { account, leaving }) => {
-    const next = nextOf(
-      account.workers.find((one) => one.role === role),
+    const next = nextLeaveCall(
+      account.workers.find((worker) => worker.role === role),
       leaving,
     );
     if (!next) throw new Error("No step is possible yet. See the notes above.");
@@ -122,7 +124,7 @@ const leave = {
   words: ({ role, amount: units, capacity }) => {
     if (capacity === 0) return `Stop accepting tasks as a ${role}`;
     if (!units) return `Withdraw the ${role}'s unbonded funds`;
-    return ["Unbond ", p.amount(units), ` as a ${role}`];
+    return ["Unbond ", ui.amount(units), ` as a ${role}`];
   },
 };
 
@@ -130,75 +132,75 @@ const FORMS = { transfer, vote, bond, leave };
 
 // --- one form: filled in, tried, sent
 
-function step(visit, name, next) {
-  visit.state.steps = { ...visit.state.steps, [name]: next };
-  visit.draw();
+function showStatus(context, name, next) {
+  context.state.steps = { ...context.state.steps, [name]: next };
+  context.draw();
 }
 
 const failed = (error) => ({ tone: "bad-text", words: error.message });
 
-async function tryOut(visit, name, values) {
+async function dryRun(context, name, values) {
   const form = FORMS[name];
-  step(visit, name, { isBusy: true, words: "Dry run …" });
+  showStatus(context, name, { isBusy: true, words: "Dry run …" });
   try {
-    const [call, args] = form.callOf(values, visit.data);
-    const { signed, fee } = await prepare(visit.rpc, call, args);
-    step(visit, name, { signed, words: [form.words(args), ", for a fee of ", p.amount(fee), "."] });
+    const [call, args] = form.callOf(values, context.data);
+    const { signed, fee } = await signAndDryRun(context.rpc, call, args);
+    showStatus(context, name, { signed, words: [form.words(args), ", for a fee of ", ui.amount(fee), "."] });
   } catch (error) {
-    step(visit, name, failed(error));
+    showStatus(context, name, failed(error));
   }
 }
 
-async function send(visit, name, signed) {
-  step(visit, name, { isBusy: true, words: "Sent. Waiting for a block …" });
+async function send(context, name, signed) {
+  showStatus(context, name, { isBusy: true, words: "Sent. Waiting for a block …" });
   try {
-    await visit.rpc.handIn(signed);
-    const { ok, error, block } = await visit.rpc.wait(signed);
-    const link = h("a", { href: p.href("extrinsic", signed.hash) }, `block ${f.grouped(block)}`);
-    step(visit, name, ok ? { tone: "good-text", words: ["Included in ", link, "."] } : failed(error));
-    visit.reload();
+    await context.rpc.handIn(signed);
+    const { ok, error, block } = await context.rpc.wait(signed);
+    const link = h("a", { href: ui.href("extrinsic", signed.hash) }, `block ${format.grouped(block)}`);
+    showStatus(context, name, ok ? { tone: "good-text", words: ["Included in ", link, "."] } : failed(error));
+    context.reload();
   } catch (error) {
-    step(visit, name, failed(error));
+    showStatus(context, name, failed(error));
   }
 }
 
-function card(visit, data, name, chosen) {
+function card(context, data, name, chosen) {
   const form = FORMS[name];
-  const now = visit.state.steps?.[name] ?? {};
+  const status = context.state.steps?.[name] ?? {};
   const fields = form.fields(data, chosen);
   const submit = (event) => {
     event.preventDefault();
-    tryOut(visit, name, Object.fromEntries(new FormData(event.target)));
+    dryRun(context, name, Object.fromEntries(new FormData(event.target)));
   };
-  const confirm = now.signed
-    ? h("button", { type: "button", class: "main", on: { click: () => send(visit, name, now.signed) } }, "Send")
+  const confirm = status.signed
+    ? h("button", { type: "button", class: "main", on: { click: () => send(context, name, status.signed) } }, "Send")
     : null;
   return h(
     "form",
-    { class: "card", key: name, id: `send-${name}`, on: { submit, input: () => now.signed && step(visit, name, {}) } },
+    { class: "card", key: name, id: `send-${name}`, on: { submit, input: () => status.signed && showStatus(context, name, {}) } },
     h("h3", {}, form.title),
     fields || h("p", { class: "dim" }, form.none),
     form.notes?.(data).map((note) => h("p", { class: "dim small" }, note)),
-    fields ? h("p", { class: "does" }, h("button", { disabled: now.isBusy }, "Check"), confirm) : null,
-    h("p", { class: `said ${now.tone ?? ""}`, role: "status" }, now.words),
+    fields ? h("p", { class: "form-actions" }, h("button", { disabled: status.isBusy }, "Check"), confirm) : null,
+    h("p", { class: `form-status ${status.tone ?? ""}`, role: "status" }, status.words),
   );
 }
 
 // --- the key
 
-function keySection(visit, { account }) {
+function keySection(context, { account }) {
   if (account) {
     const forget = () => {
       forgetKey();
-      visit.state.steps = {};
-      visit.reload();
+      context.state.steps = {};
+      context.reload();
     };
-    return p.section(
+    return ui.section(
       "Signing as",
       h("button", { type: "button", on: { click: forget } }, "Forget the key"),
-      p.facts([
-        ["account", p.account(account.account, { copy: true, full: true })],
-        ["free", p.amount(account.free)],
+      ui.facts([
+        ["account", ui.account(account.account, { copy: true, full: true })],
+        ["free", ui.amount(account.free)],
       ]),
     );
   }
@@ -206,16 +208,16 @@ function keySection(visit, { account }) {
     event.preventDefault();
     const [form, secret] = [event.target, new FormData(event.target).get("secret")];
     try {
-      await takeKey(secret);
+      await importKey(secret);
       form.reset();
-      visit.state.refusal = null;
-      visit.reload();
+      context.state.refusal = null;
+      context.reload();
     } catch (error) {
-      visit.state.refusal = error.message;
-      visit.draw();
+      context.state.refusal = error.message;
+      context.draw();
     }
   };
-  return p.section(
+  return ui.section(
     "Your key",
     null,
     h(
@@ -224,7 +226,7 @@ function keySection(visit, { account }) {
       field("Secret", input("secret", { type: "password", placeholder: "mnemonic, 0x… or //Alice" })),
       h("button", {}, "Use key"),
     ),
-    h("p", { class: "said bad-text", role: "status" }, visit.state.refusal ?? null),
+    h("p", { class: "form-status bad-text", role: "status" }, context.state.refusal ?? null),
     h("p", { class: "dim small" }, "The key stays in this page until you close or reload it. It is never sent anywhere."),
   );
 }
@@ -238,8 +240,8 @@ const COMMANDS = [
   ["Leave the market", "solvent worker leave --from"],
 ];
 
-const elsewhere = () =>
-  p.notice(
+const remoteNodeNotice = () =>
+  ui.notice(
     "plain",
     "Signing is disabled because this page is served by another machine",
     h(
@@ -248,7 +250,7 @@ const elsewhere = () =>
       `The server of a page can read any key typed into it, and this page is served by ${location.hostname}.`,
     ),
     h("p", {}, "Sign on the machine that has your key, either in a local node's explorer or on the command line:"),
-    p.facts(
+    ui.facts(
       COMMANDS.map(([what, command]) => [
         what,
         h("code", { class: "wrap" }, `${command} @KEYFILE --url ${NODE_URL}`),
@@ -256,18 +258,18 @@ const elsewhere = () =>
     ),
   );
 
-export const sending = {
+export const sendPage = {
   name: "send",
   title: () => "Send",
-  unknown: () => elsewhere(),
+  notFound: () => remoteNodeNotice(),
   load,
-  view: (data, visit, parameter) => {
+  view: (data, context, parameter) => {
     const [name, ...chosen] = (parameter ?? "").split("/");
     const cards = () =>
-      Object.keys(FORMS).map((each) => card(visit, data, each, each === name ? chosen.join("/") : null));
+      Object.keys(FORMS).map((formName) => card(context, data, formName, formName === name ? chosen.join("/") : null));
     return [
-      p.heading("Sign", "Send, vote, bond, leave"),
-      ...(isOwnMachine() ? [keySection(visit, data)] : [elsewhere()]),
+      ui.heading("Sign", "Send, vote, bond, leave"),
+      ...(isLoopback() ? [keySection(context, data)] : [remoteNodeNotice()]),
       data.account ? h("div", { class: "cards send" }, cards()) : null,
     ].filter(Boolean);
   },

@@ -1,110 +1,113 @@
 // The task page: specification, progress, proof, audits, payments and timeline.
 
-import { h, p, f, disputeColumns, isOver, taskBadge, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { disputeColumns, isOver, taskBadge, notFound } from "../components/tables.js";
 import { assurancePanel, certificatePanel } from "../components/assurance.js";
 import { lossCurve } from "../components/loss_chart.js";
 import { completeCurve } from "../lib/losses.js";
 import { segmentBar, segmentTable, auditColumns } from "../components/segments.js";
-import { demandColumns, placementTrack, seats } from "../components/placement.js";
-import { distancePanel } from "../components/segment_errors.js";
-import { costFigures, costPanel, slashPanel } from "../components/cost.js";
+import { demandColumns, placementTrack, committeeSeats } from "../components/placement.js";
+import { segmentErrorPanel } from "../components/segment_errors.js";
+import { costMetrics, costPanel, slashPanel } from "../components/cost.js";
 import { addScores, scorePanel } from "../components/score.js";
-import { lifeOf } from "../components/task_lifecycle.js";
+import { lifecycleTrack } from "../components/task_lifecycle.js";
 import { lineagePanel } from "../components/lineage.js";
-import { story } from "../components/timeline.js";
-import { weavePanel } from "../components/merge_graph.js";
+import { timeline } from "../components/timeline.js";
+import { mergeGraphPanel } from "../components/merge_graph.js";
 import { witnessPanel } from "../components/witness.js";
-import { record } from "../components/value.js";
+import { renderRecord } from "../components/value.js";
 import { BOARD_PHASE, isEvaluation } from "../lib/labels.js";
 
-const MOST_ENTRIES = 2000;
+const MAX_ENTRIES = 2000;
 
 /** The whole timeline, page by page; a story is read from its beginning. */
-async function timeline(visit, id) {
-  const known = visit.state.entries ?? [];
-  let cursor = visit.state.cursor ?? null;
+async function loadTimeline(context, id) {
+  const known = context.state.entries ?? [];
+  let cursor = context.state.cursor ?? null;
   let entries = known;
   do {
-    const page = await visit.indexed("tasks_timeline", { task: id, limit: 100, cursor });
+    const page = await context.callIndexed("tasks_timeline", { task: id, limit: 100, cursor });
     if (page === null) return null;
-    const names = new Set(entries.map((one) => `${one.blockHash}${one.index}`));
-    entries = [...entries, ...page.items.filter((one) => !names.has(`${one.blockHash}${one.index}`))];
+    const names = new Set(entries.map((entry) => `${entry.blockHash}${entry.index}`));
+    entries = [...entries, ...page.items.filter((entry) => !names.has(`${entry.blockHash}${entry.index}`))];
     if (page.next === null) break;
     cursor = page.next;
-  } while (entries.length < MOST_ENTRIES);
-  visit.state.entries = entries;
-  visit.state.cursor = cursor;
+  } while (entries.length < MAX_ENTRIES);
+  context.state.entries = entries;
+  context.state.cursor = cursor;
   return entries;
 }
 
-async function load(visit, id) {
-  const [task, beats, entries, data, demands] = await Promise.all([
-    visit.call("tasks_get", [id]),
-    visit.indexed("tasks_progress", [id]),
-    timeline(visit, id),
-    visit.indexed("blobs_placement", [id]),
-    visit.indexed("disputes_demands", { task: id, limit: 100 }),
+async function load(context, id) {
+  const [task, heartbeats, entries, data, demands] = await Promise.all([
+    context.call("tasks_get", [id]),
+    context.callIndexed("tasks_progress", [id]),
+    loadTimeline(context, id),
+    context.callIndexed("blobs_placement", [id]),
+    context.callIndexed("disputes_demands", { task: id, limit: 100 }),
   ]);
   if (task === null) return null;
-  await addScores(visit, [task]);
-  const points = isEvaluation(task) ? null : await completeCurve(visit.state, task, beats);
-  const reports = task.spec.mode === "tolerant" ? await visit.call("proofs_reports", [id]) : [];
-  const origins = task.brought && !task.lineage.length ? await visit.call("tasks_origins", [id]) : [];
+  await addScores(context, [task]);
+  const points = isEvaluation(task) ? null : await completeCurve(context.state, task, heartbeats);
+  const reports = task.spec.mode === "tolerant" ? await context.call("proofs_reports", [id]) : [];
+  const origins = task.brought && !task.lineage.length ? await context.call("tasks_origins", [id]) : [];
   return { task, points, entries, data, demands: demands?.items ?? [], reports, origins };
 }
 
-function watch(visit, id) {
-  visit.subscribe("tasks_subscribeTimeline", [id], () => visit.reload());
-  visit.onBlock((summary) => {
-    if (visit.live.rpc.state !== "live" && !(visit.data && isOver(visit.data.task)) && summary === null) visit.reload();
+function watch(context, id) {
+  context.subscribe("tasks_subscribeTimeline", [id], () => context.reload());
+  context.onBlock((summary) => {
+    if (context.chainHead.rpc.state !== "live" && !(context.data && isOver(context.data.task)) && summary === null) context.reload();
   });
 }
 
-const trainingFigures = (task) => [
-  ["Steps", [p.number(task.step), h("span", { class: "dim" }, ` / ${f.grouped(task.steps)}`)]],
-  ["Loss", h("span", { class: "num" }, f.float(task.loss)), task.loss === null ? "not reported yet" : "last reported"],
+const trainingMetrics = (task) => [
+  ["Steps", [ui.number(task.step), h("span", { class: "dim" }, ` / ${format.grouped(task.steps)}`)]],
+  ["Loss", h("span", { class: "num" }, format.float(task.loss)), task.loss === null ? "not reported yet" : "last reported"],
 ];
 
-const evaluationFigures = (task) => [
-  trainingFigures(task)[0],
-  ["Rows", p.number(task.spec.data.sample_count), "in the test set"],
+const evaluationMetrics = (task) => [
+  trainingMetrics(task)[0],
+  ["Rows", ui.number(task.spec.data.sample_count), "in the test set"],
 ];
 
-const mergeFigures = (task, [{ madeOf }]) => [
-  ["Merge", f.count(madeOf.length, "model"), Number(task.step) ? "merged" : "to be merged"],
-  ["Loss", h("span", { class: "num" }, f.float(null)), "not applicable to a merge"],
+const mergeMetrics = (task, [{ madeOf }]) => [
+  ["Merge", format.count(madeOf.length, "model"), Number(task.step) ? "merged" : "to be merged"],
+  ["Loss", h("span", { class: "num" }, format.float(null)), "not applicable to a merge"],
 ];
 
-function figures(task, origins) {
-  const ownFigures = isEvaluation(task) ? evaluationFigures : trainingFigures;
-  return p.figures([
-    ...(onlyMerges(task, origins) ? mergeFigures(task, origins) : ownFigures(task)),
+function taskMetrics(task, origins) {
+  const ownMetrics = isEvaluation(task) ? evaluationMetrics : trainingMetrics;
+  return ui.metrics([
+    ...(onlyMerges(task, origins) ? mergeMetrics(task, origins) : ownMetrics(task)),
     [
       "Price",
-      Number(task.price) ? p.number(task.price) : ["≤ ", p.number(task.priceLimit)],
+      Number(task.price) ? ui.number(task.price) : ["≤ ", ui.number(task.priceLimit)],
       Number(task.price) && task.price !== task.priceLimit
-        ? `nano-SOLV per gas, limit ${f.grouped(task.priceLimit)}`
+        ? `nano-SOLV per gas, limit ${format.grouped(task.priceLimit)}`
         : "nano-SOLV per gas",
     ],
-    ...costFigures(task),
+    ...costMetrics(task),
   ]);
 }
 
 function proofPanel(task) {
   if (!task.proof && task.result)
-    return p.section(
+    return ui.section(
       "Proof",
       null,
       h(
         "p",
         { class: "empty" },
         "The proof was pruned 300,000 blocks after settlement. This manifest locates the model: ",
-        p.hash(task.result.manifest, { copy: "manifest" }),
+        ui.hash(task.result.manifest, { copy: "manifest" }),
       ),
-      p.facts([["final state", p.hash(task.finalRoot, { copy: "final state root" })]]),
+      ui.facts([["final state", ui.hash(task.finalRoot, { copy: "final state root" })]]),
     );
   if (!task.proof)
-    return p.section(
+    return ui.section(
       "Proof",
       null,
       h(
@@ -114,25 +117,25 @@ function proofPanel(task) {
       ),
     );
   const { proof } = task;
-  return p.section(
+  return ui.section(
     "Proof",
     h(
       "span",
       {},
-      BOARD_PHASE[proof.phase] ?? f.words(proof.phase),
-      Number(proof.windowEnd) && proof.phase === "window" ? [" until ", p.until(proof.windowEnd)] : null,
+      BOARD_PHASE[proof.phase] ?? format.words(proof.phase),
+      Number(proof.windowEnd) && proof.phase === "window" ? [" until ", ui.deadline(proof.windowEnd)] : null,
     ),
     segmentBar(proof, task.spec.mode),
-    p.facts(
+    ui.facts(
       [
-        proof.solver === task.solver ? null : ["earlier solver", p.account(proof.solver, { copy: true })],
-        ["final state", p.hash(proof.finalRoot, { copy: "final state root" })],
-        ["manifest", p.hash(proof.manifest, { copy: "manifest" })],
+        proof.solver === task.solver ? null : ["earlier solver", ui.account(proof.solver, { copy: true })],
+        ["final state", ui.hash(proof.finalRoot, { copy: "final state root" })],
+        ["manifest", ui.hash(proof.manifest, { copy: "manifest" })],
       ],
       "columns",
     ),
-    p.table("Audits", auditColumns, proof.audits, {
-      key: (one) => one.verifier,
+    ui.table("Audits", auditColumns, proof.audits, {
+      key: (audit) => audit.verifier,
       empty: "No verifier has been drawn yet.",
     }),
     segmentTable(proof),
@@ -143,81 +146,81 @@ const elementsOf = (tensor) => (tensor.shape ?? []).reduce((product, size) => pr
 
 /** The size of the model. The RPC field `parameters` counts the whole state, which includes the optimizer's. */
 function modelSize({ state }) {
-  const own = state.filter((one) => one.name.startsWith("model."));
+  const own = state.filter((tensor) => tensor.name.startsWith("model."));
   if (!own.length) return null;
-  const count = own.reduce((sum, one) => sum + elementsOf(one), 0n);
+  const count = own.reduce((sum, tensor) => sum + elementsOf(tensor), 0n);
   const title = "Elements of the model's parameters and buffers, without optimizer state";
-  return ["parameters", h("span", { title }, p.number(count))];
+  return ["parameters", h("span", { title }, ui.number(count))];
 }
 
 function programPanel(task) {
   const { program, spec } = task;
   if (!program)
-    return p.section(
+    return ui.section(
       "Program",
       null,
-      h("p", { class: "empty" }, "The program was pruned. Its hash is ", p.hash(spec.program, { copy: "program hash" })),
+      h("p", { class: "empty" }, "The program was pruned. Its hash is ", ui.hash(spec.program, { copy: "program hash" })),
     );
   const stateColumns = [
-    { head: "State tensor", cell: (one) => h("bdi", {}, f.clean(one.name, 80)) },
+    { head: "State tensor", cell: (tensor) => h("bdi", {}, format.sanitize(tensor.name, 80)) },
     {
       head: "Type",
-      cell: (one) => h("span", { class: "num" }, `${f.clean(one.dtype, 10)}[${(one.shape ?? []).join(", ")}]`),
+      cell: (tensor) => h("span", { class: "num" }, `${format.sanitize(tensor.dtype, 10)}[${(tensor.shape ?? []).join(", ")}]`),
     },
-    { head: "Elements", num: true, cell: (one) => p.number(elementsOf(one)) },
+    { head: "Elements", num: true, cell: (tensor) => ui.number(elementsOf(tensor)) },
   ];
-  return p.section(
+  return ui.section(
     "Program",
-    h("a", { href: p.href("program", spec.program) }, "full graph"),
-    p.facts(
+    h("a", { href: ui.href("program", spec.program) }, "full graph"),
+    ui.facts(
       [
         modelSize(program),
-        ["state elements", p.number(program.parameters)],
-        ["nodes", p.number(program.nodes)],
-        ["values", p.number(program.values)],
-        ["inputs", p.number(program.inputs)],
-        [isEvaluation(task) ? "evaluation" : "training", p.hash(spec.program, { to: p.href("program", spec.program), copy: "program hash" })],
+        ["state elements", ui.number(program.parameters)],
+        ["nodes", ui.number(program.nodes)],
+        ["values", ui.number(program.values)],
+        ["inputs", ui.number(program.inputs)],
+        [isEvaluation(task) ? "evaluation" : "training", ui.hash(spec.program, { to: ui.href("program", spec.program), copy: "program hash" })],
         spec.init_program === "0x"
           ? null
-          : ["initialisation", p.hash(spec.init_program, { to: p.href("program", spec.init_program), copy: "program hash" })],
+          : ["initialisation", ui.hash(spec.init_program, { to: ui.href("program", spec.init_program), copy: "program hash" })],
       ],
       "columns",
     ),
     h(
       "details",
       { class: "disclosure" },
-      h("summary", {}, f.count(program.state.length, "state tensor")),
-      p.table("State", stateColumns, program.state.slice(0, 300)),
+      h("summary", {}, format.count(program.state.length, "state tensor")),
+      ui.table("State", stateColumns, program.state.slice(0, 300)),
     ),
   );
 }
 
-const terms = (task) =>
-  p.section(
+const specificationPanel = (task) =>
+  ui.section(
     "Specification",
     "as signed by the submitter",
-    p.facts([
-      ["submitter", p.account(task.submitter, { copy: true })],
-      Number(task.deadline) ? ["deadline", p.until(task.deadline)] : null,
+    ui.facts([
+      ["submitter", ui.account(task.submitter, { copy: true })],
+      Number(task.deadline) ? ["deadline", ui.deadline(task.deadline)] : null,
       task.readers
         ? [
             "readable by",
             [
-              task.readers.group ? ["group ", h("strong", {}, f.clean(task.readers.group, 32)), ": "] : null,
-              task.readers.accounts.map((one, place) => [place ? ", " : "", p.account(one)]),
+              task.readers.group ? ["group ", h("strong", {}, format.sanitize(task.readers.group, 32)), ": "] : null,
+              task.readers.accounts.map((account, index) => [index ? ", " : "", ui.account(account)]),
             ],
           ]
         : null,
       task.excluded?.length
-        ? ["excluded", task.excluded.map((one, place) => [place ? ", " : "", p.account(one)])]
+        ? ["excluded", task.excluded.map((account, index) => [index ? ", " : "", ui.account(account)])]
         : null,
     ]),
-    h("details", { class: "disclosure" }, h("summary", {}, "Full specification"), record(task.spec, "tasks")),
+    h("details", { class: "disclosure" }, h("summary", {}, "Full specification"), renderRecord(task.spec, "tasks")),
     h(
       "details",
       { class: "disclosure" },
       h("summary", {}, "Cost estimate"),
-      record(task.estimate, "tasks"),
+      renderRecord(task.estimate, "tasks"),
     ),
   );
 
@@ -227,98 +230,98 @@ const isWaiting = ({ status }) => status === "profiling" || status === "pooled";
 /** Who keeps the task's data, where the network asks for that; no worker is drawn before. */
 const dataPanel = (data) =>
   data
-    ? p.section("Data", h("a", { href: p.href("placement", data.placement) }, seats(data)), placementTrack(data))
+    ? ui.section("Data", h("a", { href: ui.href("placement", data.placement) }, committeeSeats(data)), placementTrack(data))
     : null;
 
 const demandPanel = (demands) =>
   demands.length
-    ? p.section(
+    ? ui.section(
         "Checkpoint demands",
         "on-chain requests that the solver make a checkpoint available",
-        p.table(
+        ui.table(
           "Checkpoint demands",
-          demandColumns.filter((one) => one.head !== "Task"),
+          demandColumns.filter((column) => column.head !== "Task"),
           demands,
-          { key: (one) => String(one.segment) },
+          { key: (demand) => String(demand.segment) },
         ),
       )
     : null;
 
 /** Whether all that a task began with was trained by others. */
 const isMerged = ({ brought }, [merge]) =>
-  merge !== undefined && merge.madeOf.reduce((sum, one) => sum + one.tensors, 0) === brought?.tensors;
+  merge !== undefined && merge.madeOf.reduce((sum, source) => sum + source.tensors, 0) === brought?.tensors;
 
 /** Whether it is the last merge of a training, after which one empty step follows. */
 const onlyMerges = (task, origins) =>
   isMerged(task, origins) && Number(task.steps) === 1 && Number(task.spec.data.sample_count) === 1 && task.loss === null;
 
 /** What the task is for: a score, a merge, or a training's loss curve. */
-function resultPanel(task, points, origins, visit) {
+function resultPanel(task, points, origins, context) {
   if (isEvaluation(task)) return scorePanel(task);
-  if (onlyMerges(task, origins)) return weavePanel(origins, true);
-  return p.section(
+  if (onlyMerges(task, origins)) return mergeGraphPanel(origins, true);
+  return ui.section(
     "Loss",
-    ["reported by the solver, not verified ·", h("a", { href: p.href("compare", task.task) }, "compare")],
-    points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps, visit),
+    ["reported by the solver, not verified ·", h("a", { href: ui.href("compare", task.task) }, "compare")],
+    points === null ? ui.noIndex("The loss curve") : lossCurve(points, task.steps, context),
   );
 }
 
-function view({ task, points, entries, data, demands, reports, origins }, visit) {
+function view({ task, points, entries, data, demands, reports, origins }, context) {
   return [
-    p.heading(
+    ui.heading(
       isEvaluation(task) ? "Evaluation" : "Task",
-      [task.name ? [p.called(task.name), " "] : null, p.hash(task.task, { copy: "task id" })],
+      [task.name ? [ui.taskName(task.name), " "] : null, ui.hash(task.task, { copy: "task id" })],
       taskBadge(task),
     ),
-    h("section", { class: "panel life", "aria-label": "Task lifecycle" }, lifeOf(task, entries, data)),
-    figures(task, origins),
+    h("section", { class: "panel lifecycle", "aria-label": "Task lifecycle" }, lifecycleTrack(task, entries, data)),
+    taskMetrics(task, origins),
     h(
       "div",
       { class: "split" },
       h(
         "div",
         {},
-        resultPanel(task, points, origins, visit),
+        resultPanel(task, points, origins, context),
         isWaiting(task) ? dataPanel(data) : null,
         assurancePanel(task),
         certificatePanel(task),
         proofPanel(task),
-        distancePanel(reports),
+        segmentErrorPanel(reports),
         task.proof ? witnessPanel(task.proof, entries) : null,
         demandPanel(demands),
         task.disputes.length
-          ? p.section(
+          ? ui.section(
               "Disputes",
               null,
-              p.table(
+              ui.table(
                 "Disputes of this task",
-                disputeColumns.filter((one) => one.head !== "Task"),
+                disputeColumns.filter((column) => column.head !== "Task"),
                 task.disputes,
-                { key: (one) => String(one.dispute) },
+                { key: (dispute) => String(dispute.dispute) },
               ),
             )
           : null,
         costPanel(task),
         slashPanel(task),
-        onlyMerges(task, origins) ? null : weavePanel(origins, false),
+        onlyMerges(task, origins) ? null : mergeGraphPanel(origins, false),
         lineagePanel({ ...task, brought: isMerged(task, origins) ? null : task.brought }),
         isWaiting(task) ? null : dataPanel(data),
         programPanel(task),
-        terms(task),
+        specificationPanel(task),
       ),
       h(
         "div",
         {},
-        p.section("Timeline", "oldest first", entries === null ? p.noIndex("The timeline") : story(entries)),
+        ui.section("Timeline", "oldest first", entries === null ? ui.noIndex("The timeline") : timeline(entries)),
       ),
     ),
   ];
 }
 
-export const task = {
+export const taskPage = {
   name: "task",
-  title: ({ task: one }) => `${isEvaluation(one) ? "Evaluation" : "Task"} ${one.name ? f.clean(one.name, 48) : f.shortHash(one.task)}`,
-  unknown: (id) => missing("Task", id),
+  title: ({ task }) => `${isEvaluation(task) ? "Evaluation" : "Task"} ${task.name ? format.sanitize(task.name, 48) : format.shortHash(task.task)}`,
+  notFound: (id) => notFound("Task", id),
   load,
   watch,
   view,

@@ -1,47 +1,49 @@
 // The list of tasks: all, or those in one status.
 
-import { h, p, taskColumns, filters, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as ui from "../components/common.js";
+import { taskColumns, filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { addScores } from "../components/score.js";
 import { TASK_STATUS } from "../lib/labels.js";
 
-async function listTasks(visit, status, cursor) {
-  const page = await visit.call("tasks_list", { status, limit: 30, cursor });
-  if (cursor !== null) await addScores(visit, page.items); // "Show more" draws without a reload
+async function listTasks(context, status, cursor) {
+  const page = await context.call("tasks_list", { status, limit: 30, cursor });
+  if (cursor !== null) await addScores(context, page.items); // "Show more" draws without a reload
   return page;
 }
 
-export const tasks = {
+export const tasksPage = {
   name: "tasks",
-  needs: "The list of tasks",
+  indexedFeature: "The list of tasks",
   title: (data, status) => (status ? `Tasks, ${status}` : "Tasks"),
-  unknown: (status) => missing("Status", status),
-  load: async (visit, status) => {
+  notFound: (status) => notFound("Status", status),
+  load: async (context, status) => {
     const feed = feedOf(
-      visit,
+      context,
       "tasks",
-      (cursor) => listTasks(visit, status, cursor),
-      (one) => one.task,
+      (cursor) => listTasks(context, status, cursor),
+      (task) => task.task,
     );
-    const [statistics] = await Promise.all([visit.call("explorer_statistics", []), feed.refresh()]);
-    await addScores(visit, feed.items);
+    const [statistics] = await Promise.all([context.call("explorer_statistics", []), feed.refresh()]);
+    await addScores(context, feed.items);
     return { feed, statistics };
   },
-  watch: (visit) => visit.onBlock(() => visit.reload()),
-  view: ({ feed, statistics }, visit, status) => [
-    p.heading("Market", "Tasks"),
+  watch: (context) => context.onBlock(() => context.reload()),
+  view: ({ feed, statistics }, context, status) => [
+    ui.heading("Market", "Tasks"),
     filters("Status", "tasks", status, [
       ["", "all", statistics.tasks.total],
       ...Object.keys(TASK_STATUS).map((name) => [name, name, statistics.tasks[name]]),
     ]),
-    p.section(
+    ui.section(
       "Newest first",
-      h("a", { href: p.href("compare") }, "compare losses"),
-      p.table("Tasks", taskColumns, feed.items, {
-        key: (one) => one.task,
+      h("a", { href: ui.href("compare") }, "compare losses"),
+      ui.table("Tasks", taskColumns, feed.items, {
+        key: (task) => task.task,
         empty: status ? `No task is ${status} now.` : "No task has been submitted yet.",
       }),
-      feed.button(visit),
+      feed.button(context),
     ),
   ],
 };

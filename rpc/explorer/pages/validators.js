@@ -1,10 +1,13 @@
 // The validators page: the active set, the waiting candidates and the current finality round.
 
-import { h, p, f, unknown as missing } from "../components/tables.js";
-import { lagOf } from "../lib/chain_head.js";
-import { nextUpgrade, readyColumn, rulesInForce, upgradePanel } from "../components/runtime_versions.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { notFound } from "../components/tables.js";
+import { finalityLag } from "../lib/chain_head.js";
+import { nextUpgrade, readyColumn, activeRuntime, upgradePanel } from "../components/runtime_versions.js";
 
-const PARTS = 1_000_000_000;
+const BILLION = 1_000_000_000;
 
 /** Finality is normally two or three blocks behind. Past this lag, the page names the validators that it waits for. */
 const STALLED_LAG = 10;
@@ -20,15 +23,15 @@ const hasVoted = (key, round, stage) => !round[stage].missing.includes(key);
 /** While blocks are finalized, a round completes without its slowest voters, so a vote in any tracked round counts. */
 function participation(key, rounds) {
   if (rounds.some((round) => hasVoted(key, round, "prevotes") || hasVoted(key, round, "precommits")))
-    return p.badge("voting", "good");
+    return ui.badge("voting", "good");
   const isRoundComplete = rounds.some((round) => hasQuorum(round, "precommits"));
-  return p.badge(isRoundComplete ? "no recent votes" : "awaiting vote");
+  return ui.badge(isRoundComplete ? "no recent votes" : "awaiting vote");
 }
 
 /** Whether the stage at which a round is stuck has the validator's vote. */
 function stalledVote(key, round) {
   const stage = hasQuorum(round, "prevotes") ? "precommit" : "prevote";
-  return hasVoted(key, round, `${stage}s`) ? p.badge("voting", "good") : p.badge(`no ${stage}`, "bad");
+  return hasVoted(key, round, `${stage}s`) ? ui.badge("voting", "good") : ui.badge(`no ${stage}`, "bad");
 }
 
 /** The round to draw, and the column with each validator's votes. Null on a chain without votes. */
@@ -45,28 +48,28 @@ function votesOf(finality, lag) {
 const columns = (votes, upgrade) => [
   {
     head: "Validator",
-    cell: (one) =>
-      one.account ? p.account(one.account, { copy: true }) : h("span", { class: "dim" }, "development author"),
+    cell: (validator) =>
+      validator.account ? ui.account(validator.account, { copy: true }) : h("span", { class: "dim" }, "development author"),
   },
-  { head: "Session key", hide: true, cell: (one) => p.hash(one.sessionKey, { copy: "session key" }) },
+  { head: "Session key", hide: true, cell: (validator) => ui.hash(validator.sessionKey, { copy: "session key" }) },
   ...(upgrade ? [readyColumn(upgrade)] : []),
   {
     head: "Weight",
     num: true,
-    cell: (one) => (one.account ? p.amount(one.weight) : p.number(one.weight)),
+    cell: (validator) => (validator.account ? ui.amount(validator.weight) : ui.number(validator.weight)),
   },
   {
     head: "Share",
-    cell: (one) =>
+    cell: (validator) =>
       h(
         "span",
         { class: "progress" },
         h(
           "span",
           { class: "meter", "aria-hidden": "true" },
-          h("span", { style: { width: `${(100 * one.share) / PARTS}%` } }),
+          h("span", { style: { width: `${(100 * validator.share) / BILLION}%` } }),
         ),
-        h("span", { class: "num" }, f.percent(one.share, PARTS)),
+        h("span", { class: "num" }, format.percent(validator.share, BILLION)),
       ),
   },
   ...(votes ? [votes.column] : []),
@@ -76,13 +79,13 @@ function voteBar(name, votes, round) {
   const ratio = round.totalWeight ? (100 * votes.currentWeight) / round.totalWeight : 0;
   const missing = (votes.missing ?? []).length;
   const note = `${ratio.toFixed(0)}\u202f%${missing ? `, ${missing} missing` : ""}`;
-  return p.shareBar(name, ratio, (100 * round.thresholdWeight) / round.totalWeight, note);
+  return ui.shareBar(name, ratio, (100 * round.thresholdWeight) / round.totalWeight, note);
 }
 
 function roundPanel(round, setId) {
   const progress = hasQuorum(round, "precommits") ? "completed" : "in progress";
-  return p.section(
-    `Round ${f.grouped(round.round)}`,
+  return ui.section(
+    `Round ${format.grouped(round.round)}`,
     `${progress}; authority set ${setId}; the mark is at two thirds`,
     voteBar("prevotes", round.prevotes ?? {}, round),
     voteBar("precommits", round.precommits ?? {}, round),
@@ -90,50 +93,50 @@ function roundPanel(round, setId) {
 }
 
 const candidateColumns = [
-  { head: "Candidate", cell: (candidate) => p.account(candidate.account, { copy: true }) },
-  { head: "Stake", num: true, cell: (candidate) => p.amount(candidate.stake) },
+  { head: "Candidate", cell: (candidate) => ui.account(candidate.account, { copy: true }) },
+  { head: "Stake", num: true, cell: (candidate) => ui.amount(candidate.stake) },
 ];
 
 const waitingPanel = (candidates) =>
-  p.section(
+  ui.section(
     "Waiting",
     "the largest stakes are elected for each era",
-    p.table("Waiting candidates", candidateColumns, candidates, {
+    ui.table("Waiting candidates", candidateColumns, candidates, {
       key: (candidate) => candidate.account,
       empty: "No candidate is waiting.",
     }),
   );
 
-async function load(visit) {
-  const [found, rules] = await Promise.all([visit.call("explorer_validators", []), visit.call("system_rules", [])]);
+async function load(context) {
+  const [found, rules] = await Promise.all([context.call("explorer_validators", []), context.call("system_rules", [])]);
   return { ...found, rules };
 }
 
-function view({ rules, ...data }, visit) {
-  const lag = lagOf(visit.live);
+function view({ rules, ...data }, context) {
+  const lag = finalityLag(context.chainHead);
   const upgrade = nextUpgrade(rules);
   const votes = votesOf(data.finality, lag);
   return [
-    p.heading("Consensus", "Validators and finality"),
-    p.figures([
-      ["Validators", p.number(data.validators.length)],
+    ui.heading("Consensus", "Validators and finality"),
+    ui.metrics([
+      ["Validators", ui.number(data.validators.length)],
       [
         "Finalized",
-        visit.live.finalized ? p.block(visit.live.finalized.number) : "–",
-        lag === null ? null : lag ? `${f.count(lag, "block")} behind the best block` : "every block is final",
+        context.chainHead.finalized ? ui.block(context.chainHead.finalized.number) : "–",
+        lag === null ? null : lag ? `${format.count(lag, "block")} behind the best block` : "every block is final",
       ],
       ...(data.hasOneAuthor
         ? []
         : [
-            ["Session", p.number(data.session)],
-            ["Epoch", p.number(data.epoch)],
-            ["Era", p.number(data.era)],
-            ["Authority set", p.number(data.setId)],
+            ["Session", ui.number(data.session)],
+            ["Epoch", ui.number(data.epoch)],
+            ["Era", ui.number(data.era)],
+            ["Authority set", ui.number(data.setId)],
           ]),
-      ["Runtime", rulesInForce(rules), "active version"],
+      ["Runtime", activeRuntime(rules), "active version"],
     ]),
     data.hasOneAuthor
-      ? p.notice(
+      ? ui.notice(
           "plain",
           "Development chain",
           h(
@@ -143,11 +146,11 @@ function view({ rules, ...data }, visit) {
           ),
         )
       : null,
-    p.section(
+    ui.section(
       "Validators",
       null,
-      p.table("Validators", columns(votes, upgrade), data.validators, {
-        key: (one) => one.sessionKey,
+      ui.table("Validators", columns(votes, upgrade), data.validators, {
+        key: (validator) => validator.sessionKey,
         empty: "No validators.",
       }),
     ),
@@ -157,11 +160,11 @@ function view({ rules, ...data }, visit) {
   ].filter(Boolean);
 }
 
-export const validators = {
+export const validatorsPage = {
   name: "validators",
   title: () => "Validators",
-  unknown: (id) => missing("Validator", id),
+  notFound: (id) => notFound("Validator", id),
   load,
-  watch: (visit) => visit.onBlock(() => visit.reload()),
+  watch: (context) => context.onBlock(() => context.reload()),
   view,
 };

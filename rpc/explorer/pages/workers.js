@@ -1,103 +1,106 @@
 // The list of solvers and verifiers, and the page of one worker with its jobs and earnings.
 
-import { h, p, f, filters, unknown as missing } from "../components/tables.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import * as ui from "../components/common.js";
+import { filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { placementColumns } from "../components/placement.js";
 import { workerFacts } from "./account.js";
-import { isOwnMachine } from "../lib/signer.js";
+import { isLoopback } from "../lib/signer.js";
 import { ROLE } from "../lib/labels.js";
 
 const columns = [
   {
     head: "Worker",
-    cell: (one) => h("a", { href: p.href("worker", one.account) }, p.account(one.account, { link: false })),
+    cell: (worker) => h("a", { href: ui.href("worker", worker.account) }, ui.account(worker.account, { link: false })),
   },
-  { head: "Role", cell: (one) => p.role(one.role) },
-  { head: "Price", num: true, cell: (one) => p.number(one.price) },
-  { head: "Bond", num: true, cell: (one) => p.amount(one.bond) },
-  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked) },
+  { head: "Role", cell: (worker) => ui.role(worker.role) },
+  { head: "Price", num: true, cell: (worker) => ui.number(worker.price) },
+  { head: "Bond", num: true, cell: (worker) => ui.amount(worker.bond) },
+  { head: "Locked", num: true, hide: true, cell: (worker) => ui.amount(worker.locked) },
   {
     head: "Jobs",
     num: true,
-    cell: (one) =>
-      one.capacity || one.jobs.length
-        ? h("span", { class: "num" }, one.jobs.length, h("span", { class: "dim" }, ` / ${f.grouped(one.capacity)}`))
+    cell: (worker) =>
+      worker.capacity || worker.jobs.length
+        ? h("span", { class: "num" }, worker.jobs.length, h("span", { class: "dim" }, ` / ${format.grouped(worker.capacity)}`))
         : h("span", { class: "dim" }, "paused"),
   },
-  { head: "Completed", num: true, hide: true, cell: (one) => p.number(one.completed) },
+  { head: "Completed", num: true, hide: true, cell: (worker) => ui.number(worker.completed) },
   {
     head: "Faults",
     num: true,
     hide: true,
-    cell: (one) =>
-      Number(one.faults) ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults),
+    cell: (worker) =>
+      Number(worker.faults) ? h("span", { class: "bad-text num" }, format.grouped(worker.faults)) : ui.number(worker.faults),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.rounded(one.slashed) },
-  { head: "Earned", num: true, cell: (one) => p.rounded(one.earned) },
+  { head: "Slashed", num: true, hide: true, cell: (worker) => ui.roundedAmount(worker.slashed) },
+  { head: "Earned", num: true, cell: (worker) => ui.roundedAmount(worker.earned) },
 ];
 
-const key = (one) => one.account + one.role;
+const key = (worker) => worker.account + worker.role;
 
-export const workers = {
+export const workersPage = {
   name: "workers",
   title: () => "Workers",
-  unknown: (id) => missing("Role", id, "Workers are solvers or verifiers."),
-  load: (visit, role) =>
-    feedOf(visit, "workers", (cursor) => visit.call("workers_list", { role, limit: 50, cursor }), key).refresh(),
-  watch: (visit) => visit.onBlock((summary) => (summary === null || summary.extrinsics > 0) && visit.reload()),
-  view: (feed, visit, role) => [
-    p.heading("Market", "Workers"),
+  notFound: (id) => notFound("Role", id, "Workers are solvers or verifiers."),
+  load: (context, role) =>
+    feedOf(context, "workers", (cursor) => context.call("workers_list", { role, limit: 50, cursor }), key).refresh(),
+  watch: (context) => context.onBlock((summary) => (summary === null || summary.extrinsics > 0) && context.reload()),
+  view: (feed, context, role) => [
+    ui.heading("Market", "Workers"),
     filters("Roles", "workers", role, [["", "all"], ...Object.entries(ROLE)]),
-    p.section(
+    ui.section(
       "By bond",
       "prices in nano-SOLV per gas (1 gas is 1000 scalar operations)",
-      p.table("Workers", columns, feed.items, {
+      ui.table("Workers", columns, feed.items, {
         key,
         empty: "No workers are registered. Run `solvent worker solver` to register one.",
       }),
-      feed.button(visit),
+      feed.button(context),
     ),
   ],
 };
 
 function earningRole({ role, kind, feeFor }) {
-  if (feeFor) return p.role(feeFor, "A fee, not a penalty.");
-  return kind === "slashed" ? p.role(role) : p.paidAs(role);
+  if (feeFor) return ui.role(feeFor, "A fee, not a penalty.");
+  return kind === "slashed" ? ui.role(role) : ui.paymentRole(role);
 }
 
 const earningColumns = [
-  { head: "When", cell: (one) => p.time(one.time) },
-  { head: "Block", num: true, cell: (one) => p.block(one.block) },
-  { head: "Task", cell: (one) => p.task(one.task) },
+  { head: "When", cell: (earning) => ui.time(earning.time) },
+  { head: "Block", num: true, cell: (earning) => ui.block(earning.block) },
+  { head: "Task", cell: (earning) => ui.task(earning.task) },
   { head: "Role", cell: earningRole },
   {
     head: "Amount",
     num: true,
-    cell: (one) =>
-      one.kind === "slashed"
-        ? h("span", { class: "bad-text" }, "−", p.amount(one.amount))
-        : p.amount(one.amount, { sign: true }),
+    cell: (earning) =>
+      earning.kind === "slashed"
+        ? h("span", { class: "bad-text" }, "−", ui.amount(earning.amount))
+        : ui.amount(earning.amount, { sign: true }),
   },
 ];
 
-async function load(visit, id) {
+async function load(context, id) {
   const earnings = feedOf(
-    visit,
+    context,
     "earnings",
-    (cursor) => visit.indexed("workers_earnings", { account: id, limit: 25, cursor }),
-    (one) => `${one.block}${one.task}${one.role}${one.amount}${one.kind}`,
+    (cursor) => context.callIndexed("workers_earnings", { account: id, limit: 25, cursor }),
+    (earning) => `${earning.block}${earning.task}${earning.role}${earning.amount}${earning.kind}`,
   );
   const receipts = feedOf(
-    visit,
+    context,
     "receipts",
-    (cursor) => visit.indexed("blobs_receipts", { account: id, limit: 25, cursor }),
-    (one) => `${one.placement.placement}${one.signed.block}`,
+    (cursor) => context.callIndexed("blobs_receipts", { account: id, limit: 25, cursor }),
+    (receipt) => `${receipt.placement.placement}${receipt.signed.block}`,
   );
   const [found, standing, holder] = await Promise.all([
-    visit.call("workers_get", [id]),
-    visit.call("workers_standing", [id]),
-    visit.call("blobs_holder", [id]),
+    context.call("workers_get", [id]),
+    context.call("workers_standing", [id]),
+    context.call("blobs_holder", [id]),
     earnings.refresh(),
     receipts.refresh(),
   ]);
@@ -105,52 +108,52 @@ async function load(visit, id) {
 }
 
 /** What was kept of a day or a week, after fees and slashes. */
-const kept = ({ earned, slashed, fees }) => BigInt(earned) - BigInt(slashed) - BigInt(fees);
+const netEarnings = ({ earned, slashed, fees }) => BigInt(earned) - BigInt(slashed) - BigInt(fees);
 
 /** A sentence of the node's, in which commands stand between backticks. */
 const withCode = (text) =>
-  f
-    .clean(text, 300)
+  format
+    .sanitize(text, 300)
     .split("`")
-    .map((part, place) => (place % 2 ? h("code", { class: "mono wrap" }, part) : part));
+    .map((part, index) => (index % 2 ? h("code", { class: "mono wrap" }, part) : part));
 
-const passedColumns = [
-  { head: "Tasks", num: true, cell: (one) => p.number(one.tasks) },
-  { head: "Reason not assigned", wide: true, cell: (one) => withCode(one.reason) },
+const skippedTaskColumns = [
+  { head: "Tasks", num: true, cell: (row) => ui.number(row.tasks) },
+  { head: "Reason not assigned", wide: true, cell: (row) => withCode(row.reason) },
 ];
 
 /** Whether a role can be drawn for work, and why it has not got the latest tasks; it may be new this very moment. */
-function standingOf(one) {
-  if (!one) return null;
-  const badge = one.obstacle ? p.badge("waits", "bad", "not eligible") : p.badge("stands", "good", "eligible for tasks");
+function eligibility(standing) {
+  if (!standing) return null;
+  const badge = standing.obstacle ? ui.badge("waits", "bad", "not eligible") : ui.badge("stands", "good", "eligible for tasks");
   return [
-    h("p", {}, badge, one.obstacle ? [" ", withCode(one.obstacle)] : null),
-    one.maxStake ? h("p", {}, "Stakes at most ", p.amount(one.maxStake), " per job.") : null,
-    one.privateTasks === false ? h("p", {}, "Does not accept private tasks.") : null,
-    one.obstacle || !one.passedBy.length ? null : p.table("Why recent tasks were not assigned to this worker", passedColumns, one.passedBy),
+    h("p", {}, badge, standing.obstacle ? [" ", withCode(standing.obstacle)] : null),
+    standing.maxStake ? h("p", {}, "Stakes at most ", ui.amount(standing.maxStake), " per job.") : null,
+    standing.privateTasks === false ? h("p", {}, "Does not accept private tasks.") : null,
+    standing.obstacle || !standing.passedBy.length ? null : ui.table("Why recent tasks were not assigned to this worker", skippedTaskColumns, standing.passedBy),
   ];
 }
 
-const keptPart = ({ today, week, free }) =>
-  p.figures([
-    ["Free", p.amount(free), "for bonds and fees"],
-    today && ["Net earnings today", p.rounded(kept(today)), "after fees and slashes, since midnight UTC"],
-    week && ["Net earnings, 7 days", p.rounded(kept(week)), "today and the previous six days"],
+const earningsMetrics = ({ today, week, free }) =>
+  ui.metrics([
+    ["Free", ui.amount(free), "for bonds and fees"],
+    today && ["Net earnings today", ui.roundedAmount(netEarnings(today)), "after fees and slashes, since midnight UTC"],
+    week && ["Net earnings, 7 days", ui.roundedAmount(netEarnings(week)), "today and the previous six days"],
   ]);
 
 /** How to get out, with the money. */
-const leavingPart = ({ account, leaving }) =>
-  p.section(
+const leavingPanel = ({ account, leaving }) =>
+  ui.section(
     "Leaving",
-    isOwnMachine() ? h("a", { href: p.href("send", "leave") }, "leave with your key") : null,
-    p.table(
+    isLoopback() ? h("a", { href: ui.href("send", "leave") }, "leave with your key") : null,
+    ui.table(
       "Unbonding funds",
       [
-        { head: "Role", cell: (one) => p.role(one.role) },
-        { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
+        { head: "Role", cell: (chunk) => ui.role(chunk.role) },
+        { head: "Amount", num: true, cell: (chunk) => ui.amount(chunk.amount) },
         {
           head: "Withdrawable",
-          cell: (one) => (one.free <= Date.now() ? "now" : h("span", { class: "num" }, f.absolute(one.free).slice(0, 16))),
+          cell: (chunk) => (chunk.free <= Date.now() ? "now" : h("span", { class: "num" }, format.localTime(chunk.free).slice(0, 16))),
         },
       ],
       leaving,
@@ -164,52 +167,52 @@ const leavingPart = ({ account, leaving }) =>
     ),
   );
 
-const holderPart = (one) =>
-  p.section(
+const holderPanel = (holder) =>
+  ui.section(
     "As a holder",
-    one.leaving ? "leaving once its last placement ends" : h("span", {}, "since block ", p.block(one.since.block)),
-    p.facts(
+    holder.leaving ? "leaving once its last placement ends" : h("span", {}, "since block ", ui.block(holder.since.block)),
+    ui.facts(
       [
-        ["bond", p.amount(one.bond)],
-        ["locked", p.amount(one.locked)],
-        ["seats", p.number(one.seats)],
-        ["faults", p.number(one.faults)],
-        ["slashed", p.rounded(one.slashed)],
+        ["bond", ui.amount(holder.bond)],
+        ["locked", ui.amount(holder.locked)],
+        ["seats", ui.number(holder.seats)],
+        ["faults", ui.number(holder.faults)],
+        ["slashed", ui.roundedAmount(holder.slashed)],
       ],
       "columns",
     ),
   );
 
 const receiptColumns = [
-  { head: "Signed", cell: (one) => p.time(one.signed.time) },
+  { head: "Signed", cell: (receipt) => ui.time(receipt.signed.time) },
   ...placementColumns
     .filter((column) => ["Contents", "Task", "Status", "Size"].includes(column.head))
-    .map((column) => ({ ...column, cell: (one) => column.cell(one.placement) })),
+    .map((column) => ({ ...column, cell: (receipt) => column.cell(receipt.placement) })),
   {
     head: "Fee",
     num: true,
-    cell: (one) => (one.placement.pay ? p.rounded(one.placement.pay) : h("span", { class: "dim" }, "–")),
+    cell: (receipt) => (receipt.placement.pay ? ui.roundedAmount(receipt.placement.pay) : h("span", { class: "dim" }, "–")),
   },
 ];
 
-const jobs = (one) =>
-  one.jobs.length
+const jobs = (worker) =>
+  worker.jobs.length
     ? h(
         "p",
         { class: "jobs" },
         h("span", { class: "dim" }, "working on "),
-        one.jobs.map((job, place) => [place ? ", " : "", p.task(job)]),
+        worker.jobs.map((job, index) => [index ? ", " : "", ui.task(job)]),
       )
     : null;
 
-function view(one, visit) {
+function view(worker, context) {
   return [
-    p.heading("Worker", nameOf(one.account) ?? f.shortAccount(one.account)),
-    p.facts([["address", p.account(one.account, { copy: true, full: true })]]),
-    keptPart(one.standing),
-    one.roles.length || one.holder
+    ui.heading("Worker", nameOf(worker.account) ?? format.shortAccount(worker.account)),
+    ui.facts([["address", ui.account(worker.account, { copy: true, full: true })]]),
+    earningsMetrics(worker.standing),
+    worker.roles.length || worker.holder
       ? null
-      : p.notice(
+      : ui.notice(
           "plain",
           "This account is not a registered worker",
           h(
@@ -218,45 +221,45 @@ function view(one, visit) {
             "It is not a solver, verifier or holder. Whistleblowers need not register; their earnings are listed below.",
           ),
         ),
-    one.roles.map((part) =>
-      p.section(
-        `As a ${f.words(part.role)}`,
-        part.since ? h("span", {}, "since block ", p.block(part.since.block ?? part.since)) : null,
-        standingOf(one.standing.roles.find(({ role }) => role === part.role)),
-        workerFacts(part, "columns"),
-        jobs(part),
+    worker.roles.map((registration) =>
+      ui.section(
+        `As a ${format.words(registration.role)}`,
+        registration.since ? h("span", {}, "since block ", ui.block(registration.since.block ?? registration.since)) : null,
+        eligibility(worker.standing.roles.find(({ role }) => role === registration.role)),
+        workerFacts(registration, "columns"),
+        jobs(registration),
       ),
     ),
-    one.holder ? holderPart(one.holder) : null,
-    one.receipts.items.length
-      ? p.section(
+    worker.holder ? holderPanel(worker.holder) : null,
+    worker.receipts.items.length
+      ? ui.section(
           "Receipts",
           "for the blobs that it stores",
-          p.table("Receipts", receiptColumns, one.receipts.items, {
+          ui.table("Receipts", receiptColumns, worker.receipts.items, {
             key: (item) => `${item.placement.placement}${item.signed.block}`,
           }),
-          one.receipts.button(visit),
+          worker.receipts.button(context),
         )
       : null,
-    one.roles.length ? leavingPart(one.standing) : null,
-    p.section(
+    worker.roles.length ? leavingPanel(worker.standing) : null,
+    ui.section(
       "Earnings",
       "newest first",
-      one.earnings.isMissing
-        ? p.noIndex("The list of earnings")
-        : p.table("Earnings", earningColumns, one.earnings.items, { empty: "No earnings or slashes yet." }),
-      one.earnings.button(visit),
+      worker.earnings.isMissing
+        ? ui.noIndex("The list of earnings")
+        : ui.table("Earnings", earningColumns, worker.earnings.items, { empty: "No earnings or slashes yet." }),
+      worker.earnings.button(context),
     ),
   ]
     .flat()
     .filter(Boolean);
 }
 
-export const worker = {
+export const workerPage = {
   name: "worker",
-  title: (one) => `Worker ${nameOf(one.account) ?? f.shortAccount(one.account)}`,
-  unknown: (id) => missing("Worker", id),
+  title: (worker) => `Worker ${nameOf(worker.account) ?? format.shortAccount(worker.account)}`,
+  notFound: (id) => notFound("Worker", id),
   load,
-  watch: (visit) => visit.onBlock((summary) => (summary === null || summary.extrinsics > 0) && visit.reload()),
+  watch: (context) => context.onBlock((summary) => (summary === null || summary.extrinsics > 0) && context.reload()),
   view,
 };
