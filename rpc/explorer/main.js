@@ -28,7 +28,7 @@ import { searchPage } from "./pages/search.js";
 import { faucetPage, joinPage } from "./pages/faucet.js";
 import { sendPage } from "./pages/send.js";
 
-/** First part of the address -> page with and page without an argument. */
+/** The first segment of a route -> its pages. */
 const PAGES = {
   "": { withoutParameter: overviewPage },
   blocks: { withoutParameter: blocksPage },
@@ -64,7 +64,7 @@ const main = document.getElementById("main");
 const rpc = new Rpc();
 const chainHead = new ChainHead(rpc);
 
-/** One visit of one page. Mutable: it loads, reloads and ends. */
+/** The state of an open page, and its access to the node. It lives until the user navigates away. */
 class PageContext {
   constructor(page, parameter) {
     this.page = page;
@@ -82,7 +82,7 @@ class PageContext {
     return rpc.call(method, params);
   }
 
-  /** The result, or `NO_INDEX` where this node keeps no index. */
+  /** Call a method that needs the block index. Returns null if the node has none. */
   async callIndexed(method, params) {
     try {
       return await rpc.call(method, params);
@@ -110,7 +110,7 @@ class PageContext {
     this.cleanups.forEach((cleanup) => cleanup());
   }
 
-  /** Load again soon: now, or when the last load is a little while ago. Never two at a time. */
+  /** Schedule a reload. Loads never overlap, and are `MIN_RELOAD_MS` apart. */
   reload() {
     if (this.isEnded || this.timer) return;
     const wait = this.isLoading ? MIN_RELOAD_MS : Math.max(0, this.lastLoad + MIN_RELOAD_MS - Date.now());
@@ -148,7 +148,7 @@ class PageContext {
     }
   }
 
-  /** Show the data that is there (again: the page's own state may have changed). */
+  /** Render the loaded data. Pages also call this when their own state changes. */
   draw() {
     if (this.isEnded || this.data === undefined) return;
     const isFirst = main.dataset.shown !== this.page.name + (this.parameter ?? "");
@@ -229,7 +229,7 @@ const notFoundPage = {
   title: () => "Not found",
 };
 
-// --- addresses
+// --- routing
 
 let context = null;
 let arrivedByLink = false;

@@ -13,7 +13,7 @@ const CELLS_TOP = 80;
 const CELLS_END = 94;
 const MAX_CELLS = 96;
 
-/** How far the descent has come after the moves in `seen`: levels, each with its rows. Pure. */
+/** The levels of the bisection that the moves in `seen` have reached, each with its rows. */
 export function visibleLevels(dispute, seen) {
   const played = dispute.moves.filter((move) => seen.has(move.number));
   const levels = [];
@@ -150,7 +150,7 @@ const verticalPath = (x, kind = "") =>
     svg("path", { class: "path", d: `M${x} 0V${HEIGHT}` }),
   );
 
-// --- words
+// --- labels
 
 const rangeText = (first, last) =>
   first === last ? `leaf ${format.grouped(first)}` : `leaves ${format.grouped(first)} – ${format.grouped(last)}`;
@@ -273,7 +273,7 @@ const finalRow = (x) =>
     h("div", {}),
   );
 
-/** The drawing. `parties` names the two players; `seen` holds the numbers of the moves to draw. */
+/** Draw the bisection. `parties` has the two names; `seen` holds the numbers of the moves to draw. */
 export function bisectionDiagram(dispute, seen, parties) {
   const levels = visibleLevels(dispute, seen);
   if (!levels.length)
@@ -303,7 +303,7 @@ export function bisectionDiagram(dispute, seen, parties) {
   return h("div", { class: "bisection" }, parts);
 }
 
-/** Among how many a level's leaf was chosen. Some trees have one more leaf, for the start or for the next state. */
+/** The number of candidates for a level's leaf. Some trees have an extra leaf, for the start or the next state. */
 function choicesOf({ level, leaf, width }) {
   if (level === "segment" && leaf > 0) return [width - 1, "steps"];
   if (level === "step" && leaf < width - 1) return [width - 1, "values"];
@@ -312,7 +312,7 @@ function choicesOf({ level, leaf, width }) {
   return [0, ""]; // the label of a group has its count
 }
 
-/** The way down in one line: "step 3 (one of 9 steps) › value 31 (one of 74 values) › chunk 0, element 17 › group 2 of 2". */
+/** The path in one line: "step 3 (one of 9 steps) › value 31 (one of 74 values) › chunk 0, element 17". */
 export function bisectionBreadcrumbs(dispute) {
   const item = (level) => {
     const [count, noun] = choicesOf(level);

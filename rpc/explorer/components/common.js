@@ -78,7 +78,7 @@ export function hash(value, { to = null, copy = null, full = false } = {}) {
   return copy ? h("span", { class: full ? "copyable wrap" : "copyable" }, body, copyButton(value, copy)) : body;
 }
 
-/** An icon drawn from an address: the eye tells two accounts apart before it reads them. */
+/** An icon derived from an address, to distinguish accounts at a glance. */
 function identicon(address) {
   let state = 2166136261;
   for (const letter of address) state = Math.imul(state ^ letter.codePointAt(0), 16777619) >>> 0;
@@ -119,7 +119,7 @@ export const block = (height) =>
     : h("a", { class: "num", href: href("block", Number(height)) }, format.grouped(Number(height)));
 
 export const task = (id, options = {}) => hash(id, { to: href("task", id), ...options });
-/** A name that a task's submitter gave it: text, whatever it says. */
+/** A task's name, which is untrusted text. */
 export const taskName = (name) => h("bdi", { class: "task-name" }, format.sanitize(name, 48));
 export const dispute = (id) => h("a", { class: "num", href: href("dispute", id) }, `#${id}`);
 export const referendum = (id) => h("a", { class: "num", href: href("referendum", id) }, `#${id}`);
@@ -165,7 +165,7 @@ export function time(milliseconds, { both = false } = {}) {
     : relative;
 }
 
-/** How high finality is and how fast it moves; `lib/chain_head.js` keeps it. Deadlines count finalized blocks. */
+/** The finalized height and the block time, set by `lib/chain_head.js`. Deadlines count finalized blocks. */
 export const finalityClock = { finalized: null, milliseconds: null };
 
 /** A finalized height as a deadline: "block 245, in 3 min". */
@@ -181,7 +181,7 @@ export function deadline(height) {
   );
 }
 
-/** Keeps every relative time on the page true. */
+/** Update every relative time on the page. */
 export function updateRelativeTimes(now = Date.now()) {
   for (const element of document.querySelectorAll("time[data-ago]")) {
     const text = format.ago(Number(element.dataset.ago), now);
@@ -189,12 +189,12 @@ export function updateRelativeTimes(now = Date.now()) {
   }
 }
 
-/** A state in words with a small sign of its tone, never colour alone. */
+/** A status label with an icon, so that it does not rely on colour alone. */
 export function badge(state, tone = "plain", label = format.words(state)) {
   return h("span", { class: `badge ${tone}` }, label);
 }
 
-/** The badge of a word, as its table in `lib/labels.js` has it. */
+/** The badge of an enum member, from its table in `lib/labels.js`. */
 export const enumBadge = (words, word) => badge(word, ...(Object.hasOwn(words, word) ? words[word] : []));
 
 export const role = (name, title = null) => h("span", { class: "role", title }, format.words(name));
@@ -202,7 +202,7 @@ export const role = (name, title = null) => h("span", { class: "role", title }, 
 /** What somebody was paid for. */
 export const paymentRole = (name) => role(name, PAYMENT_ROLE[name]);
 
-/** A part of a whole in percent, as a bar with a mark at the share that is needed. */
+/** A percentage as a bar, with a mark at the threshold. */
 export const shareBar = (name, ratio, threshold, note) =>
   h(
     "div",
@@ -266,10 +266,7 @@ export function table(caption, columns, rows, { key = null, empty = "Nothing her
 
 const NARROW = matchMedia("(max-width: 640px)");
 
-/**
- * On a narrow screen a table that is wider than its place is set tighter, or becomes a list of cards where that does not
- * do: nothing is cut, or out of sight.
- */
+/** On a narrow screen, tighten each table that overflows. If it still overflows, show its rows as cards. */
 export function fitTables() {
   let wide = [...document.querySelectorAll(".scroller")];
   for (const element of wide) element.classList.remove("tight", "stacked");
@@ -279,7 +276,7 @@ export function fitTables() {
   }
 }
 
-/** The title of a page: kind, the thing itself, and what stands beside it. */
+/** A page's heading: its category, its title, and badges or links. */
 export const heading = (kind, title, ...aside) =>
   h(
     "header",
@@ -295,7 +292,7 @@ export const showMoreButton = (isLoading, onClick) =>
     h("button", { type: "button", disabled: isLoading, on: { click: onClick } }, isLoading ? "Loading …" : "Show more"),
   );
 
-/** A designed state in place of content. */
+/** A message in place of content, such as an error. */
 export const notice = (kind, title, ...body) =>
   h("div", { class: `notice ${kind}`, role: kind === "error" ? "alert" : null }, h("h2", {}, title), body);
 
@@ -307,7 +304,7 @@ export const noIndex = (what) =>
     h("p", { class: "dim" }, "Restart the node with --index to build the index."),
   );
 
-/** Status as three or so small figures in a row. */
+/** A row of metrics, each `[name, value, note]`. */
 export const metrics = (items) =>
   h(
     "dl",

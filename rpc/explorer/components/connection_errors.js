@@ -1,4 +1,4 @@
-// What stands in place of a page if its node does not answer, or refuses the page's origin.
+// The error pages for a node that does not respond, or refuses the page's origin.
 
 import { h } from "../lib/dom.js";
 import * as ui from "./common.js";

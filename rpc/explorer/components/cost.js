@@ -66,7 +66,7 @@ const columns = [
 const moneyTable = (caption, rows, empty) =>
   ui.table(caption, columns, rows.filter((row) => row.amount !== 0n), { empty });
 
-/** The escrow and the cost, for the figures at the top of a task's page. */
+/** The escrow and the cost, for the metrics at the top of a task's page. */
 export function costMetrics(task) {
   const refund = task.cost === null ? null : [ui.roundedAmount(escrowRefund(task)), " refunded"];
   const escrow = isOver(task)

@@ -63,7 +63,7 @@ export function motionSubject(motion, payments) {
   ];
 }
 
-/** One sign for each seat: for, against, or silent so far. */
+/** One mark for each member: yes, no, or not voted yet. */
 function motionTally(motion, members) {
   const count = motion.ayes.length;
   const signs = members.map((member) =>

@@ -6,7 +6,7 @@ import * as ui from "./common.js";
 
 const capitalize = (text) => format.sanitize(text, 200).replace(/^./, (first) => first.toUpperCase());
 
-/** What somebody wrote about a payment: text, whatever it says. */
+/** A payment's purpose, which is untrusted text. */
 export const paymentPurpose = (text) => h("bdi", { class: "purpose" }, format.sanitize(text, 200));
 
 const arrow = () =>

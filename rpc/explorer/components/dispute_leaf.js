@@ -7,7 +7,7 @@ import { bitField, decimalOf, formula, opcodeTypes, scalar } from "../lib/scalar
 
 const CONTEXT_OPERATIONS = 4;
 
-/** What stands at the leaf, in the order of the descent: "step 97 · value 31 = matmul f32[128, 10] · element 17". */
+/** The location of the leaf: "step 97 · value 31 = matmul f32[128, 10] · element 17". */
 function locationText(leaf, operation) {
   const parts = [];
   if (leaf.step) parts.push(`step ${format.grouped(leaf.step)}`);
@@ -65,7 +65,7 @@ function operandTable(operation) {
   );
 }
 
-/** One side's answer: who, the number, its bits in hexadecimal and one by one. */
+/** One side's result, in decimal, hexadecimal and binary. */
 function resultCard(kind, who, bits, decimal, scalarKind, other) {
   return h(
     "div",
@@ -268,7 +268,7 @@ function stateComparison(leaf, parties, evidence) {
   ];
 }
 
-/** The panel at the bottom of the descent. `parties` draws the two players' names. */
+/** The panel below the bisection. `parties` has the names of the defender and the challenger. */
 export function leafPanel(leaf, evidence, parties) {
   const operation = leaf.instructions.find((instruction) => instruction.disputed) ?? null;
   const kind =

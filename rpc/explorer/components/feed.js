@@ -66,7 +66,7 @@ export class Feed {
     this.pages += 1;
   }
 
-  /** What stands under the list: a button while there is more, then where the node's knowledge begins. */
+  /** The list's footer: "Show more", or at its end the first indexed block. */
   button(context) {
     if (this.next === null)
       return Number(this.indexedFrom)
@@ -82,7 +82,7 @@ export class Feed {
   }
 }
 
-/** The feed of a visit, made once and kept through reloads. */
+/** An open page's feed, created once and kept across reloads. */
 export function feedOf(context, name, fetchPage, keyOf) {
   context.state.feeds ??= {};
   context.state.feeds[name] ??= new Feed(fetchPage, keyOf);

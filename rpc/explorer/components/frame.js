@@ -46,7 +46,7 @@ function setTheme(theme) {
     if (theme === "system") localStorage.removeItem("theme");
     else localStorage.setItem("theme", theme);
   } catch {
-    // Not remembered, then.
+    // Storage may be forbidden. The theme then lasts until the page is reloaded.
   }
   ui.announce(`Theme: ${theme}`);
 }

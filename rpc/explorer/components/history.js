@@ -15,7 +15,7 @@ const PAGE_SIZE = 20;
 /** The largest page that a node returns. */
 const MAX_PAGE_SIZE = 100;
 
-/** For `fold`: consecutive heartbeats get one name, and so share a row. */
+/** A key function for `groupRows`, by which consecutive heartbeats share a row. */
 function nameHeartbeats() {
   let run = 0;
   return (item) => {
@@ -96,7 +96,7 @@ function historyItem(row, account) {
   );
 }
 
-/** The history of one account during one visit. Mutable. */
+/** The history on an open account page. Mutable. */
 export class History {
   #filter = new HistoryFilter();
   #wanted = PAGE_SIZE;
@@ -188,7 +188,7 @@ export class History {
     this.context.draw();
   }
 
-  /** What stands under the list: the search's progress, a button while there is more, or why the list ends. */
+  /** The list's footer: the search's progress, "Show more", or why the list ends. */
   #footer(matchCount) {
     const searched = format.count(this.feed.items.length, "entry", "entries");
     if (this.#isSearching) return h("p", { class: "empty" }, `Searching older blocks: ${searched} read …`);

@@ -104,7 +104,7 @@ class Readout {
 
   show(step) {
     const figure = document.getElementById(ID);
-    figure.shownStep = step; // a redraw makes a new `Reading`, and keeps the element
+    figure.shownStep = step; // a redraw makes a new `Readout`, and keeps the element
     const crosshair = figure.querySelector(".cross");
     crosshair.setAttribute("transform", `translate(${this.scale.x(step)} 0)`);
     crosshair.classList.add("on");

@@ -8,7 +8,7 @@ import { FOOTING, TASK_STATUS } from "../lib/labels.js";
 const WIDTH = 720;
 const RADIUS = 9;
 const MARGIN = 24;
-/** Columns are at least so far apart; a picture with more of them than fit is scrolled. */
+/** The minimum distance between columns. A graph that does not fit scrolls. */
 const MIN_GAP = 14;
 const LABEL_HEIGHT = 18;
 
@@ -29,7 +29,7 @@ function layOut(origins) {
   return { positions, columns, last, gap, width: 2 * MARGIN + Math.max(last, 1) * gap, height: tallest * row };
 }
 
-/** What stands below columns: the number of each round, or of every fifth where they are close. */
+/** The column labels: the number of each round, or of every fifth if they are close. */
 function labels({ columns, last, gap, height }, endsInMerge) {
   const hasStart = last > 1 && columns.get(last).length === 1;
   const label = (distance) => {
@@ -60,7 +60,7 @@ const node = ({ x, y, radius, origin }, isMerge) =>
     svg("circle", { class: `merge-graph-node ${(TASK_STATUS[origin.status] ?? ["plain"])[0]}`, cx: x, cy: y, r: radius }),
   );
 
-/** Nothing for a task that was not made of others. */
+/** The merge graph, or null for a task without source tasks. */
 export function mergeGraphPanel(origins, endsInMerge) {
   if (!origins.length) return null;
   const layout = layOut(origins);

@@ -49,7 +49,7 @@ export const placementColumns = [
   { head: "Opened", cell: (placement) => ui.time(placement.opened.time) },
 ];
 
-/** The way of a placement: asked for, drawn, signed for, let go. */
+/** The stages of a placement: opened, committee drawn, available, released. */
 export function placementTrack(placement) {
   const signed = receiptCount(placement);
   const isOver = placement.status === "released";

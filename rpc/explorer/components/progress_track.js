@@ -4,7 +4,7 @@ import { h } from "../lib/dom.js";
 
 const STATE_LABELS = { done: "done", now: "now", bad: "failed", todo: "upcoming" };
 
-/** `stations`: {name, state: "done" | "now" | "bad" | "todo", note}. Later ones than the last that happened are drawn pale. */
+/** Each stage is `{name, state: "done" | "now" | "bad" | "todo", note}`. */
 export const progressTrack = (label, stages) =>
   h(
     "ol",

@@ -13,7 +13,7 @@ export const isOpen = (referendum) => referendum.status === "voting";
 const hasVotes = (referendum) => referendum.ayes !== "0" || referendum.nays !== "0";
 const PASSED = new Set(["passed", "enacted", "failed"]);
 
-/** How it ended, or would if it ended as it stands. */
+/** A referendum's result or, while it is open, whether it is passing. */
 export function referendumBadge(referendum) {
   if (!isOpen(referendum)) return ui.enumBadge(REFERENDUM_STATUS, referendum.status);
   if (!hasVotes(referendum)) return ui.badge("no votes", "plain", "no votes yet");
@@ -22,7 +22,7 @@ export function referendumBadge(referendum) {
     : ui.badge("not carried", "plain", "not passing");
 }
 
-/** Why the mark is where it is. */
+/** Explain a referendum's approval threshold. */
 export function thresholdText(referendum) {
   if (referendum.threshold === "majority") return "Simple majority: it passes with more yes than no votes, at any turnout.";
   const turnout = `${format.percent(referendum.turnout, referendum.electorate)} of all tokens`;
@@ -63,7 +63,7 @@ export function ballotBar(referendum) {
   );
 }
 
-/** How long people can still vote, or what came of it. */
+/** The time left to vote, or when voting ended. */
 export const timeLeft = (referendum, clock) =>
   isOpen(referendum) ? h("strong", { class: "left" }, `${timeTo(clock, referendum.end)} left`) : relativeTime(clock, referendum.end);
 
@@ -79,7 +79,7 @@ const EFFECT = {
   failed: ["Enactment failed", "bad"],
 };
 
-/** From the beginning of the vote to what comes of it. */
+/** The stages of a referendum, from its start to its enactment. */
 export function referendumTrack(referendum, clock) {
   const [end, endState] = ENDED[referendum.status] ?? ["Passed", "done"];
   const effect = EFFECT[referendum.status];
@@ -100,7 +100,12 @@ export function referendumTrack(referendum, clock) {
 
 // --- the share that is needed, by turnout
 
-const [WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM] = [560, 240, 70, 14, 12, 50];
+const WIDTH = 560;
+const HEIGHT = 240;
+const LEFT = 70;
+const RIGHT = 14;
+const TOP = 12;
+const BOTTOM = 50;
 const ANCHORS = { 0: "start", 1: "end" };
 const x = (turnout) => LEFT + (WIDTH - LEFT - RIGHT) * turnout;
 const y = (share) => TOP + (HEIGHT - TOP - BOTTOM) * (1 - share);
@@ -112,7 +117,7 @@ function neededAt(threshold, turnout) {
   return threshold === "approve" ? 1 / (1 + root) : root / (1 + root);
 }
 
-/** All turnouts and shares: above the line a vote is carried, and the dot is where this one stands. */
+/** The approval threshold by turnout. A referendum passes above the line; the dot is its tally. */
 export function quorumChart(referendum) {
   const turnouts = Array.from({ length: 101 }, (_, index) => (index / 100) ** 2);
   const line = turnouts.map((at) => `${x(at).toFixed(1)} ${y(neededAt(referendum.threshold, at)).toFixed(1)}`).join("L");

@@ -5,24 +5,24 @@ import * as format from "../lib/format.js";
 import * as ui from "./common.js";
 import { READINESS } from "../lib/labels.js";
 
-/** The version in force, for a line; one that no release has settled may still change. */
+/** The active runtime version, marked as a draft if it is unreleased. */
 export const activeRuntime = (rules) => [
   ui.number(rules.version),
   rules.isReleased ? null : h("span", { class: "dim" }, " (draft)"),
 ];
 
-/** The next change of the rules, or null. */
+/** The next runtime upgrade, or null. */
 export const nextUpgrade = (rules) => rules?.upgrades?.[0] ?? null;
 
 const isReady = (validator, upgrade) => validator.newestRules >= upgrade.version;
 
-/** A column of the table of validators: who is ready for the next rules. */
+/** The column that shows which validators support the next runtime version. */
 export const readyColumn = (upgrade) => ({
   head: `Runtime ${format.grouped(upgrade.version)}`,
   cell: (validator) => ui.enumBadge(READINESS, isReady(validator, upgrade) ? "ready" : "unknown"),
 });
 
-/** The next rules: from when on they hold, how much of the stake is ready, and what is wrong with that. */
+/** The next upgrade: its height, the stake that is ready, and a warning if this node is not. */
 export function upgradePanel(upgrade) {
   const ratio = Number(upgrade.totalStake) ? (100 * Number(upgrade.readyStake)) / Number(upgrade.totalStake) : 0;
   return ui.section(

@@ -13,7 +13,7 @@ const DEBOUNCE_MS = 140;
 /** Where a result leads. */
 export const resultHref = ({ kind, id }) => ui.href(kind, id);
 
-/** What a query can only be, for nodes without an index. */
+/** Guess results from a query's format, for nodes without an index. */
 function guessResults(query) {
   const text = query.trim();
   if (/^#?\d{1,15}$/.test(text)) return [{ kind: "block", id: text.replace("#", ""), label: `block ${text}` }];
@@ -148,7 +148,7 @@ export function mountSearch(container, rpc) {
     const query = input.value.trim();
     if (!query) return;
     if (state.active >= 0) return open(state.results[state.active]);
-    // Asked anew even if an answer to the same text is on its way: Enter must never act on results of an earlier text.
+    // Query again even if a request is pending: Enter must never act on the results of an earlier text.
     await runQuery();
     if (input.value.trim() !== query) return undefined;
     if (state.results.length) open(state.results[0]);

@@ -6,11 +6,14 @@ import * as ui from "./common.js";
 
 const WIDTH = 720;
 const HEIGHT = 170;
-const [LEFT, RIGHT, TOP, BOTTOM] = [54, 12, 12, 26];
+const LEFT = 54;
+const RIGHT = 12;
+const TOP = 12;
+const BOTTOM = 26;
 const BILLION = 1e9;
 const MAX_LABELS = 24;
 
-/** Parts of the way that the state moved in two digits: "0.4 %", or "30 ppm" where that reads better. */
+/** Format parts per billion with two significant digits: "0.4 %" or "30 ppm". */
 export function formatRelativeError(parts) {
   const ratio = Number(parts) / BILLION;
   if (ratio > 1e6) return "out of range";
@@ -18,7 +21,7 @@ export function formatRelativeError(parts) {
   return `${Number(value.toPrecision(2))}\u202f${unit}`;
 }
 
-/** Powers of ten from below the smallest figure to above the largest. */
+/** The exponents of the powers of ten that enclose all positive errors and tolerances. */
 function decades(reports) {
   const found = reports.flatMap((report) => [Number(report.distance), Number(report.threshold)]).filter((value) => value > 0);
   const low = Math.floor(Math.log10(Math.min(...found, BILLION)));

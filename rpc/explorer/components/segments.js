@@ -24,7 +24,7 @@ const auditedNow = (proof) =>
       .flatMap((audit) => audit.segments),
   );
 
-/** At most `MOST_CELLS` cells; a cell of several segments shows the gravest of them. */
+/** At most `MAX_CELLS` cells. A cell of several segments shows their most severe state. */
 function cellsOf(segments, audited) {
   const size = Math.ceil(segments.length / MAX_CELLS);
   const cells = [];
@@ -130,7 +130,7 @@ const MANDATORY_AUDIT_REASONS = {
   refuted: "a report was refuted",
 };
 
-/** What only proofs of tolerant tasks, or few others, have to say. */
+/** Columns that are shown only if some segment has a value for them. */
 const optionalColumns = (segments) => [
   segments.some((segment) => segment.magnitude !== null) && {
     head: "Update size",
@@ -150,7 +150,7 @@ const accountLinks = (list) =>
 
 const TABLE_ROWS = 200;
 
-/** Every segment, behind a disclosure: the bar says enough for most. */
+/** The table of segments, collapsed by default. */
 export const segmentTable = (proof) =>
   h(
     "details",

@@ -8,7 +8,7 @@ import { summarizeFields } from "./value.js";
 import { DISPUTE_STATUS, ENDED_WITHOUT_RESULT, TASK_STATUS, isEvaluation } from "../lib/labels.js";
 
 
-/** What is shown where an id names nothing. */
+/** The page for an unknown id. */
 export const notFound = (what, id, hint) => [
   ui.heading(what, `No such ${what.toLowerCase()}`),
   ui.notice(
@@ -48,10 +48,7 @@ export const callName = (extrinsic) =>
 export const outcomeBadge = (extrinsic) =>
   extrinsic.ok ? ui.badge("ok", "good", "ok") : ui.badge("failed", "bad", extrinsic.error ? format.words(extrinsic.error.code) : "failed");
 
-/**
- * A list in which items of one name are one row: the newest, with the others as `folded`. `nameOf(item)` is null for those
- * that stand for themselves.
- */
+/** Merge items of the same name into the newest one's row, as its `folded`. Items named null are not merged. */
 export function groupRows(items, nameOf) {
   const [rows, known] = [[], new Map()];
   for (const item of items) {
@@ -66,11 +63,11 @@ export function groupRows(items, nameOf) {
   return rows;
 }
 
-/** What the reports of one solver about one training go by; null for other calls. */
+/** The key that groups one solver's heartbeats for one task; null for other calls. */
 export const heartbeatKey = (extrinsic) =>
   extrinsic.pallet === "tasks" && extrinsic.call === "heartbeat" ? `${extrinsic.signer} ${extrinsic.arguments?.task}` : null;
 
-/** How many are behind a row. */
+/** The number of items in a grouped row: "× 12". */
 export const repeatCount = (row) =>
   row.folded?.length ? h("span", { class: "num dim" }, ` × ${format.grouped(row.folded.length + 1)}`) : null;
 

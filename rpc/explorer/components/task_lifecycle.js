@@ -9,7 +9,7 @@ import { ENDED_WITHOUT_RESULT, PROFILE_STATUS, isEvaluation } from "../lib/label
 const STAGES = ["Submitted", "Calibration", "Solver", "Training", "Proof", "Audits", "Challenge window", "Settled"];
 const [SUBMITTED, CALIBRATION, SOLVER, TRAINING, PROOF, AUDITS, WINDOW, SETTLED] = STAGES.keys();
 
-/** The station at which a task is. */
+/** The index of a task's current stage. */
 export function currentStage({ status, proof, step, attempt, profile }) {
   if (status === "settled") return SETTLED;
   if (status === "profiling") return CALIBRATION;
@@ -55,7 +55,7 @@ function stageNotes(task, entries, data) {
   };
 }
 
-/** The line of a task; `entries` are its timeline and `data` the placement of its data, or null. */
+/** A task's progress track. `entries` are its timeline, and `data` is its data's placement or null. */
 export function lifecycleTrack(task, entries, data) {
   const [current, notes] = [currentStage(task), stageNotes(task, entries, data)];
   const isEnded = ENDED_WITHOUT_RESULT.has(task.status);

@@ -68,7 +68,7 @@ function heartbeats(run) {
   return [format.count(run.length, "report"), ": step ", ui.number(first.step), " → ", ui.number(last.step), "."];
 }
 
-/** Bookkeeping that the sentence of another event of the same block tells, too. */
+/** Event kind -> the kinds that make it redundant in the same block. */
 const COVERED_BY = {
   bond_locked: ["assigned", "verifier_drawn", "profiler_drawn"],
   dispute_claimed: ["dispute_opened", "state_demanded"],
@@ -85,11 +85,11 @@ const COVERED_BY = {
 /** What follows from the other events, or has a panel of its own on a task's page. */
 const IMPLIED = new Set(["status", "bond_unlocked", "paid", "continued", "tasks.Named"]);
 
-/** The events that tell a story: no bookkeeping, and runs of heartbeats as one item. */
+/** Drop redundant events, and merge consecutive heartbeats into one item. */
 export function condense(entries) {
   const items = [];
   const kinds = new Set(entries.map((event) => `${event.block} ${event.kind}`));
-  // Where verifiers report distances, no state has to be equal.
+  // In tolerant mode, a verdict does not mean that the checkpoints match bit for bit.
   const isTolerant = entries.some((event) => event.kind === "segment_reported");
   for (const original of entries) {
     const entry = isTolerant && original.kind === "verdict" ? { ...original, kind: "verdict_near" } : original;
@@ -129,7 +129,7 @@ function timelineItem(entry) {
   );
 }
 
-/** The whole story, oldest first, cut into attempts where there were several. */
+/** The events in the given order, with a heading for each attempt if there were several. */
 export function timeline(entries) {
   if (!entries.length) return h("p", { class: "empty" }, "No events yet.");
   const items = condense(entries);

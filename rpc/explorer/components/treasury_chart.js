@@ -6,13 +6,18 @@ import * as ui from "./common.js";
 import { niceTicks } from "../lib/scales.js";
 import { timeTo } from "../lib/clock.js";
 
-const [WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM] = [720, 250, 72, 12, 14, 32];
+const WIDTH = 720;
+const HEIGHT = 250;
+const LEFT = 72;
+const RIGHT = 12;
+const TOP = 14;
+const BOTTOM = 32;
+/** The share of the width that shows the past, if payments are scheduled. */
 const PAST_WIDTH_SHARE = 0.7;
-/** The past takes this part of the width where something is due. */
 
 const tokens = (units) => Number(units) / Number(format.UNITS);
 
-/** Sums so far, after each span: {block, received, paid} in tokens, beginning with nothing. */
+/** Cumulative {block, received, paid} in SOLV after each span, starting from zero. */
 export function cumulativeSums(spans) {
   const sums = [{ block: Number(spans[0]?.first ?? 1) - 1, received: 0, paid: 0 }];
   for (const span of spans) {
@@ -23,7 +28,7 @@ export function cumulativeSums(spans) {
   return sums;
 }
 
-/** What will have been paid when everything that is due has been, part by part. */
+/** The cumulative amount paid after each scheduled instalment. */
 function scheduledPayments(due, clock, paid) {
   let sum = paid;
   return due.map((payment) => ({
@@ -80,7 +85,7 @@ export function treasuryChart(spans, due, clock) {
   );
 }
 
-/** What the drawing's parts mean, with their sums, and where the money came from. */
+/** The chart's legend, with totals and the sources of income. */
 export function treasuryLegend(spans, treasury) {
   const sum = (name) => spans.reduce((total, span) => total + BigInt(span[name]), 0n);
   const item = (kind, name, units) =>

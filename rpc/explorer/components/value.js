@@ -51,14 +51,14 @@ const AMOUNTS = new Set([
   "cap",
   "lost",
 ]);
-/** Numbers that the page about governance explains, by the pallets that give them. */
+/** Fields that link to the governance page -> the pallets in which they do. */
 const GOVERNANCE_FIELDS = {
   proposal: ["democracy"],
   motion: ["council"],
   request: ["council", "payments"],
   payment: ["payments"],
 };
-/** Names of fields that hold units in every pallet (prices and limits per gas are left as they are). */
+/** Prices per gas, which are not formatted as amounts. */
 const PER_GAS = new Set(["workers.price", "tasks.price", "tasks.price_limit"]);
 
 /**
@@ -189,7 +189,7 @@ const MAIN_AMOUNTS = new Set(["amount", "escrow", "slashed"]);
 /** An amount with its field's name, so that a fee or a share is not taken for the whole. */
 const namedAmount = (name, units) => [name === "amount" ? null : `${format.words(name)} `, ui.amount(units)];
 
-/** What says most about an event or a call, for one line: between whom, how much, and a word of why. */
+/** Summarize an event or a call in one line: accounts, amount and reason. */
 export function summarizeFields(fields, pallet) {
   const entries = Object.entries(fields ?? {});
   const accounts = entries.filter(([, value]) => typeof value === "string" && ACCOUNT.test(value)).slice(0, 2);

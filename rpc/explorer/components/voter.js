@@ -45,7 +45,7 @@ const accountLinks = (accounts) => accounts.map((account, index) => [index ? ", 
 const isVoter = (voter) =>
   voter.locks.length > 0 || voter.votes.length > 0 || voter.ballot.length > 0 || voter.delegate !== null || voter.trusted !== "0";
 
-/** The section of an account's page; null for those who leave that to others. */
+/** The votes on an account's page; null if it takes no part in governance. */
 export function voterSection(voter, clock) {
   if (!isVoter(voter)) return null;
   const facts = [

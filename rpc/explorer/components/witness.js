@@ -35,7 +35,7 @@ function secretNote(exposed, audit) {
   return audit.proven ? "not needed" : null;
 }
 
-/** One audit's stations, or null before its verdict and where it found the proof false. */
+/** The stages of an audit's witness; null before its verdict, or if it failed the proof. */
 function witnessStages(audit, proof, entries) {
   const find = eventFinder(entries, proof, audit.verifier);
   const verdict = find.last("verdict");
@@ -65,7 +65,7 @@ function witnessStages(audit, proof, entries) {
   ];
 }
 
-/** The witnesses of a proof's audits, each as a line with its stations; null while there is none. */
+/** A progress track for each witness of a proof; null if there is none. */
 export function witnessPanel(proof, entries) {
   const rows = proof.audits
     .map((audit) => ({ audit, line: witnessStages(audit, proof, entries) }))

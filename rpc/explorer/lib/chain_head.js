@@ -44,7 +44,7 @@ export class ChainHead extends EventTarget {
     this.notify(null);
   }
 
-  /** Ask for the present figures; without a socket this is the heartbeat of the page. */
+  /** Fetch the statistics. Without a WebSocket, this polling is what updates the page. */
   async refresh() {
     let statistics;
     try {
@@ -62,7 +62,7 @@ export class ChainHead extends EventTarget {
   }
 }
 
-/** The newest summaries, newest first, for a strip or a list; pure, so that a reload and a notice merge alike. */
+/** Merge block summaries, newest first. A fresh block replaces a known one of the same height. */
 export function mergeBlocks(known, fresh, limit = MAX_BLOCKS) {
   const byHash = new Map([...known, ...fresh].map((block) => [block.hash, block]));
   const byNumber = new Map();

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import * as format from "./format.js";
 import { finalityClock } from "../components/common.js";
 
-/** `governance_status` has the clock's height; how fast it moves is measured, where there are blocks to measure. */
+/** The clock of a `governance_status`. It uses the measured block time, if there is one. */
 export const clockOf = (status) => ({
   height: Number(status.clock),
   milliseconds: finalityClock.milliseconds || status.blockMilliseconds,
@@ -14,7 +14,7 @@ export const clockOf = (status) => ({
 /** The time until or since a height, without saying which: "3 minutes". */
 export const timeTo = (clock, height) => format.durationInWords(Math.abs(Number(height) - clock.height) * clock.milliseconds);
 
-/** "in 3 minutes" or "3 minutes ago", with the height under the pointer. */
+/** "in 3 minutes" or "3 minutes ago", with the height as a tooltip. */
 export const relativeTime = (clock, height) =>
   h(
     "span",

@@ -35,12 +35,12 @@ function build(element, props, children) {
 /** An HTML element. `props` are attributes, plus `on` (listeners by type), `style` (properties) and `key` (identity). */
 export const h = (tag, props, ...children) => build(document.createElement(tag), props, children);
 
-/** An SVG element, likewise. */
+/** An SVG element, with the same `props` as `h`. */
 export const svg = (tag, props, ...children) => build(document.createElementNS(SVG_NAMESPACE, tag), props, children);
 
 const keyOf = (node) => (node.nodeType === Node.ELEMENT_NODE ? node.getAttribute("key") : null);
 
-/** Attributes that belong to the reader: an opened section stays open, a chosen value stays chosen, "copied" is read. */
+/** Attributes that the user's actions set, and that an update must keep. */
 const USER_ATTRIBUTES = new Set(["open", "value", "data-copied"]);
 
 function patchElement(old, fresh) {
@@ -50,7 +50,7 @@ function patchElement(old, fresh) {
   for (const { name, value } of [...fresh.attributes]) {
     if (old.getAttribute(name) === value || USER_ATTRIBUTES.has(name)) continue;
     if (name === "style")
-      old.style.cssText = fresh.style.cssText; // as an attribute the page's policy forbids it
+      old.style.cssText = fresh.style.cssText; // the CSP forbids setting the attribute
     else old.setAttribute(name, value);
   }
   for (const [type, handler] of Object.entries(fresh.handlers ?? {})) listen(old, type, handler);
@@ -62,7 +62,7 @@ const canPatch = (old, fresh) =>
 
 /**
  * Make the children of `parent` look like `fresh`, keeping every node that can be kept: focus, selection, scroll
- * positions and opened sections survive an update. Elements with a `key` are matched by it, others by place.
+ * positions and opened sections survive an update. Elements with a `key` are matched by it, others by position.
  */
 export function patch(parent, fresh, isNew = false) {
   const keyed = new Map();

@@ -162,13 +162,13 @@ const VARIANTS = {
 
 const toSnakeCase = (name) => name.replace(/(?!^)([A-Z])/g, "_$1").toLowerCase();
 
-/** What an entry tells: a task's timeline says so itself, other events are called as they are. */
+/** An event's key in `SENTENCES`. Timeline entries have a `kind`; other events go by their name. */
 export function eventKind(entry) {
   const kind = entry.kind ?? toSnakeCase(entry.name);
   return VARIANTS[kind]?.(entry.fields ?? {}) || kind;
 }
 
-/** The words of a sentence with its fields between them: split by a pattern with two groups, (text, shape, field) repeat. */
+/** Fill in a sentence's fields. The split yields repeating triples of text, renderer and field. */
 function fillTemplate(sentence, fields) {
   const parts = sentence.split(/\{(\w+):(\w+)\}/);
   return parts.map((part, index) =>

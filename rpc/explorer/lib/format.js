@@ -143,7 +143,7 @@ const LONG_TIME_UNITS = [
   [1, "second"],
 ];
 
-/** A time for a sentence, in whole units of which there are two at least: "3 minutes", "28 days". */
+/** A duration in the largest unit that fits at least twice: "3 minutes", "28 days". */
 export function durationInWords(milliseconds) {
   const seconds = Math.max(0, Number(milliseconds) / 1000);
   const [size, unit] = LONG_TIME_UNITS.find(([unitSeconds]) => seconds >= 2 * unitSeconds) ?? LONG_TIME_UNITS.at(-1);
@@ -175,7 +175,7 @@ export const isoTime = (milliseconds) => {
 // eslint-disable-next-line no-control-regex
 const UNSAFE = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]/gu;
 
-/** Untrusted text for the eye: control characters and those that reorder or hide text become a visible mark. */
+/** Truncate untrusted text, and replace control, bidirectional and invisible characters with a visible mark. */
 export function sanitize(text, limit = 400) {
   const shown = String(text).slice(0, limit).replace(UNSAFE, "\ufffd");
   return String(text).length > limit ? `${shown}…` : shown;

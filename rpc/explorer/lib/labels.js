@@ -1,9 +1,9 @@
 // Labels for the runtime's enums: one table per enum, named after it, with all its members (a
 // test compares them), and what the node adds. A word that is not here comes from a newer chain, and is shown as it is.
 //
-// A word that is shown as a badge has the badge's tone, and its text where that is another one.
+// A member that is shown as a badge maps to [tone], or to [tone, label] if its label is not its name.
 
-/** Where a task is, in the order of its way. */
+/** Task statuses, in lifecycle order. */
 export const TASK_STATUS = {
   profiling: ["plain"],
   pooled: ["plain"],
@@ -19,16 +19,16 @@ export const TASK_STATUS = {
 };
 /** Whether a task only scores a model. The chain treats it as any other. */
 export const isEvaluation = (task) => task.kind === "evaluation";
-/** What became of the tasks that another one was made of. */
+/** The combined status of a merge's source tasks. */
 export const FOOTING = {
   proven: ["good", "All source tasks have settled."],
   open: ["live", "The result is proven once all source tasks have settled."],
   fallen: ["bad", "A source task ended without a proven result, so this result is not proven."],
 };
-/** The ends of a task that leave no model. */
+/** The final statuses that leave no model. */
 export const ENDED_WITHOUT_RESULT = new Set(["failed", "cancelled", "expired"]);
 
-/** Where a referendum is on its way; a failed one was carried, and then was not possible. */
+/** Referendum statuses. `failed` means that it passed, but its enactment failed. */
 export const REFERENDUM_STATUS = {
   voting: ["live"],
   passed: ["good"],
@@ -38,7 +38,7 @@ export const REFERENDUM_STATUS = {
   cancelled: ["plain"],
 };
 
-/** Where money is that somebody asked of the treasury. */
+/** The statuses of a treasury request. */
 export const PAYMENT_STATUS = {
   asked: ["plain"],
   owed: ["live"],
@@ -46,7 +46,7 @@ export const PAYMENT_STATUS = {
   lapsed: ["bad"],
 };
 
-/** How a task is judged, and what that makes of the segments of its proof. */
+/** The labels of a proof's segments, by verification mode. */
 export const MODE = {
   exact: {
     plain: "not replayed",
@@ -62,7 +62,7 @@ export const MODE = {
   },
 };
 
-/** What a task paid or took somebody's money for. */
+/** The reasons for a task's payments. */
 export const PAYMENT_ROLE = {
   solver: "for the training",
   verifier: "for an audit",
@@ -75,7 +75,7 @@ export const PAYMENT_ROLE = {
   audit_repaid: "for an audit of a void proof",
 };
 
-/** What a verifier has to do with the noise of a task. */
+/** The statuses of a verifier's noise calibration. */
 export const PROFILE_STATUS = {
   drawn: "must accept",
   accepted: "is calibrating",
@@ -101,7 +101,7 @@ export const AUDIT_STATUS = {
   voided: ["bad"],
 };
 
-/** Where a proof is. */
+/** The phases of a proof's verification. */
 export const BOARD_PHASE = {
   searching: "looking for verifiers",
   auditing: "being audited",
@@ -112,7 +112,7 @@ export const BOARD_PHASE = {
   done: "done",
 };
 
-/** What a dispute is about: what the challenger says of the claim, what its author did, and where it stands. */
+/** Phrases for each kind of disputed claim: the alleged fault, the defender's verb, and the claim's source. */
 export const CLAIM_KIND = {
   proof: {
     fault: "does not end in the state that",
@@ -201,7 +201,7 @@ export const REASON = {
   silence: "One party ran out of time and lost by default.",
 };
 
-/** Where blobs are on their way to holders; the node knows what was released. */
+/** Placement statuses. The node adds `released`. */
 export const PLACEMENT_STATUS = {
   drawing: ["live", "drawing holders"],
   placing: ["live", "being fetched"],
@@ -211,7 +211,7 @@ export const PLACEMENT_STATUS = {
   released: ["plain"],
 };
 
-/** What has become of a demand for a state; only the node tells these apart. */
+/** The statuses of a checkpoint demand, which the node derives. */
 export const DEMAND_STATUS = {
   asked: ["live", "waiting for the solver"],
   placing: ["live", "holders are fetching it"],
@@ -220,7 +220,7 @@ export const DEMAND_STATUS = {
   void: ["plain", "proof void"],
 };
 
-/** Whether a validator's node could follow the next rules, as far as this node knows. */
+/** Whether a validator supports the next runtime version, as far as this node knows. */
 export const READINESS = { ready: ["good"], unknown: ["plain", "unknown"] };
 
 /** Workers, by what they do. */

@@ -7,7 +7,7 @@ const MAX_POINTS = 2000;
 const UNKNOWN = 0xffffffff;
 const TIMEOUT_MS = 3000;
 
-/** The known losses. Of a longer curve, the lowest and highest of each stretch are kept, so that spikes stay visible. */
+/** The known losses. Of a longer curve, the lowest and highest of each bucket are kept, so that spikes stay visible. */
 export function pointsOf(buffer, attempt) {
   const view = new DataView(buffer);
   const steps = buffer.byteLength / 4;

@@ -30,7 +30,7 @@ export class Rpc extends Client {
   #probeTimer;
 
   constructor() {
-    // Without patience: a page says at once that the node is gone, and reloads when it is back.
+    // No retries: a page reports at once that the node is down, and reloads when it is back.
     super(`${NODE_URL}/`, { patience: 0 });
     this.addEventListener("state", () => this.#checkOrigin());
     addEventListener("online", () => this.hurry());

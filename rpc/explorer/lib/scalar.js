@@ -8,7 +8,7 @@ const FIELDS = { f32: [1, 9, 32], f64: [1, 12, 64] };
 
 const isHex = (bits) => typeof bits === "string" && /^0x[0-9a-f]{1,16}$/i.test(bits);
 
-/** The number behind bits, in as many digits as tell it from its neighbours. */
+/** Decode a bit pattern, with enough digits to identify it. */
 export function decimalOf(bits, kind) {
   if (!isHex(bits)) return null;
   const view = new DataView(new ArrayBuffer(8));
@@ -29,7 +29,7 @@ function formatFloat(value, digits) {
   return (exponent ? `${short}e${exponent.replace("+", "")}` : short).replace(/^-/, "−");
 }
 
-/** What an opcode reads at each place and what it gives: FMA_F32 -> f32; F64_TO_F32 -> f64 to f32. */
+/** An opcode's operand and result types: FMA_F32 -> f32; F64_TO_F32 -> f64 to f32. */
 export function opcodeTypes(opcode) {
   const name = String(opcode).toUpperCase();
   const conversion = /^([FIU]\d\d)_TO_([FIU]\d+)$/.exec(name);
@@ -72,7 +72,7 @@ const INFIX = {
   U32_TO_I32: "i32 {0}",
 };
 
-/** An operation in the notation of arithmetic; `show(place)` draws an operand. */
+/** An operation in infix notation; `show(index)` renders an operand. */
 export function formula(opcode, count, show) {
   const name = String(opcode).toUpperCase();
   const pattern = INFIX[name] ?? INFIX[name.replace(/_[FIU]\d\d$/, "")];

@@ -7,7 +7,7 @@ import { errorText } from "./format.js";
 const RATE_LIMITED = -32999;
 const UNAVAILABLE = -32002;
 
-/** Whether the machine that served the page is the reader's own, by the page's host name. */
+/** Whether the page's host name is a loopback address. */
 export const isLoopback = (host = location.hostname) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
 
 let account = null;
@@ -24,14 +24,14 @@ export function forgetKey() {
   account = null;
 }
 
-/** Units of an amount in tokens, as people type it. Throws an `Error` that says what is wrong. */
+/** Parse an amount in SOLV into units. Throws an `Error` with a message for the user. */
 export function parseAmount(text) {
   const [, whole, part = ""] = /^(\d{1,9})(?:\.(\d{1,9}))?$/.exec(text.trim()) ?? [];
   if (whole === undefined) throw new Error("Enter an amount in SOLV with at most 9 decimals, such as 1.5.");
   return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
 }
 
-/** Sign a call and have the node try it, so that nothing is sent that would fail. Gives {signed, fee}. */
+/** Sign a call and dry-run it, so that a failing call is not submitted. Returns {signed, fee}. */
 export async function signAndDryRun(rpc, name, args) {
   const signed = await rpc.sign(account, name, args);
   let dryRun;
@@ -40,7 +40,7 @@ export async function signAndDryRun(rpc, name, args) {
   } catch (error) {
     if (error.data?.code === "unaffordable")
       throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
-    // A node may have no time for that, and has nothing to try it on before its first block.
+    // Dry runs are rate-limited, and unavailable before the first block.
     if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
     return { signed, fee: await rpc.estimateFee(account.address, name, args) };
   }

@@ -19,7 +19,7 @@ async function load(context, id) {
   return { account, history, voter, votes };
 }
 
-/** Why units are held, where the chain's own word says little. */
+/** Labels for the reasons of holds. */
 const REASONS = {
   task: "escrow",
   place: "storage fees for holders",

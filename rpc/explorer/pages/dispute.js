@@ -63,7 +63,7 @@ function clocks(dispute) {
   ]);
 }
 
-// --- moving through the moves
+// --- playback of the moves
 
 class Player {
   constructor(context) {

@@ -7,7 +7,7 @@ import { feedOf } from "../components/feed.js";
 import { eventItem } from "../components/value.js";
 import { filters, notFound } from "../components/tables.js";
 
-/** The pallets that tell of something, as links: asked once, because a node's rules stay while it runs. */
+/** A filter for each pallet that has events. The metadata is fetched once for each open page. */
 async function palletFilters(context) {
   context.state.kinds ??= (await context.call("state_getMetadata", [])).pallets
     .filter((pallet) => pallet.events.length)

@@ -30,7 +30,7 @@ async function load(context) {
   return { status, proposals, council, treasury, income, votes };
 }
 
-// --- who decides next
+// --- upcoming decisions
 
 function agendaOf({ status, proposals, council, treasury, votes }) {
   const name = (referendum) => ["Referendum ", ui.referendum(referendum.number)];
@@ -88,7 +88,7 @@ const decidedColumns = (clock) => [
   { head: "Ended", hide: true, cell: (referendum) => relativeTime(clock, referendum.end) },
 ];
 
-/** Proposals by the money behind them: the longest bar is put to the vote next. */
+/** Proposals by their deposits. The first becomes the next referendum. */
 function proposalList(proposals) {
   const maximum = Number(proposals[0]?.total ?? 1);
   return h(
@@ -117,7 +117,7 @@ function proposalList(proposals) {
 
 // --- the treasury
 
-/** Whom money is for, and why. */
+/** A payment's purpose and recipient. */
 const paymentSubject = (to, why) => [paymentPurpose(why), ui.account(to)];
 
 const dueColumns = (clock) => [

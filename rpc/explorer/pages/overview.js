@@ -48,7 +48,7 @@ function watch(context) {
   context.onEnd(() => clearTimeout(context.fullReloadTimer));
 }
 
-/** How the node gets along with its peers; a clock that is off explains much else. */
+/** The node's sync status. A clock offset takes precedence, because it causes other faults. */
 function syncStatus({ isSyncing, clockOffset, blockMilliseconds }) {
   if (Math.abs(clockOffset ?? 0) * 1000 > Math.max(blockMilliseconds ?? 0, 2000))
     return `this node's clock is ${format.duration(Math.abs(clockOffset) * 1000)} ${clockOffset > 0 ? "ahead" : "behind"}`;

@@ -12,7 +12,7 @@ const typeText = (tensor) => format.sanitize(tensor.dtype, 10) + (tensor.shape?.
 const type = (tensor) => h("span", { class: "num" }, typeText(tensor));
 const valueName = (number) => h("span", { class: "num value-name" }, `v${number}`);
 
-/** An integer, or the float whose bits it is: no size or code is as large as the bits of 1e-9 to 1e9 are. */
+/** Show an attribute as a float if it is the bit pattern of about 1e-9 to 1e9. No size or code is that large. */
 function attribute(text) {
   const bits = Number(text);
   const size = bits & 0x7fffffff;

@@ -34,7 +34,7 @@ const choice = (name, options, chosen = null) =>
     options.map(([value, words]) => h("option", { value, selected: String(value) === String(chosen) }, words)),
   );
 
-// --- what can be signed: the fields, the call that they make, and what is done in words
+// --- the forms: their fields, their call, and its description
 
 const transfer = {
   title: "Send tokens",
@@ -130,7 +130,7 @@ const leave = {
 
 const FORMS = { transfer, vote, bond, leave };
 
-// --- one form: filled in, tried, sent
+// --- dry run and submission
 
 function showStatus(context, name, next) {
   context.state.steps = { ...context.state.steps, [name]: next };
@@ -231,7 +231,7 @@ function keySection(context, { account }) {
   );
 }
 
-// --- on somebody else's machine
+// --- pages served by a remote node
 
 const COMMANDS = [
   ["Send tokens", "solvent tx transfer 5 --to ADDRESS --from"],

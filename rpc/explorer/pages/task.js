@@ -22,7 +22,7 @@ import { BOARD_PHASE, isEvaluation } from "../lib/labels.js";
 
 const MAX_ENTRIES = 2000;
 
-/** The whole timeline, page by page; a story is read from its beginning. */
+/** Load the timeline page by page, oldest first, continuing from the last load. */
 async function loadTimeline(context, id) {
   const known = context.state.entries ?? [];
   let cursor = context.state.cursor ?? null;
@@ -227,7 +227,7 @@ const specificationPanel = (task) =>
 /** Whether a worker is still to be drawn: then its data comes first. */
 const isWaiting = ({ status }) => status === "profiling" || status === "pooled";
 
-/** Who keeps the task's data, where the network asks for that; no worker is drawn before. */
+/** The placement of the task's data, if the network requires one before it draws workers. */
 const dataPanel = (data) =>
   data
     ? ui.section("Data", h("a", { href: ui.href("placement", data.placement) }, committeeSeats(data)), placementTrack(data))
@@ -247,7 +247,7 @@ const demandPanel = (demands) =>
       )
     : null;
 
-/** Whether all that a task began with was trained by others. */
+/** Whether all of a task's uploaded tensors come from other tasks. */
 const isMerged = ({ brought }, [merge]) =>
   merge !== undefined && merge.madeOf.reduce((sum, source) => sum + source.tensors, 0) === brought?.tensors;
 

@@ -107,10 +107,10 @@ async function load(context, id) {
   return found ? { ...found, standing, holder, earnings, receipts } : null;
 }
 
-/** What was kept of a day or a week, after fees and slashes. */
+/** The earnings of a period, after fees and slashes. */
 const netEarnings = ({ earned, slashed, fees }) => BigInt(earned) - BigInt(slashed) - BigInt(fees);
 
-/** A sentence of the node's, in which commands stand between backticks. */
+/** Render a message from the node, with text in backticks as code. */
 const withCode = (text) =>
   format
     .sanitize(text, 300)
@@ -122,7 +122,7 @@ const skippedTaskColumns = [
   { head: "Reason not assigned", wide: true, cell: (row) => withCode(row.reason) },
 ];
 
-/** Whether a role can be drawn for work, and why it has not got the latest tasks; it may be new this very moment. */
+/** Whether a worker is eligible, and why recent tasks skipped it. A new role may have no standing yet. */
 function eligibility(standing) {
   if (!standing) return null;
   const badge = standing.obstacle ? ui.badge("waits", "bad", "not eligible") : ui.badge("stands", "good", "eligible for tasks");
@@ -141,7 +141,7 @@ const earningsMetrics = ({ today, week, free }) =>
     week && ["Net earnings, 7 days", ui.roundedAmount(netEarnings(week)), "today and the previous six days"],
   ]);
 
-/** How to get out, with the money. */
+/** A worker's unbonding funds, and how to leave the market. */
 const leavingPanel = ({ account, leaving }) =>
   ui.section(
     "Leaving",
