@@ -178,7 +178,13 @@ class PageContext {
     }
     if (isUnknown(error)) show([this.page.notFound(this.parameter)].flat(), true);
     else if (error.code === NO_INDEX)
-      show([ui.heading("No index", this.page.indexedFeature ?? "This page"), ui.noIndex(this.page.indexedFeature ?? "This page")], true);
+      show(
+        [
+          ui.heading("No index", this.page.indexedFeature ?? "This page"),
+          ui.noIndex(this.page.indexedFeature ?? "This page"),
+        ],
+        true,
+      );
     else
       show(
         errorPage(error, () => this.load()),
@@ -242,7 +248,11 @@ function parseRoute() {
   if (!page) return [notFoundPage, null, ""];
   try {
     const parameter = rest.length ? decodeURIComponent(rest.join("/")) : null;
-    return [(parameter === null || parameter === "" ? page.withoutParameter : page.withParameter) ?? notFoundPage, parameter || null, section];
+    return [
+      (parameter === null || parameter === "" ? page.withoutParameter : page.withParameter) ?? notFoundPage,
+      parameter || null,
+      section,
+    ];
   } catch {
     return [notFoundPage, null, ""];
   }

@@ -43,7 +43,9 @@ export function assurancePanel(task) {
     "Assurance",
     isFull ? "every segment is replayed" : "sampled audits",
     h("p", {}, format.sanitize(assurance.text, 1000)),
-    [missingPool(task), ...poolNotes(task)].filter(Boolean).map((note) => h("p", { class: "dim" }, format.sanitize(note, 600))),
+    [missingPool(task), ...poolNotes(task)]
+      .filter(Boolean)
+      .map((note) => h("p", { class: "dim" }, format.sanitize(note, 600))),
   );
 }
 
@@ -53,13 +55,21 @@ export function certificatePanel(task) {
     return ui.section(
       "Certificate",
       "ties a score to the weights",
-      h("p", {}, "The submitter can add the score to the model's folder. Anybody can then check the program against their own copy of the rows:"),
+      h(
+        "p",
+        {},
+        "The submitter can add the score to the model's folder. Anybody can then check the program against their own copy of the rows:",
+      ),
       ui.command("solvent verify model --genesis HASH --data ROWS --spot-check 300", "verification command"),
     );
   return ui.section(
     "Certificate",
     "ties the weights to this task",
-    h("p", {}, `Download the model with its certificate and a model card${task.readers ? " (add --from of a reader)" : ""}:`),
+    h(
+      "p",
+      {},
+      `Download the model with its certificate and a model card${task.readers ? " (add --from of a reader)" : ""}:`,
+    ),
     ui.command(`solvent task result ${task.task} --folder model --url ${NODE_URL}`, "download command"),
     h("p", {}, "Anybody can then check the folder offline, with a genesis hash from a source that they trust:"),
     ui.command("solvent verify model --genesis HASH", "verification command"),

@@ -255,7 +255,11 @@ const leafRow = (level, x, index) =>
   h(
     "div",
     { class: "bisection-row end", key: `leaf-${index}` },
-    h("div", { class: "bisection-row-left" }, level.width === 1 ? h("span", { class: "dim" }, "single-leaf tree") : null),
+    h(
+      "div",
+      { class: "bisection-row-left" },
+      level.width === 1 ? h("span", { class: "dim" }, "single-leaf tree") : null,
+    ),
     h("div", { class: "through" }, verticalPath(x), h("span", { class: "landing", style: { left: `${x / 10}%` } })),
     h(
       "div",
@@ -277,11 +281,7 @@ const finalRow = (x) =>
 export function bisectionDiagram(dispute, seen, parties) {
   const levels = visibleLevels(dispute, seen);
   if (!levels.length)
-    return h(
-      "p",
-      { class: "empty" },
-      "No moves yet. The defender must post the Merkle root of the segment's states.",
-    );
+    return h("p", { class: "empty" }, "No moves yet. The defender must post the Merkle root of the segment's states.");
   let x = WIDTH / 2;
   const parts = [];
   levels.forEach((level, index) => {

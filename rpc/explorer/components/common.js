@@ -102,7 +102,9 @@ export function account(value, { copy = false, full = false, link = true } = {})
   const text = format.sanitize(value, 100);
   const name = nameOf(value);
   const shown =
-    name && !full ? h("span", { class: "name", title: text }, name) : mono(full ? text : format.shortAccount(text), text);
+    name && !full
+      ? h("span", { class: "name", title: text }, name)
+      : mono(full ? text : format.shortAccount(text), text);
   const inner = [identicon(text), shown];
   const body = link
     ? h("a", { class: "account", href: href("account", value) }, inner)
@@ -149,7 +151,12 @@ export const roundedAmount = (units, rounding = "nearest") => amount(units, { ro
 
 export function number(value, unit = "") {
   if (value === null || value === undefined) return h("span", { class: "dim" }, "–");
-  return h("span", { class: "num" }, format.grouped(value), unit ? h("span", { class: "unit" }, `\u202f${unit}`) : null);
+  return h(
+    "span",
+    { class: "num" },
+    format.grouped(value),
+    unit ? h("span", { class: "unit" }, `\u202f${unit}`) : null,
+  );
 }
 
 export function time(milliseconds, { both = false } = {}) {
@@ -171,7 +178,8 @@ export const finalityClock = { finalized: null, milliseconds: null };
 /** A finalized height as a deadline: "block 245, in 3 min". */
 export function deadline(height) {
   const left = finalityClock.finalized === null ? 0 : Number(height) - finalityClock.finalized;
-  const soon = left > 0 && finalityClock.milliseconds ? `, in ${format.duration(left * finalityClock.milliseconds)}` : "";
+  const soon =
+    left > 0 && finalityClock.milliseconds ? `, in ${format.duration(left * finalityClock.milliseconds)}` : "";
   return h(
     "span",
     { class: "until", title: left > 0 ? format.count(left, "finalized block") : null },

@@ -28,14 +28,19 @@ function joinNotice() {
   );
 }
 
-export const originRefused = () => [
-  ui.heading("Connection", "The node does not allow this address"),
-  ui.notice(
-    "error",
-    "If you run the node, restart it with this option",
-    ui.command(`--rpc-cors ${location.origin}`, "option"),
-    h("p", {}, "Otherwise ask its operator, or open the node by its IP address. This page retries automatically."),
-    h("p", {}, "Anybody can point a host name at a node (DNS rebinding), so it answers browsers only under the names that it was given."),
-  ),
-  joinNotice(),
-].filter(Boolean);
+export const originRefused = () =>
+  [
+    ui.heading("Connection", "The node does not allow this address"),
+    ui.notice(
+      "error",
+      "If you run the node, restart it with this option",
+      ui.command(`--rpc-cors ${location.origin}`, "option"),
+      h("p", {}, "Otherwise ask its operator, or open the node by its IP address. This page retries automatically."),
+      h(
+        "p",
+        {},
+        "Anybody can point a host name at a node (DNS rebinding), so it answers browsers only under the names that it was given.",
+      ),
+    ),
+    joinNotice(),
+  ].filter(Boolean);

@@ -64,7 +64,12 @@ const columns = [
 ];
 
 const moneyTable = (caption, rows, empty) =>
-  ui.table(caption, columns, rows.filter((row) => row.amount !== 0n), { empty });
+  ui.table(
+    caption,
+    columns,
+    rows.filter((row) => row.amount !== 0n),
+    { empty },
+  );
 
 /** The escrow and the cost, for the metrics at the top of a task's page. */
 export function costMetrics(task) {
@@ -80,7 +85,8 @@ export function costMetrics(task) {
 export function costPanel(task) {
   if (task.cost === null)
     return ui.section("Cost", null, h("p", { class: "empty" }, "Unknown: this node lacks the task's blocks."));
-  const unknownFees = "The submitter also paid transaction fees, and perhaps storage fees. This node's index lacks them.";
+  const unknownFees =
+    "The submitter also paid transaction fees, and perhaps storage fees. This node's index lacks them.";
   return ui.section(
     "Cost",
     isOver(task) ? "what its submitter paid" : "workers are paid after the challenge window",

@@ -23,8 +23,11 @@ const candidateRow = (candidate, maximum) =>
 export function councilList(council) {
   const members = council.accounts.filter((candidate) => candidate.isMember);
   const runnersUp = council.runnersUp ?? [];
-  const rank = (candidate) => (runnersUp.includes(candidate.account) ? runnersUp.indexOf(candidate.account) : runnersUp.length);
-  const others = council.accounts.filter((candidate) => !candidate.isMember).sort((candidate, other) => rank(candidate) - rank(other));
+  const rank = (candidate) =>
+    runnersUp.includes(candidate.account) ? runnersUp.indexOf(candidate.account) : runnersUp.length;
+  const others = council.accounts
+    .filter((candidate) => !candidate.isMember)
+    .sort((candidate, other) => rank(candidate) - rank(other));
   const maximum = Math.max(...council.accounts.map((candidate) => Number(candidate.support)), 0);
   const free = Math.max(council.seats - members.length, 0);
   return [
@@ -49,7 +52,11 @@ export function councilList(council) {
 
 /** What a motion is about. `payments` are those that the treasury knows. */
 export function motionSubject(motion, payments) {
-  if (motion.action === "PutToVote") return [motion.urgent ? "Start a fast-track referendum: " : "Start a referendum: ", decisionSummary(motion.decision)];
+  if (motion.action === "PutToVote")
+    return [
+      motion.urgent ? "Start a fast-track referendum: " : "Start a referendum: ",
+      decisionSummary(motion.decision),
+    ];
   const verb = motion.action === "ApprovePayment" ? "Pay " : "Reject ";
   const request = payments.find((payment) => payment.number === motion.request);
   if (!request) return `${verb}treasury request ${motion.request}`;
@@ -88,7 +95,12 @@ export const motionList = (council, payments, clock) => {
         "li",
         { key: `motion-${motion.number}` },
         h("span", { class: "agenda-when" }, motionTally(motion, members)),
-        h("span", {}, motionSubject(motion, payments), h("span", { class: "dim" }, " · ends ", relativeTime(clock, motion.end))),
+        h(
+          "span",
+          {},
+          motionSubject(motion, payments),
+          h("span", { class: "dim" }, " · ends ", relativeTime(clock, motion.end)),
+        ),
       ),
     ),
   );

@@ -18,7 +18,12 @@ const parameterValue = (text) => /^[\d,]+ blocks? \((.+)\)$/.exec(text)?.[1] ?? 
 const changeText = (change) => [
   change.shownBefore === null
     ? null
-    : [h("span", { class: "before", title: change.shownBefore }, parameterValue(change.shownBefore)), " ", arrow(), " "],
+    : [
+        h("span", { class: "before", title: change.shownBefore }, parameterValue(change.shownBefore)),
+        " ",
+        arrow(),
+        " ",
+      ],
   h("strong", { title: change.shownAfter }, parameterValue(change.shownAfter)),
 ];
 
@@ -58,7 +63,11 @@ export function decisionHeadline(decision) {
   if (decision.kind === "SetParameters" && decision.changes.length)
     return decision.changes.map((change, index, all) =>
       // What several changes apply to is said once, after the last of them.
-      headline(capitalize(change.words), changeText(change), change.applies === all[index + 1]?.applies ? null : capitalize(change.applies)),
+      headline(
+        capitalize(change.words),
+        changeText(change),
+        change.applies === all[index + 1]?.applies ? null : capitalize(change.applies),
+      ),
     );
   if (decision.kind === "Pay") {
     const { pay } = decision;

@@ -126,21 +126,29 @@ function instructionColumns(leaf) {
     {
       head: "",
       cell: (instruction) =>
-        h("span", { class: "accent", title: instruction.disputed ? "the disputed operation" : null }, FLAG[instruction.disputed]),
+        h(
+          "span",
+          { class: "accent", title: instruction.disputed ? "the disputed operation" : null },
+          FLAG[instruction.disputed],
+        ),
     },
     { head: "No.", num: true, cell: (instruction) => ui.number(instruction.operation) },
     { head: "Operation", cell: (instruction) => h("strong", {}, format.words(instruction.opcode)) },
     {
       head: "Inputs",
       wide: true,
-      cell: (instruction) => instruction.sources.map((source, index) => [index ? ", " : "", text(source, index, instruction)]),
+      cell: (instruction) =>
+        instruction.sources.map((source, index) => [index ? ", " : "", text(source, index, instruction)]),
     },
     { head: "Output", cell: (instruction) => h("span", { class: "num" }, `r${instruction.destination}`) },
     {
       head: "Result",
       num: true,
       wide: true,
-      cell: (instruction) => (instruction.result ? scalar(instruction.result, opcodeTypes(instruction.opcode).result ?? leaf.dtype ?? "f32") : "–"),
+      cell: (instruction) =>
+        instruction.result
+          ? scalar(instruction.result, opcodeTypes(instruction.opcode).result ?? leaf.dtype ?? "f32")
+          : "–",
     },
   ];
 }
@@ -148,7 +156,13 @@ function instructionColumns(leaf) {
 function recipeTables(leaf) {
   if (!leaf.instructions.length) return null;
   const disputedIndex = leaf.instructions.findIndex((instruction) => instruction.disputed);
-  const around = disputedIndex < 0 ? [] : leaf.instructions.slice(Math.max(0, disputedIndex - CONTEXT_OPERATIONS), disputedIndex + CONTEXT_OPERATIONS + 1);
+  const around =
+    disputedIndex < 0
+      ? []
+      : leaf.instructions.slice(
+          Math.max(0, disputedIndex - CONTEXT_OPERATIONS),
+          disputedIndex + CONTEXT_OPERATIONS + 1,
+        );
   const columns = instructionColumns(leaf);
   const key = (instruction) => `${instruction.operation}${instruction.disputed ? " disputed" : ""}`;
   return [
@@ -240,7 +254,9 @@ function operandList(leaf) {
 
 const timeoutText = (leaf) => [
   h("p", {}, "The dispute ended before it reached an operation: one party ran out of time."),
-  leaf.step ? h("p", { class: "dim" }, `It had reached ${locationText({ ...leaf, group: leaf.group ?? null })}.`) : null,
+  leaf.step
+    ? h("p", { class: "dim" }, `It had reached ${locationText({ ...leaf, group: leaf.group ?? null })}.`)
+    : null,
 ];
 
 function stateComparison(leaf, parties, evidence) {

@@ -87,7 +87,12 @@ function drawTools() {
 function connectionStatus() {
   if (!connection) return h("span", { class: "connection" });
   const { rpc, chainHead } = connection;
-  const words = { connecting: "connecting", live: "live", polling: "polling", down: rpc.isRefused ? "refused" : "node down" };
+  const words = {
+    connecting: "connecting",
+    live: "live",
+    polling: "polling",
+    down: rpc.isRefused ? "refused" : "node down",
+  };
   const titles = {
     connecting: "Connecting to the node",
     live: "Live over a WebSocket",
@@ -95,7 +100,11 @@ function connectionStatus() {
     down: `The node ${rpc.isRefused ? "refuses this page" : "is not responding"}; retrying automatically`,
   };
   const best = chainHead.best
-    ? h("a", { class: "height num", href: ui.href("block", chainHead.best.number) }, `#${format.grouped(chainHead.best.number)}`)
+    ? h(
+        "a",
+        { class: "height num", href: ui.href("block", chainHead.best.number) },
+        `#${format.grouped(chainHead.best.number)}`,
+      )
     : null;
   return h(
     "span",
@@ -209,7 +218,13 @@ function drawFooter(chainHead) {
   patch(
     document.getElementById("foot"),
     [
-      h("span", {}, statistics ? [format.sanitize(statistics.chain, 60), " · version ", format.sanitize(statistics.version, 30)] : "Solvent"),
+      h(
+        "span",
+        {},
+        statistics
+          ? [format.sanitize(statistics.chain, 60), " · version ", format.sanitize(statistics.version, 30)]
+          : "Solvent",
+      ),
       statistics ? h("span", {}, "genesis ", ui.hash(statistics.genesisHash, { copy: "genesis hash" })) : null,
       h("span", {}, "All data comes from this node, over JSON-RPC."),
     ].filter(Boolean),

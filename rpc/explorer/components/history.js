@@ -53,7 +53,13 @@ function counterparty(movements) {
   if (movements.some((movement) => movement.change > 0n !== isIncoming)) return null;
   const others = [...new Set(movements.map((movement) => (isIncoming ? movement.from : movement.to)))];
   if (others.includes(undefined)) return null;
-  return h("span", {}, isIncoming ? "from" : "to", " ", others.length > 1 ? `${others.length} accounts` : ui.account(others[0]));
+  return h(
+    "span",
+    {},
+    isIncoming ? "from" : "to",
+    " ",
+    others.length > 1 ? `${others.length} accounts` : ui.account(others[0]),
+  );
 }
 
 function directionOf(row, change) {
@@ -74,7 +80,12 @@ function historyItem(row, account) {
     : h("span", {}, movements.length ? paymentTitle(events, movements) : eventTitle(row.events));
   // The head states a payment, which its events would repeat.
   const details = change
-    ? h("details", { class: "history-events" }, h("summary", {}, format.count(events.length, "event")), eventList(events))
+    ? h(
+        "details",
+        { class: "history-events" },
+        h("summary", {}, format.count(events.length, "event")),
+        eventList(events),
+      )
     : eventList(events, "");
   return h(
     "li",
@@ -86,7 +97,12 @@ function historyItem(row, account) {
       title,
       repeatCount(row),
       row.extrinsic && !row.extrinsic.ok ? ui.badge("failed", "bad", "failed") : null,
-      change ? [h("strong", { class: change > 0n && "good-text" }, ui.amount(change, { sign: true })), counterparty(movements)] : null,
+      change
+        ? [
+            h("strong", { class: change > 0n && "good-text" }, ui.amount(change, { sign: true })),
+            counterparty(movements),
+          ]
+        : null,
       h("span", { class: "spacer" }),
       row.signed && row.extrinsic ? h("span", { class: "dim" }, "fee ", ui.roundedAmount(feesOf(row))) : null,
       h("span", { class: "dim" }, "block ", ui.block(row.block)),
@@ -194,7 +210,11 @@ export class History {
     if (this.#isSearching) return h("p", { class: "empty" }, `Searching older blocks: ${searched} read …`);
     if (this.#searchError)
       return [
-        h("p", { class: "bad-text" }, `The search stopped after ${searched}: ${format.sanitize(this.#searchError.message)}`),
+        h(
+          "p",
+          { class: "bad-text" },
+          `The search stopped after ${searched}: ${format.sanitize(this.#searchError.message)}`,
+        ),
         ui.showMoreButton(false, () => this.#search()),
       ];
     if (matchCount > this.#wanted || this.#hasOlder())
@@ -216,7 +236,11 @@ export class History {
       "newest first",
       this.#filter.form((filter) => this.#show(filter, PAGE_SIZE), save),
       h("p", { class: "form-status dim", role: "status" }, this.#saveStatus || null),
-      h("ol", { class: "histories" }, groupRows(matches.slice(0, this.#wanted), nameHeartbeats()).map((row) => historyItem(row, this.account))),
+      h(
+        "ol",
+        { class: "histories" },
+        groupRows(matches.slice(0, this.#wanted), nameHeartbeats()).map((row) => historyItem(row, this.account)),
+      ),
       this.#footer(matches.length),
     );
   }

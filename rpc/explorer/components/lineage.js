@@ -10,7 +10,8 @@ const columns = [
   {
     head: "Schedule steps",
     num: true,
-    cell: (task) => `${format.grouped(task.firstStep)} – ${format.grouped(Number(task.firstStep) + Number(task.steps) - 1)}`,
+    cell: (task) =>
+      `${format.grouped(task.firstStep)} – ${format.grouped(Number(task.firstStep) + Number(task.steps) - 1)}`,
   },
   { head: "Mode", hide: true, cell: (task) => format.words(task.mode) },
   { head: "Final state", cell: (task) => ui.hash(task.finalRoot, { copy: "state root" }) },
@@ -36,7 +37,9 @@ export function lineagePanel({ kind, lineage = [], continuedBy = [], evaluatedBy
   if (!lineage.length && !continuedBy.length && !evaluatedBy.length && !brought) return null;
   return ui.section(
     "Lineage",
-    lineage.length ? `${isEvaluation({ kind }) ? "evaluates" : "continues"} ${lineage.length > 1 ? "the latest of these" : "this task"}` : null,
+    lineage.length
+      ? `${isEvaluation({ kind }) ? "evaluates" : "continues"} ${lineage.length > 1 ? "the latest of these" : "this task"}`
+      : null,
     lineage.length ? ui.table("Earlier tasks", columns, lineage, { key: (task) => task.task }) : null,
     brought ? uploadedWeights(brought, lineage.length > 0) : null,
     continuedBy.length ? h("p", {}, "Continued by ", links(continuedBy), ".") : null,

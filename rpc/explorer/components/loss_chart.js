@@ -59,7 +59,11 @@ function axes(scale) {
       svg("text", { class: "tick", x: LEFT - 6, y: scale.y(tick) + 4, "text-anchor": "end" }, tickText(tick)),
     ]),
     stepTicks.map((tick) =>
-      svg("text", { class: "tick", x: scale.x(tick), y: HEIGHT - 6, "text-anchor": anchor(tick) }, format.grouped(tick)),
+      svg(
+        "text",
+        { class: "tick", x: scale.x(tick), y: HEIGHT - 6, "text-anchor": anchor(tick) },
+        format.grouped(tick),
+      ),
     ),
     svg("line", { class: "axis", x1: LEFT, x2: WIDTH - RIGHT, y1: HEIGHT - BOTTOM, y2: HEIGHT - BOTTOM }),
   ];
@@ -73,7 +77,8 @@ function drawSeries({ style, points }, scale) {
       svg("title", {}, `step ${point.step}: ${format.float(point.loss)}`),
     );
   const drawn = points.filter(scale.canDraw);
-  const dot = (point) => svg("circle", { class: `dot ${style}`, cx: scale.x(point.step), cy: scale.y(point.loss), r: 3 });
+  const dot = (point) =>
+    svg("circle", { class: `dot ${style}`, cx: scale.x(point.step), cy: scale.y(point.loss), r: 3 });
   return [
     svg("path", { class: `line ${style}`, d: pathOf(points, scale) }),
     drawn.length === 1 ? dot(drawn[0]) : null,
@@ -137,7 +142,9 @@ function summary({ name, points }) {
 function omissions(points, scale) {
   const notFinite = points.filter((point) => !isFinite(point)).length;
   const notPositive = points.filter((point) => isFinite(point) && !scale.canDraw(point)).length;
-  const counts = [notFinite && `${notFinite} not finite`, notPositive && `${notPositive} zero or negative`].filter(Boolean);
+  const counts = [notFinite && `${notFinite} not finite`, notPositive && `${notPositive} zero or negative`].filter(
+    Boolean,
+  );
   return counts.length ? h("span", { class: "dim" }, `Not drawn: ${counts.join(", ")}.`) : null;
 }
 
@@ -184,7 +191,13 @@ export function lossChart(allSeries, steps, context) {
   return h(
     "figure",
     { class: "chart", id: ID },
-    svg("svg", props, axes(scale), series.map((curve) => drawSeries(curve, scale)), crosshair),
+    svg(
+      "svg",
+      props,
+      axes(scale),
+      series.map((curve) => drawSeries(curve, scale)),
+      crosshair,
+    ),
     h(
       "figcaption",
       {},

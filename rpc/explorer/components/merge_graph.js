@@ -41,7 +41,9 @@ function labels({ columns, last, gap, height }, endsInMerge) {
   };
   return [...columns.keys()]
     .filter(label)
-    .map((distance) => svg("text", { class: "merge-graph-label", x: MARGIN + (last - distance) * gap, y: height + 12 }, label(distance)));
+    .map((distance) =>
+      svg("text", { class: "merge-graph-label", x: MARGIN + (last - distance) * gap, y: height + 12 }, label(distance)),
+    );
 }
 
 const titleOf = (origin, isMerge) =>
@@ -57,7 +59,12 @@ const node = ({ x, y, radius, origin }, isMerge) =>
     "a",
     { key: origin.task, href: ui.href("task", origin.task), "aria-label": titleOf(origin, isMerge) },
     svg("title", {}, titleOf(origin, isMerge)),
-    svg("circle", { class: `merge-graph-node ${(TASK_STATUS[origin.status] ?? ["plain"])[0]}`, cx: x, cy: y, r: radius }),
+    svg("circle", {
+      class: `merge-graph-node ${(TASK_STATUS[origin.status] ?? ["plain"])[0]}`,
+      cx: x,
+      cy: y,
+      r: radius,
+    }),
   );
 
 /** The merge graph, or null for a task without source tasks. */

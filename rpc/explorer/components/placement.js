@@ -8,7 +8,9 @@ import { DEMAND_STATUS, PLACEMENT_STATUS } from "../lib/labels.js";
 
 /** What a placement holds: "data of task 0x…", or "state before segment 3 of task 0x…". */
 export const contentsOf = (placement) => [
-  placement.segment === null ? "data of task " : ["checkpoint before segment ", ui.number(placement.segment), " of task "],
+  placement.segment === null
+    ? "data of task "
+    : ["checkpoint before segment ", ui.number(placement.segment), " of task "],
   ui.task(placement.task),
 ];
 
@@ -17,7 +19,9 @@ export const receiptCount = (placement) => placement.seats.filter((seat) => seat
 /** "2 of 3", or "5" where no more are needed. */
 const receiptProgress = (placement) => [
   receiptCount(placement),
-  receiptCount(placement) < placement.needed && placement.status !== "released" ? h("span", { class: "dim" }, ` of ${placement.needed}`) : null,
+  receiptCount(placement) < placement.needed && placement.status !== "released"
+    ? h("span", { class: "dim" }, ` of ${placement.needed}`)
+    : null,
 ];
 
 /** The committee as a row of seats, filled where their holder has signed. */
@@ -67,7 +71,11 @@ export function placementTrack(placement) {
       : {
           name: "Available",
           state: isPlaced ? "done" : placement.status === "placing" ? "now" : "todo",
-          note: placement.deadline ? [receipts, ", until ", ui.deadline(placement.deadline)] : placement.seats.length ? receipts : null,
+          note: placement.deadline
+            ? [receipts, ", until ", ui.deadline(placement.deadline)]
+            : placement.seats.length
+              ? receipts
+              : null,
         },
     placement.status === "lost" ? { name: "Lost", state: "bad", note: "too few holders remain" } : null,
     { name: "Released", state: isOver ? "done" : "todo", note: isOver ? "the task has ended" : "when the task ends" },
@@ -80,14 +88,21 @@ export const demandColumns = [
   { head: "Outcome", cell: (demand) => ui.enumBadge(DEMAND_STATUS, demand.status) },
   {
     head: "Demanded by",
-    cell: (demand) => [ui.account(demand.demander), demand.byVerifier ? h("span", { class: "dim" }, " (auditing this segment)") : null],
+    cell: (demand) => [
+      ui.account(demand.demander),
+      demand.byVerifier ? h("span", { class: "dim" }, " (auditing this segment)") : null,
+    ],
   },
   {
     head: "Holders",
     hide: true,
     cell: (demand) =>
       demand.placement
-        ? h("a", { href: ui.href("placement", demand.placement.placement), class: "plain" }, committeeSeats(demand.placement))
+        ? h(
+            "a",
+            { href: ui.href("placement", demand.placement.placement), class: "plain" },
+            committeeSeats(demand.placement),
+          )
         : h("span", { class: "dim" }, "–"),
   },
   { head: "Opened", cell: (demand) => ui.time(demand.opened.time) },

@@ -17,16 +17,16 @@ const PASSED = new Set(["passed", "enacted", "failed"]);
 export function referendumBadge(referendum) {
   if (!isOpen(referendum)) return ui.enumBadge(REFERENDUM_STATUS, referendum.status);
   if (!hasVotes(referendum)) return ui.badge("no votes", "plain", "no votes yet");
-  return referendum.carried
-    ? ui.badge("carried", "good", "passing")
-    : ui.badge("not carried", "plain", "not passing");
+  return referendum.carried ? ui.badge("carried", "good", "passing") : ui.badge("not carried", "plain", "not passing");
 }
 
 /** Explain a referendum's approval threshold. */
 export function thresholdText(referendum) {
-  if (referendum.threshold === "majority") return "Simple majority: it passes with more yes than no votes, at any turnout.";
+  if (referendum.threshold === "majority")
+    return "Simple majority: it passes with more yes than no votes, at any turnout.";
   const turnout = `${format.percent(referendum.turnout, referendum.electorate)} of all tokens`;
-  if (referendum.threshold === "approve") return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;
+  if (referendum.threshold === "approve")
+    return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;
   return `Supermajority to reject, because the council is unanimous: the lower the turnout, the more no votes are needed. Turnout is ${turnout}.`;
 }
 
@@ -65,7 +65,9 @@ export function ballotBar(referendum) {
 
 /** The time left to vote, or when voting ended. */
 export const timeLeft = (referendum, clock) =>
-  isOpen(referendum) ? h("strong", { class: "left" }, `${timeTo(clock, referendum.end)} left`) : relativeTime(clock, referendum.end);
+  isOpen(referendum)
+    ? h("strong", { class: "left" }, `${timeTo(clock, referendum.end)} left`)
+    : relativeTime(clock, referendum.end);
 
 const ENDED = {
   voting: ["Voting ends", "now"],
@@ -120,8 +122,13 @@ function neededAt(threshold, turnout) {
 /** The approval threshold by turnout. A referendum passes above the line; the dot is its tally. */
 export function quorumChart(referendum) {
   const turnouts = Array.from({ length: 101 }, (_, index) => (index / 100) ** 2);
-  const line = turnouts.map((at) => `${x(at).toFixed(1)} ${y(neededAt(referendum.threshold, at)).toFixed(1)}`).join("L");
-  const [turnout, share] = [Math.min(Number(referendum.turnout) / (Number(referendum.electorate) || 1), 1), referendum.share / BILLION];
+  const line = turnouts
+    .map((at) => `${x(at).toFixed(1)} ${y(neededAt(referendum.threshold, at)).toFixed(1)}`)
+    .join("L");
+  const [turnout, share] = [
+    Math.min(Number(referendum.turnout) / (Number(referendum.electorate) || 1), 1),
+    referendum.share / BILLION,
+  ];
   const percents = [0, 0.25, 0.5, 0.75, 1];
   const text = (kind, at, words) => svg("text", { class: kind, ...at }, words);
   return h(
@@ -141,7 +148,11 @@ export function quorumChart(referendum) {
         text("tick", { x: x(at), y: HEIGHT - 30, "text-anchor": ANCHORS[at] ?? "middle" }, `${100 * at}\u202f%`),
       ]),
       svg("path", { class: "line", d: `M${line}` }),
-      text("tick", { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" }, "turnout (share of all tokens)"),
+      text(
+        "tick",
+        { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" },
+        "turnout (share of all tokens)",
+      ),
       text("tick label", { x: x(0.98), y: y(0.9), "text-anchor": "end" }, "passes"),
       text("tick label", { x: x(0.98), y: y(0.08), "text-anchor": "end" }, "fails"),
       hasVotes(referendum) ? svg("circle", { class: "tally-point", cx: x(turnout), cy: y(share), r: 6 }) : null,

@@ -28,10 +28,20 @@ export function upgradePanel(upgrade) {
   return ui.section(
     `Upgrade to runtime version ${format.grouped(upgrade.version)}`,
     "the mark is at two thirds of the stake",
-    h("p", {}, "The upgrade activates at ", ui.deadline(upgrade.height), ". Nodes without this runtime version stop at that block."),
+    h(
+      "p",
+      {},
+      "The upgrade activates at ",
+      ui.deadline(upgrade.height),
+      ". Nodes without this runtime version stop at that block.",
+    ),
     ui.shareBar("ready", ratio, 200 / 3, `${Math.floor(ratio)}\u202f% of the stake`),
     upgrade.isKnown
       ? null
-      : ui.notice("error", "This node does not have this runtime version", h("p", {}, "Install a newer release before that block.")),
+      : ui.notice(
+          "error",
+          "This node does not have this runtime version",
+          h("p", {}, "Install a newer release before that block."),
+        ),
   );
 }

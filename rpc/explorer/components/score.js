@@ -18,7 +18,10 @@ const WITHOUT_SCORE = {
     "This node cannot get the results: they were evicted, or no peer serves them. A certified model folder keeps its scores.",
   ],
   too_large: ["too large", "The results are in a file above 256 MiB, which the node does not read for a score."],
-  invalid: ["invalid", "There is no score: the task is not exact, or its solver's file does not hold a settled result for every row."],
+  invalid: [
+    "invalid",
+    "There is no score: the task is not exact, or its solver's file does not hold a settled result for every row.",
+  ],
 };
 
 /** How long until the node's answer may change; other answers are final once the task has settled. */
@@ -39,10 +42,12 @@ async function scoreOf(context, task) {
 export const addScores = (context, tasks) =>
   Promise.all(tasks.map(async (task) => (task.score = await scoreOf(context, task))));
 
-const metric = (value, digits) => h("span", { class: "num" }, value === null ? "not finite" : format.float(value, digits));
+const metric = (value, digits) =>
+  h("span", { class: "num" }, value === null ? "not finite" : format.float(value, digits));
 
 /** A language model's accuracy is that of single tokens, and must not be taken for a benchmark's. */
-const metricName = ({ scorer }, name) => (scorer === "tokens" && name === "accuracy" ? "token_accuracy" : format.sanitize(name, 40));
+const metricName = ({ scorer }, name) =>
+  scorer === "tokens" && name === "accuracy" ? "token_accuracy" : format.sanitize(name, 40);
 
 /** The main metric, for a list. */
 export function scoreCell({ score }) {
@@ -53,7 +58,9 @@ export function scoreCell({ score }) {
 
 export function scorePanel({ score, status, result }) {
   if (score?.status !== "scored") {
-    const reason = ENDED_WITHOUT_RESULT.has(status) ? "The evaluation ended without results." : WITHOUT_SCORE[score?.status]?.[1];
+    const reason = ENDED_WITHOUT_RESULT.has(status)
+      ? "The evaluation ended without results."
+      : WITHOUT_SCORE[score?.status]?.[1];
     return ui.section("Score", null, h("p", { class: "empty" }, reason ?? "This node has no score for it."));
   }
   return ui.section(
@@ -62,8 +69,16 @@ export function scorePanel({ score, status, result }) {
     ui.metrics(Object.entries(score.metrics).map(([name, value]) => [metricName(score, name), metric(value, 6)])),
     result?.audited === false ? h("p", { class: "bad-text" }, "No verifier audited these results.") : null,
     score.scorer === "tokens"
-      ? h("p", { class: "dim" }, "These are over all scored tokens. For a benchmark, that includes its wrong choices, so they are not its score.")
+      ? h(
+          "p",
+          { class: "dim" },
+          "These are over all scored tokens. For a benchmark, that includes its wrong choices, so they are not its score.",
+        )
       : null,
-    h("p", { class: "dim" }, "The submitter chose the rows and wrote the program that scores them. The node checks neither."),
+    h(
+      "p",
+      { class: "dim" },
+      "The submitter chose the rows and wrote the program that scores them. The node checks neither.",
+    ),
   );
 }

@@ -23,7 +23,9 @@ export function formatRelativeError(parts) {
 
 /** The exponents of the powers of ten that enclose all positive errors and tolerances. */
 function decades(reports) {
-  const found = reports.flatMap((report) => [Number(report.distance), Number(report.threshold)]).filter((value) => value > 0);
+  const found = reports
+    .flatMap((report) => [Number(report.distance), Number(report.threshold)])
+    .filter((value) => value > 0);
   const low = Math.floor(Math.log10(Math.min(...found, BILLION)));
   return [low, Math.max(Math.ceil(Math.log10(Math.max(...found, 1))), low + 1)];
 }
@@ -40,7 +42,11 @@ function errorPlot(reports) {
   return [
     ticks.map((power) => [
       svg("line", { class: "grid", x1: LEFT, x2: WIDTH - RIGHT, y1: y(10 ** power), y2: y(10 ** power) }),
-      svg("text", { class: "tick", x: LEFT - 6, y: y(10 ** power) + 4, "text-anchor": "end" }, formatRelativeError(10 ** power)),
+      svg(
+        "text",
+        { class: "tick", x: LEFT - 6, y: y(10 ** power) + 4, "text-anchor": "end" },
+        formatRelativeError(10 ** power),
+      ),
     ]),
     reports.map((report, index) => {
       const x = LEFT + pitch * (index + 0.5);
@@ -48,7 +54,11 @@ function errorPlot(reports) {
       return svg(
         "g",
         {},
-        svg("title", {}, `Segment ${report.segment}: relative error ${formatRelativeError(report.distance)}, tolerance ${formatRelativeError(report.threshold)}`),
+        svg(
+          "title",
+          {},
+          `Segment ${report.segment}: relative error ${formatRelativeError(report.distance)}, tolerance ${formatRelativeError(report.threshold)}`,
+        ),
         svg("line", { class: "allowed", x1: x - half, x2: x + half, y1: y(report.threshold), y2: y(report.threshold) }),
         report.passed
           ? svg("circle", { class: "distance", cx: x, cy: y(report.distance), r: 3.5 })
@@ -64,8 +74,16 @@ function errorPlot(reports) {
 const columns = [
   { head: "Segment", num: true, cell: (report) => ui.number(report.segment) },
   { head: "Verifier", cell: (report) => ui.account(report.verifier) },
-  { head: "Relative error", num: true, cell: (report) => h("span", { class: "num" }, formatRelativeError(report.distance)) },
-  { head: "Tolerance", num: true, cell: (report) => h("span", { class: "num" }, formatRelativeError(report.threshold)) },
+  {
+    head: "Relative error",
+    num: true,
+    cell: (report) => h("span", { class: "num" }, formatRelativeError(report.distance)),
+  },
+  {
+    head: "Tolerance",
+    num: true,
+    cell: (report) => h("span", { class: "num" }, formatRelativeError(report.threshold)),
+  },
   {
     head: "Worst tensor",
     hide: true,

@@ -55,7 +55,8 @@ export function segmentBar(proof, mode) {
   const pitch = WIDTH / cells.length;
   const gap = Math.min(3, pitch / 5);
   const counts = {};
-  for (const segment of proof.segments) counts[stateOf(segment, audited)] = (counts[stateOf(segment, audited)] ?? 0) + 1;
+  for (const segment of proof.segments)
+    counts[stateOf(segment, audited)] = (counts[stateOf(segment, audited)] ?? 0) + 1;
   const label = SEVERITY_ORDER.filter((name) => counts[name])
     .map((name) => `${counts[name]} ${names[name]}`)
     .join(", ");
@@ -135,7 +136,8 @@ const optionalColumns = (segments) => [
   segments.some((segment) => segment.magnitude !== null) && {
     head: "Update size",
     num: true,
-    cell: (segment) => h("span", { class: "num" }, segment.magnitude === null ? "–" : formatMagnitude(segment.magnitude)),
+    cell: (segment) =>
+      h("span", { class: "num" }, segment.magnitude === null ? "–" : formatMagnitude(segment.magnitude)),
   },
   segments.some((segment) => segment.required) && {
     head: "Mandatory audit",
@@ -146,7 +148,9 @@ const optionalColumns = (segments) => [
 const formatMagnitude = (value) => (typeof value === "number" ? String(Number(value.toPrecision(4))) : value);
 
 const accountLinks = (list) =>
-  list.length ? list.map((account, index) => [index ? ", " : "", ui.account(account)]) : h("span", { class: "dim" }, "–");
+  list.length
+    ? list.map((account, index) => [index ? ", " : "", ui.account(account)])
+    : h("span", { class: "dim" }, "–");
 
 const TABLE_ROWS = 200;
 
@@ -172,7 +176,12 @@ export const auditColumns = [
     head: "Segments replayed",
     cell: (audit) =>
       audit.segments.length
-        ? h("span", { class: "numbers" }, audit.segments.slice(0, 40).join(", "), audit.segments.length > 40 ? " …" : "")
+        ? h(
+            "span",
+            { class: "numbers" },
+            audit.segments.slice(0, 40).join(", "),
+            audit.segments.length > 40 ? " …" : "",
+          )
         : h("span", { class: "dim" }, audit.secretOpened ? "none" : "hidden until revealed"),
   },
   {
@@ -186,7 +195,8 @@ export const auditColumns = [
     head: "Gas",
     num: true,
     hide: true,
-    cell: (audit) => h("span", { class: "num", title: format.grouped(audit.gas ?? 0) }, audit.gas ? format.compact(audit.gas) : "–"),
+    cell: (audit) =>
+      h("span", { class: "num", title: format.grouped(audit.gas ?? 0) }, audit.gas ? format.compact(audit.gas) : "–"),
   },
   {
     head: "Deadline",

@@ -7,7 +7,6 @@ import { scoreCell } from "./score.js";
 import { summarizeFields } from "./value.js";
 import { DISPUTE_STATUS, ENDED_WITHOUT_RESULT, TASK_STATUS, isEvaluation } from "../lib/labels.js";
 
-
 /** The page for an unknown id. */
 export const notFound = (what, id, hint) => [
   ui.heading(what, `No such ${what.toLowerCase()}`),
@@ -43,10 +42,17 @@ export const blockColumns = (chainHead) => [
 ];
 
 export const callName = (extrinsic) =>
-  h("span", { class: "call" }, h("span", { class: "dim" }, `${format.words(extrinsic.pallet)} · `), format.words(extrinsic.call));
+  h(
+    "span",
+    { class: "call" },
+    h("span", { class: "dim" }, `${format.words(extrinsic.pallet)} · `),
+    format.words(extrinsic.call),
+  );
 
 export const outcomeBadge = (extrinsic) =>
-  extrinsic.ok ? ui.badge("ok", "good", "ok") : ui.badge("failed", "bad", extrinsic.error ? format.words(extrinsic.error.code) : "failed");
+  extrinsic.ok
+    ? ui.badge("ok", "good", "ok")
+    : ui.badge("failed", "bad", extrinsic.error ? format.words(extrinsic.error.code) : "failed");
 
 /** Merge items of the same name into the newest one's row, as its `folded`. Items named null are not merged. */
 export function groupRows(items, nameOf) {
@@ -65,7 +71,9 @@ export function groupRows(items, nameOf) {
 
 /** The key that groups one solver's heartbeats for one task; null for other calls. */
 export const heartbeatKey = (extrinsic) =>
-  extrinsic.pallet === "tasks" && extrinsic.call === "heartbeat" ? `${extrinsic.signer} ${extrinsic.arguments?.task}` : null;
+  extrinsic.pallet === "tasks" && extrinsic.call === "heartbeat"
+    ? `${extrinsic.signer} ${extrinsic.arguments?.task}`
+    : null;
 
 /** The number of items in a grouped row: "× 12". */
 export const repeatCount = (row) =>
@@ -89,10 +97,18 @@ export const extrinsicColumns = [
     cell: (extrinsic) => [
       h("a", { href: ui.href("extrinsic", extrinsic.hash) }, callName(extrinsic)),
       repeatCount(extrinsic),
-      h("span", { class: "call-gist" }, typeof extrinsic.arguments === "object" ? callSummary(extrinsic.arguments, extrinsic.pallet) : null),
+      h(
+        "span",
+        { class: "call-gist" },
+        typeof extrinsic.arguments === "object" ? callSummary(extrinsic.arguments, extrinsic.pallet) : null,
+      ),
     ],
   },
-  { head: "Signer", cell: (extrinsic) => (extrinsic.signer ? ui.account(extrinsic.proxyFor ?? extrinsic.signer) : h("span", { class: "dim" }, "inherent")) },
+  {
+    head: "Signer",
+    cell: (extrinsic) =>
+      extrinsic.signer ? ui.account(extrinsic.proxyFor ?? extrinsic.signer) : h("span", { class: "dim" }, "inherent"),
+  },
   { head: "Result", cell: outcomeBadge },
   { head: "Fee", num: true, hide: true, cell: (extrinsic) => ui.roundedAmount(feesOf(extrinsic)) },
   { head: "Block", num: true, hide: true, cell: (extrinsic) => ui.block(extrinsic.block) },
@@ -114,7 +130,12 @@ export function progressBar(task) {
       { class: "meter", "aria-hidden": "true" },
       h("span", { class: RUNNING.has(task.status) ? "running" : "", style: { width: `${100 * done}%` } }),
     ),
-    h("span", { class: "num" }, format.grouped(task.step), h("span", { class: "dim" }, ` / ${format.grouped(task.steps)}`)),
+    h(
+      "span",
+      { class: "num" },
+      format.grouped(task.step),
+      h("span", { class: "dim" }, ` / ${format.grouped(task.steps)}`),
+    ),
   );
 }
 
@@ -133,7 +154,8 @@ function costCell(task) {
 }
 
 /** An evaluation's heartbeats have the loss of single batches, which is not its score. */
-const resultCell = (task) => (isEvaluation(task) ? scoreCell(task) : h("span", { class: "num" }, format.float(task.loss)));
+const resultCell = (task) =>
+  isEvaluation(task) ? scoreCell(task) : h("span", { class: "num" }, format.float(task.loss));
 
 export const taskBadge = (task) =>
   isEvaluation(task) && task.status === "training"

@@ -15,7 +15,8 @@ export function currentStage({ status, proof, step, attempt, profile }) {
   if (status === "profiling") return CALIBRATION;
   if (status === "pooled" || status === "assigned") return SOLVER;
   if (status === "training") return TRAINING;
-  if (ENDED_WITHOUT_RESULT.has(status)) return proof ? AUDITS : step ? TRAINING : attempt ? SOLVER : profile ? CALIBRATION : SUBMITTED;
+  if (ENDED_WITHOUT_RESULT.has(status))
+    return proof ? AUDITS : step ? TRAINING : attempt ? SOLVER : profile ? CALIBRATION : SUBMITTED;
   return ["window", "hearing", "revealing"].includes(proof?.phase) ? WINDOW : AUDITS;
 }
 
@@ -26,7 +27,8 @@ function stageNotes(task, entries, data) {
   const { proof, status, solver, profile } = task;
   const isPlacing = ["drawing", "placing"].includes(data?.status);
   const requirement = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
-  const waiting = status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${requirement}`;
+  const waiting =
+    status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${requirement}`;
   const attempt = task.attempt > 1 ? `, attempt ${task.attempt}` : null;
   const isCurrent = proof && proof.attempt === task.attempt;
   const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;
@@ -65,7 +67,8 @@ export function lifecycleTrack(task, entries, data) {
     note: index <= current ? notes[index] : null,
   }));
   // An exact task has no noise to be measured.
-  const applicable = (list) => list.filter((stage) => stage.name !== STAGES[CALIBRATION] || task.spec.mode === "tolerant");
+  const applicable = (list) =>
+    list.filter((stage) => stage.name !== STAGES[CALIBRATION] || task.spec.mode === "tolerant");
   const openDispute = task.disputes.find((dispute) => dispute.status === "open");
   if (task.status === "disputed")
     Object.assign(stages[current], {
@@ -73,6 +76,9 @@ export function lifecycleTrack(task, entries, data) {
       note: openDispute ? ["dispute ", ui.dispute(openDispute.dispute)] : "disputed",
     });
   if (isEnded)
-    return progressTrack("Task lifecycle", [...applicable(stages.slice(0, current)), { name: format.words(task.status), state: "bad" }]);
+    return progressTrack("Task lifecycle", [
+      ...applicable(stages.slice(0, current)),
+      { name: format.words(task.status), state: "bad" },
+    ]);
   return progressTrack("Task lifecycle", applicable(stages));
 }

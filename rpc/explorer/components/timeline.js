@@ -139,7 +139,11 @@ export function timeline(entries) {
   for (const entry of items) {
     if (hasSeveralAttempts && entry.attempt !== attempt && entry.attempt > 0)
       rows.push(
-        h("li", { class: "timeline-attempt", key: `attempt-${entry.attempt}-${entry.index}` }, `Attempt ${entry.attempt}`),
+        h(
+          "li",
+          { class: "timeline-attempt", key: `attempt-${entry.attempt}-${entry.index}` },
+          `Attempt ${entry.attempt}`,
+        ),
       );
     attempt = entry.attempt;
     rows.push(timelineItem(entry));

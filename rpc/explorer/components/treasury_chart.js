@@ -51,9 +51,11 @@ export function treasuryChart(spans, due, clock) {
   const lineOf = (name) => path(sums.map((sum) => [past(sum.block), y(sum[name])]));
   const areaOf = (name) => `M${LEFT} ${y(0)}L${lineOf(name)}L${today} ${y(0)}z`;
   const steps = [[today, y(last.paid)]];
-  for (const payment of scheduled) steps.push([future(payment.after), steps.at(-1)[1]], [future(payment.after), y(payment.paid)]);
+  for (const payment of scheduled)
+    steps.push([future(payment.after), steps.at(-1)[1]], [future(payment.after), y(payment.paid)]);
   if (scheduled.length) steps.push([end, steps.at(-1)[1]]);
-  const tick = (at, anchor, words) => svg("text", { class: "tick", x: at, y: HEIGHT - 8, "text-anchor": anchor }, words);
+  const tick = (at, anchor, words) =>
+    svg("text", { class: "tick", x: at, y: HEIGHT - 8, "text-anchor": anchor }, words);
   const label = "The treasury's income and payments over time; the totals follow";
   return h(
     "figure",

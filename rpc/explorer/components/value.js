@@ -89,8 +89,11 @@ function hashLink(name, value) {
 /** Text of any length: shown whole if short, else cut with a button for the rest. */
 export function longText(text, kind = "") {
   const whole = String(text);
-  if (whole.length <= MAX_TEXT_LENGTH) return h("span", { class: `long ${kind}` }, h("bdi", {}, format.sanitize(whole, MAX_TEXT_LENGTH)));
-  const size = /^0x[0-9a-f]*$/.test(whole) ? format.bytes((whole.length - 2) / 2) : format.count(whole.length, "character");
+  if (whole.length <= MAX_TEXT_LENGTH)
+    return h("span", { class: `long ${kind}` }, h("bdi", {}, format.sanitize(whole, MAX_TEXT_LENGTH)));
+  const size = /^0x[0-9a-f]*$/.test(whole)
+    ? format.bytes((whole.length - 2) / 2)
+    : format.count(whole.length, "character");
   // An update of the page keeps the elements that are there, so it is not the one made here that is opened.
   const fill = ({ currentTarget: cut }) => {
     if (cut.open) cut.lastElementChild.replaceChildren(h("bdi", {}, format.sanitize(whole, 65_536)));
@@ -152,7 +155,12 @@ export function renderRecord(fields, pallet = "", depth = 0) {
   const rows = entries
     .slice(0, 64)
     .map(([name, value]) =>
-      h("div", { class: "fact" }, h("dt", {}, format.words(name)), h("dd", {}, renderValue(value, name, pallet, depth))),
+      h(
+        "div",
+        { class: "fact" },
+        h("dt", {}, format.words(name)),
+        h("dd", {}, renderValue(value, name, pallet, depth)),
+      ),
     );
   return h("dl", { class: "facts nested" }, rows);
 }
@@ -208,7 +216,8 @@ export function summarizeFields(fields, pallet) {
 }
 
 const REASON_FIELDS = new Set(["status", "after", "reason", "kind", "code", "role"]);
-const reasonOrWords = (text) => (text.startsWith("0x") ? (reasonText(text) ?? format.sanitize(text, 20)) : format.words(text));
+const reasonOrWords = (text) =>
+  text.startsWith("0x") ? (reasonText(text) ?? format.sanitize(text, 20)) : format.words(text);
 
 export const eventList = (events, empty = "No events.") =>
   events.length ? h("ol", { class: "events" }, events.map(eventItem)) : h("p", { class: "empty" }, empty);

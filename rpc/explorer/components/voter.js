@@ -21,10 +21,7 @@ const voteColumns = (clock) => [
   {
     head: "Amount",
     num: true,
-    cell: (vote) => [
-      ui.amount(vote.amount),
-      h("span", { class: "num dim" }, ` × ${WEIGHTS[vote.conviction]}`),
-    ],
+    cell: (vote) => [ui.amount(vote.amount), h("span", { class: "num dim" }, ` × ${WEIGHTS[vote.conviction]}`)],
   },
   { head: "Unlocks", cell: (vote) => unlockTime(vote.free, clock) },
 ];
@@ -38,12 +35,17 @@ const lockColumns = (clock) => [
   },
 ];
 
-const unlockTime = (height, clock) => (clock.isAt(height) ? "now, with `solvent gov unlock`" : relativeTime(clock, height));
+const unlockTime = (height, clock) =>
+  clock.isAt(height) ? "now, with `solvent gov unlock`" : relativeTime(clock, height);
 
 const accountLinks = (accounts) => accounts.map((account, index) => [index ? ", " : "", ui.account(account)]);
 
 const isVoter = (voter) =>
-  voter.locks.length > 0 || voter.votes.length > 0 || voter.ballot.length > 0 || voter.delegate !== null || voter.trusted !== "0";
+  voter.locks.length > 0 ||
+  voter.votes.length > 0 ||
+  voter.ballot.length > 0 ||
+  voter.delegate !== null ||
+  voter.trusted !== "0";
 
 /** The votes on an account's page; null if it takes no part in governance. */
 export function voterSection(voter, clock) {

@@ -18,8 +18,7 @@ function eventFinder(entries, proof, verifier) {
 
 function finalStage(find, audit, challenges) {
   const [upheld, refuted] = [find.last("witness_stood"), find.last("witness_refuted")];
-  if (refuted)
-    return { name: "Refuted", state: "bad", note: ["slashed ", ui.amount(refuted.fields.slashed)] };
+  if (refuted) return { name: "Refuted", state: "bad", note: ["slashed ", ui.amount(refuted.fields.slashed)] };
   if (upheld?.fields.winners.length)
     return {
       name: "Jackpot",
@@ -54,7 +53,13 @@ function witnessStages(audit, proof, entries) {
     {
       name: "Open to challenges",
       state: exposed || audit.proven ? "done" : shown && isOpen ? "now" : "todo",
-      note: challenges ? format.count(challenges, "challenge") : isOpen ? ["until ", ui.deadline(proof.windowEnd)] : shown ? "no challenges" : null,
+      note: challenges
+        ? format.count(challenges, "challenge")
+        : isOpen
+          ? ["until ", ui.deadline(proof.windowEnd)]
+          : shown
+            ? "no challenges"
+            : null,
     },
     {
       name: "Secret revealed",
@@ -82,9 +87,7 @@ export function witnessPanel(proof, entries) {
           "p",
           { class: "witness-who" },
           ui.account(audit.verifier),
-          Number(audit.jackpot)
-            ? h("span", { class: "dim" }, "jackpot ", ui.roundedAmount(audit.jackpot))
-            : null,
+          Number(audit.jackpot) ? h("span", { class: "dim" }, "jackpot ", ui.roundedAmount(audit.jackpot)) : null,
         ),
         progressTrack("The verifier's witness", line),
       ),

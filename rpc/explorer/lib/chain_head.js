@@ -70,6 +70,8 @@ export function mergeBlocks(known, fresh, limit = MAX_BLOCKS) {
   return [...byNumber.values()].sort((a, b) => Number(b.number) - Number(a.number)).slice(0, limit);
 }
 
-export const finalityLag = (chainHead) => (chainHead.best && chainHead.finalized ? chainHead.best.number - chainHead.finalized.number : null);
+export const finalityLag = (chainHead) =>
+  chainHead.best && chainHead.finalized ? chainHead.best.number - chainHead.finalized.number : null;
 
-export const heightText = (chainHead) => (chainHead.best ? h("span", { class: "num" }, `#${chainHead.best.number}`) : null);
+export const heightText = (chainHead) =>
+  chainHead.best ? h("span", { class: "num" }, `#${chainHead.best.number}`) : null;

@@ -12,7 +12,8 @@ export const clockOf = (status) => ({
 });
 
 /** The time until or since a height, without saying which: "3 minutes". */
-export const timeTo = (clock, height) => format.durationInWords(Math.abs(Number(height) - clock.height) * clock.milliseconds);
+export const timeTo = (clock, height) =>
+  format.durationInWords(Math.abs(Number(height) - clock.height) * clock.milliseconds);
 
 /** "in 3 minutes" or "3 minutes ago", with the height as a tooltip. */
 export const relativeTime = (clock, height) =>

@@ -10,7 +10,9 @@ const REVOKE_AFTER_MS = 60_000;
 /** Units as exact SOLV, in the plain notation that programs read: -1500000000n -> "-1.5". */
 function decimal(units) {
   const size = units < 0n ? -units : units;
-  const fraction = String(size % UNITS).padStart(9, "0").replace(/0+$/, "");
+  const fraction = String(size % UNITS)
+    .padStart(9, "0")
+    .replace(/0+$/, "");
   return `${units < 0n ? "-" : ""}${size / UNITS}${fraction ? "." : ""}${fraction}`;
 }
 

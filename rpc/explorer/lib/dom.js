@@ -24,7 +24,8 @@ function build(element, props, children) {
   for (const [name, value] of Object.entries(props ?? {})) {
     if (value === null || value === undefined || value === false) continue;
     if (name === "on") Object.entries(value).forEach(([type, handler]) => listen(element, type, handler));
-    else if (name === "style") Object.entries(value).forEach(([key, setting]) => element.style.setProperty(key, setting));
+    else if (name === "style")
+      Object.entries(value).forEach(([key, setting]) => element.style.setProperty(key, setting));
     else if (name === "keep") element.keep = value;
     else element.setAttribute(name, value === true ? "" : String(value));
   }

@@ -12,7 +12,10 @@ const numberList = (numbers = []) =>
 
 /** "//Alice", "//Alice and //Bob", "//Alice, //Bob and //Charlie". */
 const accountLinks = (accounts = []) =>
-  accounts.map((account, index) => [index === 0 ? "" : index === accounts.length - 1 ? " and " : ", ", ui.account(account)]);
+  accounts.map((account, index) => [
+    index === 0 ? "" : index === accounts.length - 1 ? " and " : ", ",
+    ui.account(account),
+  ]);
 
 /** How a field is shown where a sentence names it as `{shape:field}`. */
 const FIELD_RENDERERS = {
@@ -48,7 +51,8 @@ const SENTENCES = {
   submitted: "{who:submitter} submitted the task.",
   start_traced: "The task starts from {tensors:tensors} trained by task {task:base}.",
   readers_chosen: "Only the submitter and {chosen:readers}{group:group} can read the task.",
-  keys_changed: "The task's key was rotated. Only the submitter and {chosen:readers} can read what is stored from now on.",
+  keys_changed:
+    "The task's key was rotated. Only the submitter and {chosen:readers} can read what is stored from now on.",
   "tasks.Located": "The task's data or initial state is also available at {number:urls} URLs.",
   profile_sought: "Waiting for a verifier to calibrate the task's rounding noise{because:reason}.{until:deadline}",
   profiler_drawn:
@@ -76,7 +80,8 @@ const SENTENCES = {
   verifier_drawn:
     "{who:verifier} was drawn as verifier from {candidates:candidates}, and stakes {amount:lock}.{until:deadline}",
   audit_accepted: "{who:verifier} accepted the audit and committed to a secret.",
-  audit_opened: "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
+  audit_opened:
+    "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
   verdict: "{who:verifier} passed the proof: every replayed checkpoint matches bit for bit.",
   verdict_against: "{who:verifier} replayed {segments:segments} and found a mismatch in {failed:failed}.",
   verdict_near: "{who:verifier} replayed {segments:segments}: every error is within the tolerance.",
@@ -98,16 +103,16 @@ const SENTENCES = {
     "{who:verifier} accuses the solver: segment {number:segment} has relative error {share:distance}, tolerance {share:threshold}.{until:until}",
   report_contested:
     "{who:challenger} disputes the report of {who:verifier} on segment {number:segment}: {dispute:dispute}.",
-  accusation_stood:
-    "The accusation by {who:verifier} about segment {number:segment} was not refuted.",
+  accusation_stood: "The accusation by {who:verifier} about segment {number:segment} was not refuted.",
 
   witness_called: "{who:verifier} must reveal one of the two witnesses that it committed to.{until:deadline}",
   witness_opened: "{who:verifier} revealed a witness of its replay.",
-  revealing: "The challenge window has closed. Verifiers now reveal their secrets, and whistleblowers their challenges.{until:end}",
-  witness_committed:
-    "{who:account} challenged the witness of {who:verifier}, with a bond of {amount:bond}.",
+  revealing:
+    "The challenge window has closed. Verifiers now reveal their secrets, and whistleblowers their challenges.{until:end}",
+  witness_committed: "{who:account} challenged the witness of {who:verifier}, with a bond of {amount:bond}.",
   witness_exposed: "{who:verifier} revealed its secret: its witness was the true one.",
-  witness_forced: "{who:verifier} revealed its secret: its witness was a forced error. The true witness is {root:claim}.",
+  witness_forced:
+    "{who:verifier} revealed its secret: its witness was a forced error. The true witness is {root:claim}.",
   witness_revealed: "{who:account} revealed its challenge: it had found the true witness of {who:verifier}.",
   witness_doubted: "{who:account} revealed its challenge: its witness differs from the one that {who:verifier} claims.",
   witness_forfeited: "{who:account} did not reveal its challenge in time and forfeited {amount:bond} to the pot.",

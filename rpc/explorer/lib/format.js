@@ -120,7 +120,8 @@ export const percent = (parts, whole, digits = 1) => {
 };
 
 /** "3 blocks", "1 block". */
-export const count = (number, singular, plural = `${singular}s`) => `${grouped(number)} ${Number(number) === 1 ? singular : plural}`;
+export const count = (number, singular, plural = `${singular}s`) =>
+  `${grouped(number)} ${Number(number) === 1 ? singular : plural}`;
 
 const SHORT_TIME_UNITS = [
   [60, 1, "s"],

@@ -20,8 +20,12 @@ export function pointsOf(buffer, attempt) {
         bucket.push({ attempt, step: index + 1, loss: view.getFloat32(4 * index, true) });
     if (!bucket.length) continue;
     const lowest = bucket.reduce((point, other) => (other.loss < point.loss ? other : point));
-    const highest = bucket.reduce((point, other) => (other.loss > point.loss || Number.isNaN(other.loss) ? other : point));
-    points.push(...bucket.filter((point) => point === lowest || point === highest || point.step === 1 || point.step === steps));
+    const highest = bucket.reduce((point, other) =>
+      other.loss > point.loss || Number.isNaN(other.loss) ? other : point,
+    );
+    points.push(
+      ...bucket.filter((point) => point === lowest || point === highest || point.step === 1 || point.step === steps),
+    );
   }
   return points;
 }

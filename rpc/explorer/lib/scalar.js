@@ -77,7 +77,12 @@ export function formula(opcode, count, show) {
   const name = String(opcode).toUpperCase();
   const pattern = INFIX[name] ?? INFIX[name.replace(/_[FIU]\d\d$/, "")];
   if (!pattern)
-    return [format.words(name), " ( ", Array.from({ length: count }, (_, index) => [index ? ", " : "", show(index)]), " )"];
+    return [
+      format.words(name),
+      " ( ",
+      Array.from({ length: count }, (_, index) => [index ? ", " : "", show(index)]),
+      " )",
+    ];
   return pattern
     .split(/(\{\d\})/)
     .filter(Boolean)
@@ -100,7 +105,9 @@ export function bitField(bits, kind, other = null) {
     const cells = [];
     for (let bit = start; bit < end; bit++)
       cells.push(
-        h("i", { class: `${own[bit] === "1" ? "one" : "zero"}${theirs && theirs[bit] !== own[bit] ? " differs" : ""}` }),
+        h("i", {
+          class: `${own[bit] === "1" ? "one" : "zero"}${theirs && theirs[bit] !== own[bit] ? " differs" : ""}`,
+        }),
       );
     start = end;
     return h("span", { class: "bit-group" }, cells);

@@ -7,7 +7,8 @@ export function niceTicks(low, high, wanted = 4) {
   const span = high - low || Math.abs(high) || 1;
   const raw = span / wanted;
   const power = 10 ** Math.floor(Math.log10(raw));
-  const step = [1, 2, 5, 10].map((factor) => factor * power).find((candidate) => span / candidate <= wanted + 0.5) ?? 10 * power;
+  const step =
+    [1, 2, 5, 10].map((factor) => factor * power).find((candidate) => span / candidate <= wanted + 0.5) ?? 10 * power;
   const ticks = [];
   for (let tick = Math.ceil(low / step) * step; tick <= high + step * 1e-9 && ticks.length < 20; tick += step)
     ticks.push(Math.abs(tick) < step * 1e-9 ? 0 : tick);
@@ -31,7 +32,13 @@ function logTicks(low, high) {
     decades
       .flatMap((decade) => factors.map((factor) => Number(`${factor}e${decade}`)))
       .filter((tick) => low <= tick && tick <= high);
-  const ticks = [[1, 2, 5], [1, 3]].map(within).find((found) => found.length <= MAX_LOG_TICKS) ?? within([1]);
+  const ticks =
+    [
+      [1, 2, 5],
+      [1, 3],
+    ]
+      .map(within)
+      .find((found) => found.length <= MAX_LOG_TICKS) ?? within([1]);
   const stride = Math.ceil(ticks.length / MAX_LOG_TICKS);
   return ticks.filter((_, index) => index % stride === 0);
 }

@@ -13,9 +13,14 @@ import { voterSection } from "../components/voter.js";
 async function load(context, id) {
   const account = await context.call("explorer_account", [id]);
   if (account === null) return null;
-  const [voter, votes] = await Promise.all([context.call("governance_voter", [id]), context.call("governance_status", [])]);
+  const [voter, votes] = await Promise.all([
+    context.call("governance_voter", [id]),
+    context.call("governance_status", []),
+  ]);
   context.state.history ??= new History(context, account.account);
-  const history = (await context.callIndexed("explorer_statistics", [])).indexed ? await context.state.history.refresh() : null;
+  const history = (await context.callIndexed("explorer_statistics", [])).indexed
+    ? await context.state.history.refresh()
+    : null;
   return { account, history, voter, votes };
 }
 
@@ -158,6 +163,8 @@ export const accountPage = {
   notFound: accountNotFound,
   load,
   watch: (context) =>
-    context.onBlock((summary) => (summary === null || summary.extrinsics > 0 || summary.events > 1) && context.reload()),
+    context.onBlock(
+      (summary) => (summary === null || summary.extrinsics > 0 || summary.events > 1) && context.reload(),
+    ),
   view,
 };

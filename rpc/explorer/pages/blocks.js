@@ -39,7 +39,9 @@ function blockHeading(block, context) {
   return ui.heading(
     "Block",
     [h("span", { class: "num" }, format.grouped(number))],
-    isFinal(block, context.chainHead) ? ui.badge("finalized", "good", "final") : ui.badge("pending", "live", "not final"),
+    isFinal(block, context.chainHead)
+      ? ui.badge("finalized", "good", "final")
+      : ui.badge("pending", "live", "not final"),
     h(
       "span",
       { class: "steps" },
@@ -79,7 +81,11 @@ function summary(block) {
       "weight",
       block.weight === null
         ? null
-        : h("span", { class: "num", title: `${format.grouped(block.weight)} ns on the reference core` }, format.weight(block.weight)),
+        : h(
+            "span",
+            { class: "num", title: `${format.grouped(block.weight)} ns on the reference core` },
+            format.weight(block.weight),
+          ),
     ],
     ["length", h("span", { class: "num" }, format.bytes(block.length))],
   ]);
@@ -139,12 +145,9 @@ export const blockPage = {
   name: "block",
   title: (block) => `Block ${Number(block.number)}`,
   notFound: (id) =>
-    notFound(
-      "Block",
-      id,
-      "The block does not exist yet, is on an abandoned fork, or was pruned from this node.",
-    ),
+    notFound("Block", id, "The block does not exist yet, is on an abandoned fork, or was pruned from this node."),
   load: (context, id) => context.call("explorer_block", [asNumber(id)]),
-  watch: (context) => context.onBlock(() => (context.data && !context.data.finalized ? context.reload() : context.draw())),
+  watch: (context) =>
+    context.onBlock(() => (context.data && !context.data.finalized ? context.reload() : context.draw())),
   view,
 };

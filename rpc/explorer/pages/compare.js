@@ -29,7 +29,10 @@ async function loadCurve(context, id) {
 }
 
 async function load(context, parameter) {
-  const named = (parameter ?? "").toLowerCase().split("/").filter((id) => TASK_ID.test(id));
+  const named = (parameter ?? "")
+    .toLowerCase()
+    .split("/")
+    .filter((id) => TASK_ID.test(id));
   context.state.chosen ??= [...new Set(named)].slice(0, SERIES_STYLES);
   context.state.downloads ??= {};
   const feed = feedOf(
@@ -73,7 +76,10 @@ function chartPanel(curves, context) {
     points,
   }));
   const columns = [
-    { head: "Task", cell: (curve) => [seriesKey(series[curves.indexOf(curve)].style), taskLinks(curve.id, curve.task?.name)] },
+    {
+      head: "Task",
+      cell: (curve) => [seriesKey(series[curves.indexOf(curve)].style), taskLinks(curve.id, curve.task?.name)],
+    },
     { head: "Last loss", num: true, cell: lastLoss },
     { head: "Compare", num: true, cell: (curve) => toggleButton(context, curve.id) },
   ];
@@ -112,7 +118,14 @@ export const comparePage = {
     h(
       "div",
       { class: "split" },
-      h("div", {}, chartPanel(curves.filter((curve) => context.state.chosen.includes(curve.id)), context)),
+      h(
+        "div",
+        {},
+        chartPanel(
+          curves.filter((curve) => context.state.chosen.includes(curve.id)),
+          context,
+        ),
+      ),
       h("div", {}, choicePanel(feed, context)),
     ),
   ],

@@ -14,14 +14,24 @@ const PLAY_MS = 650;
 
 const shortName = (account) => nameOf(account) ?? format.shortAccount(account);
 const loserOf = (dispute) =>
-  dispute.status === "challenger_won" ? dispute.defender : dispute.status === "defender_won" ? dispute.challenger : null;
+  dispute.status === "challenger_won"
+    ? dispute.defender
+    : dispute.status === "defender_won"
+      ? dispute.challenger
+      : null;
 const winnerOf = (dispute) =>
-  dispute.status === "challenger_won" ? dispute.challenger : dispute.status === "defender_won" ? dispute.defender : null;
+  dispute.status === "challenger_won"
+    ? dispute.challenger
+    : dispute.status === "defender_won"
+      ? dispute.defender
+      : null;
 
 function disputeSummary(dispute) {
   const last = Number(dispute.claim.firstStep) + Number(dispute.claim.steps) - 1;
   const span =
-    dispute.segment === 0 ? "the initialisation" : [`steps ${format.grouped(dispute.claim.firstStep)} – `, format.grouped(last)];
+    dispute.segment === 0
+      ? "the initialisation"
+      : [`steps ${format.grouped(dispute.claim.firstStep)} – `, format.grouped(last)];
   const claim = CLAIM_KIND[dispute.kind];
   return h(
     "p",
@@ -191,7 +201,9 @@ const moneyColumns = [
     head: "Amount",
     num: true,
     cell: (row) =>
-      row.isSlash ? h("span", { class: "bad-text" }, "−", ui.amount(row.amount)) : ui.amount(row.amount, { sign: true }),
+      row.isSlash
+        ? h("span", { class: "bad-text" }, "−", ui.amount(row.amount))
+        : ui.amount(row.amount, { sign: true }),
   },
 ];
 
@@ -211,7 +223,13 @@ function verdictPanel(dispute) {
       empty: "The loser is slashed and the winners are paid once all disputes about the proof have ended.",
     }),
     Number(dispute.feesFromBond)
-      ? h("p", { class: "dim" }, "The challenger's bond paid ", ui.amount(dispute.feesFromBond), " in fees for the moves.")
+      ? h(
+          "p",
+          { class: "dim" },
+          "The challenger's bond paid ",
+          ui.amount(dispute.feesFromBond),
+          " in fees for the moves.",
+        )
       : null,
   );
 }
@@ -236,7 +254,10 @@ const claimPanel = (dispute) =>
         ],
         ["start state", ui.hash(dispute.claim.start, { copy: "state root" })],
         ["end state", ui.hash(dispute.claim.end, { copy: "state root" })],
-        ["program", ui.hash(dispute.claim.program, { to: ui.href("program", dispute.claim.program), copy: "program hash" })],
+        [
+          "program",
+          ui.hash(dispute.claim.program, { to: ui.href("program", dispute.claim.program), copy: "program hash" }),
+        ],
         ["bond", ui.amount(dispute.bond)],
         ["opened", ui.blockAndTime(dispute.opened)],
       ],
@@ -306,7 +327,10 @@ export const disputePage = {
     context.subscribe("disputes_subscribe", [Number(id.replace("#", ""))], () => context.reload());
     context.onBlock(
       (summary) =>
-        summary === null && context.chainHead.rpc.state !== "live" && context.data?.status === "open" && context.reload(),
+        summary === null &&
+        context.chainHead.rpc.state !== "live" &&
+        context.data?.status === "open" &&
+        context.reload(),
     );
   },
   view,

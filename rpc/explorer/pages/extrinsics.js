@@ -84,7 +84,11 @@ function facts(extrinsic, best) {
       ? null
       : [
           "weight",
-          h("span", { class: "num", title: `${format.grouped(extrinsic.weight)} ns on the reference core` }, format.weight(extrinsic.weight)),
+          h(
+            "span",
+            { class: "num", title: `${format.grouped(extrinsic.weight)} ns on the reference core` },
+            format.weight(extrinsic.weight),
+          ),
         ],
     ["length", h("span", { class: "num" }, format.bytes(extrinsic.length))],
   ]);
@@ -105,7 +109,9 @@ function view(extrinsic, context) {
     facts(extrinsic, context.chainHead.best?.number),
     extrinsic.pending ? null : failure(extrinsic.error),
     ui.section("Arguments", null, renderRecord(extrinsic.arguments, extrinsic.pallet)),
-    extrinsic.pending ? null : ui.section("Events", format.count(extrinsic.events.length, "event"), eventList(extrinsic.events)),
+    extrinsic.pending
+      ? null
+      : ui.section("Events", format.count(extrinsic.events.length, "event"), eventList(extrinsic.events)),
   ].filter(Boolean);
 }
 

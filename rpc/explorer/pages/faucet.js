@@ -25,7 +25,10 @@ async function request(context, account) {
       const now = await balanceOf(context, account);
       if (now > before) {
         const link = h("a", { href: ui.href("extrinsic", hash) }, "The transfer");
-        showStatus(context, { tone: "good-text", words: [link, " arrived. ", ui.account(account), " has ", ui.amount(now), "."] });
+        showStatus(context, {
+          tone: "good-text",
+          words: [link, " arrived. ", ui.account(account), " has ", ui.amount(now), "."],
+        });
         return context.reload();
       }
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -53,7 +56,13 @@ function form(context, account) {
       h("button", { class: "main", disabled: step.isBusy }, "Request"),
     ),
     h("p", { class: `form-status wrap ${step.tone ?? ""}`, role: "status" }, step.words),
-    h("p", { class: "form-status dim small" }, "To create an account, run ", h("code", {}, "solvent key generate"), "."),
+    h(
+      "p",
+      { class: "form-status dim small" },
+      "To create an account, run ",
+      h("code", {}, "solvent key generate"),
+      ".",
+    ),
   );
 }
 
@@ -64,7 +73,10 @@ const limits = (faucet) =>
     ui.facts([
       ["one grant", ui.amount(faucet.amount)],
       ["per account", `1 grant in ${format.grouped(faucet.periodSeconds / 3600)} hours`],
-      ["per IP address", `${format.grouped(faucet.perAddress)} in ${format.grouped(faucet.periodSeconds / 3600)} hours`],
+      [
+        "per IP address",
+        `${format.grouped(faucet.perAddress)} in ${format.grouped(faucet.periodSeconds / 3600)} hours`,
+      ],
       ["paid by", ui.account(faucet.account)],
       ["left", ui.amount(faucet.balance)],
     ]),
@@ -75,7 +87,13 @@ const noFaucetNotice = (url) =>
     "plain",
     "This node has no faucet",
     /^https?:\/\//.test(url ?? "")
-      ? h("p", {}, "Ask ", h("a", { href: `${url}/#/faucet`, rel: "noreferrer" }, "the node that it joined through"), ".")
+      ? h(
+          "p",
+          {},
+          "Ask ",
+          h("a", { href: `${url}/#/faucet`, rel: "noreferrer" }, "the node that it joined through"),
+          ".",
+        )
       : h("p", {}, "Only test networks have one. Ask a holder of SOLV for a transfer."),
   );
 
@@ -105,7 +123,11 @@ export const joinPage = {
       ui.heading("Network", "Join this network"),
       expected.toLowerCase() === genesis
         ? ui.section("Run a full node", null, ui.facts(commands))
-        : ui.notice("error", "This node is on another network", h("p", {}, "Ask the founder for the current join URL.")),
+        : ui.notice(
+            "error",
+            "This node is on another network",
+            h("p", {}, "Ask the founder for the current join URL."),
+          ),
     ];
   },
 };

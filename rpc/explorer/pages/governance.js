@@ -9,7 +9,15 @@ import { motionList, councilList, motionSubject } from "../components/council.js
 import { decisionHeadline, decisionSummary, paymentPurpose } from "../components/decision.js";
 import { feedOf } from "../components/feed.js";
 import { treasuryChart, treasuryLegend } from "../components/treasury_chart.js";
-import { ballotBar, isOpen, quorumChart, timeLeft, referendumBadge, referendumTrack, thresholdText } from "../components/referendum.js";
+import {
+  ballotBar,
+  isOpen,
+  quorumChart,
+  timeLeft,
+  referendumBadge,
+  referendumTrack,
+  thresholdText,
+} from "../components/referendum.js";
 import { PAYMENT_STATUS, REFERENDUM_STATUS } from "../lib/labels.js";
 
 async function load(context) {
@@ -36,11 +44,21 @@ function agendaOf({ status, proposals, council, treasury, votes }) {
   const name = (referendum) => ["Referendum ", ui.referendum(referendum.number)];
   const due = treasury.due[0];
   return [
-    ...votes.items.filter(isOpen).map((referendum) => [referendum.end, name(referendum), ["closes: ", decisionSummary(referendum.decision)]]),
+    ...votes.items
+      .filter(isOpen)
+      .map((referendum) => [referendum.end, name(referendum), ["closes: ", decisionSummary(referendum.decision)]]),
     ...votes.items
       .filter((referendum) => referendum.status === "passed")
-      .map((referendum) => [referendum.effective, name(referendum), ["is enacted: ", decisionSummary(referendum.decision)]]),
-    ...council.motions.map((motion) => [motion.end, "Council motion", ["closes: ", motionSubject(motion, treasury.payments)]]),
+      .map((referendum) => [
+        referendum.effective,
+        name(referendum),
+        ["is enacted: ", decisionSummary(referendum.decision)],
+      ]),
+    ...council.motions.map((motion) => [
+      motion.end,
+      "Council motion",
+      ["closes: ", motionSubject(motion, treasury.payments)],
+    ]),
     proposals.length && [status.nextLaunch, "Next referendum", ["starts: ", decisionSummary(proposals[0].decision)]],
     due && [due.height, "Treasury", ["pays ", ui.amount(due.amount), " to ", ui.account(due.to)]],
     [council.termEnd, "Council election", null],
@@ -84,7 +102,12 @@ const decidedColumns = (clock) => [
   { head: "Referendum", cell: (referendum) => ui.referendum(referendum.number) },
   { head: "Subject", wide: true, cell: (referendum) => decisionSummary(referendum.decision) },
   { head: "Result", cell: (referendum) => ui.enumBadge(REFERENDUM_STATUS, referendum.status) },
-  { head: "Yes", num: true, hide: true, cell: (referendum) => h("span", { class: "num" }, format.percent(referendum.share, 1e9)) },
+  {
+    head: "Yes",
+    num: true,
+    hide: true,
+    cell: (referendum) => h("span", { class: "num" }, format.percent(referendum.share, 1e9)),
+  },
   { head: "Ended", hide: true, cell: (referendum) => relativeTime(clock, referendum.end) },
 ];
 
@@ -138,7 +161,9 @@ const treasurySection = ({ treasury, income }, clock) =>
     "Treasury",
     [
       h("span", {}, "balance ", ui.amount(treasury.balance)),
-      treasury.councilBudget ? h("span", {}, "· council budget ", ui.roundedAmount(treasury.councilBudget, "down")) : null,
+      treasury.councilBudget
+        ? h("span", {}, "· council budget ", ui.roundedAmount(treasury.councilBudget, "down"))
+        : null,
     ],
     h(
       "div",
@@ -189,7 +214,11 @@ function votesView(data, clock, context) {
           : h("p", { class: "empty" }, "No open referenda. Submit a proposal with `solvent gov propose`."),
       ),
       proposals.length
-        ? ui.section("Proposals", ["the top one becomes a referendum ", relativeTime(clock, status.nextLaunch)], proposalList(proposals))
+        ? ui.section(
+            "Proposals",
+            ["the top one becomes a referendum ", relativeTime(clock, status.nextLaunch)],
+            proposalList(proposals),
+          )
         : null,
       closed.length
         ? ui.section(
@@ -205,7 +234,9 @@ function votesView(data, clock, context) {
       {},
       ui.section("Upcoming", null, agenda(data, clock)),
       ui.section("Council", ["next election ", relativeTime(clock, council.termEnd)], councilList(council)),
-      council.motions.length ? ui.section("Council motions", null, motionList(council, treasury.payments, clock)) : null,
+      council.motions.length
+        ? ui.section("Council motions", null, motionList(council, treasury.payments, clock))
+        : null,
     ),
   );
 }
@@ -250,10 +281,18 @@ export const referendumPage = {
       ),
       h("section", { class: "panel vote-alone" }, decisionHeadline(referendum.decision), ballotBar(referendum)),
       referendum.decision.problem
-        ? ui.notice("error", "This cannot be enacted in the current state", h("p", {}, format.sanitize(referendum.decision.problem)))
+        ? ui.notice(
+            "error",
+            "This cannot be enacted in the current state",
+            h("p", {}, format.sanitize(referendum.decision.problem)),
+          )
         : null,
       ui.section("Progress", null, referendumTrack(referendum, clock)),
-      ui.section("Approval threshold", null, h("div", { class: "halves" }, quorumChart(referendum), h("p", {}, thresholdText(referendum)))),
+      ui.section(
+        "Approval threshold",
+        null,
+        h("div", { class: "halves" }, quorumChart(referendum), h("p", {}, thresholdText(referendum))),
+      ),
     ].filter(Boolean);
   },
 };

@@ -19,7 +19,8 @@ const holderColumns = [
   {
     head: "Faults",
     num: true,
-    cell: (holder) => (holder.faults ? h("span", { class: "bad-text num" }, format.grouped(holder.faults)) : ui.number(holder.faults)),
+    cell: (holder) =>
+      holder.faults ? h("span", { class: "bad-text num" }, format.grouped(holder.faults)) : ui.number(holder.faults),
   },
   { head: "Slashed", num: true, hide: true, cell: (holder) => ui.roundedAmount(holder.slashed) },
   { head: "Earned", num: true, cell: (holder) => ui.roundedAmount(holder.earned) },
@@ -45,7 +46,11 @@ async function load(context) {
 const termMetrics = (terms) =>
   ui.metrics([
     ["Holders", ui.number(terms.holders), "bonded storage providers"],
-    ["Receipts", [ui.number(terms.receipts), h("span", { class: "dim" }, ` of ${terms.committee}`)], "needed for availability"],
+    [
+      "Receipts",
+      [ui.number(terms.receipts), h("span", { class: "dim" }, ` of ${terms.committee}`)],
+      "needed for availability",
+    ],
     ["Storage fee", ui.amount(terms.price), "per holder and MiB, paid when the task ends"],
     ["Stake", ui.amount(terms.lock), "per committee seat"],
   ]);
@@ -130,7 +135,14 @@ function placementView(placement) {
       "p",
       { class: "lede" },
       receiptCount(placement)
-        ? [format.count(receiptCount(placement), "holder"), placement.status === "released" ? " stored the " : receiptCount(placement) === 1 ? " stores the " : " store the "]
+        ? [
+            format.count(receiptCount(placement), "holder"),
+            placement.status === "released"
+              ? " stored the "
+              : receiptCount(placement) === 1
+                ? " stores the "
+                : " store the ",
+          ]
         : "No holder stores the ",
       contentsOf(placement),
       placement.status === "released"

@@ -19,7 +19,10 @@ const columns = [
   { head: "Challenges", num: true, cell: (witness) => ui.number(witness.commitments) },
   {
     head: "Deadline",
-    cell: (witness) => [witness.phase === "revealing" ? h("span", { class: "dim" }, "reveal phase, ") : null, ui.deadline(witness.until)],
+    cell: (witness) => [
+      witness.phase === "revealing" ? h("span", { class: "dim" }, "reveal phase, ") : null,
+      ui.deadline(witness.until),
+    ],
   },
 ];
 

@@ -3,7 +3,14 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
-import { blockColumns, disputeColumns, extrinsicColumns, groupRows, heartbeatKey, taskColumns } from "../components/tables.js";
+import {
+  blockColumns,
+  disputeColumns,
+  extrinsicColumns,
+  groupRows,
+  heartbeatKey,
+  taskColumns,
+} from "../components/tables.js";
 import { addScores } from "../components/score.js";
 import { blockStrip } from "../components/block_strip.js";
 import { mergeBlocks, finalityLag } from "../lib/chain_head.js";
@@ -60,13 +67,21 @@ function networkMetrics(statistics, chainHead) {
   const lagNote = lag === null ? "" : lag === 0 ? "every block is final" : `${format.count(lag, "block")} behind`;
   const interval = statistics.blockMilliseconds;
   return ui.metrics([
-    ["Best block", chainHead.best ? ui.block(chainHead.best.number) : "–", interval ? `one every ${format.duration(interval)}` : null],
+    [
+      "Best block",
+      chainHead.best ? ui.block(chainHead.best.number) : "–",
+      interval ? `one every ${format.duration(interval)}` : null,
+    ],
     ["Finalized", chainHead.finalized ? ui.block(chainHead.finalized.number) : "–", lagNote],
     ["Pending", ui.number(statistics.pool), "extrinsics in the pool"],
     ["Peers", ui.number(statistics.peers), syncStatus(statistics)],
     [
       "Workers",
-      [ui.number(statistics.workers.solver), h("span", { class: "dim" }, " + "), ui.number(statistics.workers.verifier)],
+      [
+        ui.number(statistics.workers.solver),
+        h("span", { class: "dim" }, " + "),
+        ui.number(statistics.workers.verifier),
+      ],
       "solvers + verifiers",
     ],
     ["Validators", h("a", { href: "#/validators" }, ui.number(statistics.validators))],
@@ -84,7 +99,10 @@ function chainTotals(statistics, rules) {
       ["accounts", ui.number(statistics.accounts)],
       ["extrinsics", ui.number(statistics.extrinsics)],
       ["events", ui.number(statistics.events)],
-      ["index", statistics.indexed ? `to block ${format.grouped(Number(statistics.indexed.number))}` : "none on this node"],
+      [
+        "index",
+        statistics.indexed ? `to block ${format.grouped(Number(statistics.indexed.number))}` : "none on this node",
+      ],
       ["runtime", h("a", { href: "#/validators" }, "version ", activeRuntime(rules))],
       upgrade && ["runtime upgrade", ["version ", ui.number(upgrade.version), ", ", ui.deadline(upgrade.height)]],
     ],

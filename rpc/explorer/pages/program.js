@@ -8,7 +8,8 @@ import { decimalOf } from "../lib/scalar.js";
 
 const FIRST_ROWS = 200;
 
-const typeText = (tensor) => format.sanitize(tensor.dtype, 10) + (tensor.shape?.length ? `[${tensor.shape.join(", ")}]` : "");
+const typeText = (tensor) =>
+  format.sanitize(tensor.dtype, 10) + (tensor.shape?.length ? `[${tensor.shape.join(", ")}]` : "");
 const type = (tensor) => h("span", { class: "num" }, typeText(tensor));
 const valueName = (number) => h("span", { class: "num value-name" }, `v${number}`);
 
@@ -83,7 +84,11 @@ function view(program, context, id) {
       ["Nodes", ui.number(program.nodes.length)],
       ["Inputs", ui.number(program.inputs.length)],
       ["State tensors", ui.number(program.state.length)],
-      ["Work per step", h("span", { class: "num", title: format.grouped(total) }, format.compact(total)), "scalar operations"],
+      [
+        "Work per step",
+        h("span", { class: "num", title: format.grouped(total) }, format.compact(total)),
+        "scalar operations",
+      ],
     ]),
     ui.section(
       "Nodes",

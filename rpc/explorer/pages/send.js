@@ -51,7 +51,10 @@ const vote = {
         "Referendum",
         choice(
           "referendum",
-          open.map((referendum) => [referendum.number, `#${referendum.number}: ${format.sanitize(referendum.decision.summary, 60)}`]),
+          open.map((referendum) => [
+            referendum.number,
+            `#${referendum.number}: ${format.sanitize(referendum.decision.summary, 60)}`,
+          ]),
           number,
         ),
       ),
@@ -85,7 +88,11 @@ const bond = {
   fields: ({ account }, role) => [
     field(
       "Role",
-      choice("role", [["validator", "validator"], ...account.workers.map((worker) => [worker.role, worker.role])], role),
+      choice(
+        "role",
+        [["validator", "validator"], ...account.workers.map((worker) => [worker.role, worker.role])],
+        role,
+      ),
     ),
     field("Amount", amount()),
   ],
@@ -177,7 +184,12 @@ function card(context, data, name, chosen) {
     : null;
   return h(
     "form",
-    { class: "card", key: name, id: `send-${name}`, on: { submit, input: () => status.signed && showStatus(context, name, {}) } },
+    {
+      class: "card",
+      key: name,
+      id: `send-${name}`,
+      on: { submit, input: () => status.signed && showStatus(context, name, {}) },
+    },
     h("h3", {}, form.title),
     fields || h("p", { class: "dim" }, form.none),
     form.notes?.(data).map((note) => h("p", { class: "dim small" }, note)),
@@ -227,7 +239,11 @@ function keySection(context, { account }) {
       h("button", {}, "Use key"),
     ),
     h("p", { class: "form-status bad-text", role: "status" }, context.state.refusal ?? null),
-    h("p", { class: "dim small" }, "The key stays in this page until you close or reload it. It is never sent anywhere."),
+    h(
+      "p",
+      { class: "dim small" },
+      "The key stays in this page until you close or reload it. It is never sent anywhere.",
+    ),
   );
 }
 
@@ -244,17 +260,10 @@ const remoteNodeNotice = () =>
   ui.notice(
     "plain",
     "Signing is disabled because this page is served by another machine",
-    h(
-      "p",
-      {},
-      `The server of a page can read any key typed into it, and this page is served by ${location.hostname}.`,
-    ),
+    h("p", {}, `The server of a page can read any key typed into it, and this page is served by ${location.hostname}.`),
     h("p", {}, "Sign on the machine that has your key, either in a local node's explorer or on the command line:"),
     ui.facts(
-      COMMANDS.map(([what, command]) => [
-        what,
-        h("code", { class: "wrap" }, `${command} @KEYFILE --url ${NODE_URL}`),
-      ]),
+      COMMANDS.map(([what, command]) => [what, h("code", { class: "wrap" }, `${command} @KEYFILE --url ${NODE_URL}`)]),
     ),
   );
 

@@ -59,13 +59,18 @@ async function load(context, id) {
 function watch(context, id) {
   context.subscribe("tasks_subscribeTimeline", [id], () => context.reload());
   context.onBlock((summary) => {
-    if (context.chainHead.rpc.state !== "live" && !(context.data && isOver(context.data.task)) && summary === null) context.reload();
+    if (context.chainHead.rpc.state !== "live" && !(context.data && isOver(context.data.task)) && summary === null)
+      context.reload();
   });
 }
 
 const trainingMetrics = (task) => [
   ["Steps", [ui.number(task.step), h("span", { class: "dim" }, ` / ${format.grouped(task.steps)}`)]],
-  ["Loss", h("span", { class: "num" }, format.float(task.loss)), task.loss === null ? "not reported yet" : "last reported"],
+  [
+    "Loss",
+    h("span", { class: "num" }, format.float(task.loss)),
+    task.loss === null ? "not reported yet" : "last reported",
+  ],
 ];
 
 const evaluationMetrics = (task) => [
@@ -110,11 +115,7 @@ function proofPanel(task) {
     return ui.section(
       "Proof",
       null,
-      h(
-        "p",
-        { class: "empty" },
-        "No proof yet. It is posted after the last step: one state root for each checkpoint.",
-      ),
+      h("p", { class: "empty" }, "No proof yet. It is posted after the last step: one state root for each checkpoint."),
     );
   const { proof } = task;
   return ui.section(
@@ -159,13 +160,19 @@ function programPanel(task) {
     return ui.section(
       "Program",
       null,
-      h("p", { class: "empty" }, "The program was pruned. Its hash is ", ui.hash(spec.program, { copy: "program hash" })),
+      h(
+        "p",
+        { class: "empty" },
+        "The program was pruned. Its hash is ",
+        ui.hash(spec.program, { copy: "program hash" }),
+      ),
     );
   const stateColumns = [
     { head: "State tensor", cell: (tensor) => h("bdi", {}, format.sanitize(tensor.name, 80)) },
     {
       head: "Type",
-      cell: (tensor) => h("span", { class: "num" }, `${format.sanitize(tensor.dtype, 10)}[${(tensor.shape ?? []).join(", ")}]`),
+      cell: (tensor) =>
+        h("span", { class: "num" }, `${format.sanitize(tensor.dtype, 10)}[${(tensor.shape ?? []).join(", ")}]`),
     },
     { head: "Elements", num: true, cell: (tensor) => ui.number(elementsOf(tensor)) },
   ];
@@ -179,10 +186,16 @@ function programPanel(task) {
         ["nodes", ui.number(program.nodes)],
         ["values", ui.number(program.values)],
         ["inputs", ui.number(program.inputs)],
-        [isEvaluation(task) ? "evaluation" : "training", ui.hash(spec.program, { to: ui.href("program", spec.program), copy: "program hash" })],
+        [
+          isEvaluation(task) ? "evaluation" : "training",
+          ui.hash(spec.program, { to: ui.href("program", spec.program), copy: "program hash" }),
+        ],
         spec.init_program === "0x"
           ? null
-          : ["initialisation", ui.hash(spec.init_program, { to: ui.href("program", spec.init_program), copy: "program hash" })],
+          : [
+              "initialisation",
+              ui.hash(spec.init_program, { to: ui.href("program", spec.init_program), copy: "program hash" }),
+            ],
       ],
       "columns",
     ),
@@ -216,12 +229,7 @@ const specificationPanel = (task) =>
         : null,
     ]),
     h("details", { class: "disclosure" }, h("summary", {}, "Full specification"), renderRecord(task.spec, "tasks")),
-    h(
-      "details",
-      { class: "disclosure" },
-      h("summary", {}, "Cost estimate"),
-      renderRecord(task.estimate, "tasks"),
-    ),
+    h("details", { class: "disclosure" }, h("summary", {}, "Cost estimate"), renderRecord(task.estimate, "tasks")),
   );
 
 /** Whether a worker is still to be drawn: then its data comes first. */
@@ -230,7 +238,11 @@ const isWaiting = ({ status }) => status === "profiling" || status === "pooled";
 /** The placement of the task's data, if the network requires one before it draws workers. */
 const dataPanel = (data) =>
   data
-    ? ui.section("Data", h("a", { href: ui.href("placement", data.placement) }, committeeSeats(data)), placementTrack(data))
+    ? ui.section(
+        "Data",
+        h("a", { href: ui.href("placement", data.placement) }, committeeSeats(data)),
+        placementTrack(data),
+      )
     : null;
 
 const demandPanel = (demands) =>
@@ -253,7 +265,10 @@ const isMerged = ({ brought }, [merge]) =>
 
 /** Whether it is the last merge of a training, after which one empty step follows. */
 const onlyMerges = (task, origins) =>
-  isMerged(task, origins) && Number(task.steps) === 1 && Number(task.spec.data.sample_count) === 1 && task.loss === null;
+  isMerged(task, origins) &&
+  Number(task.steps) === 1 &&
+  Number(task.spec.data.sample_count) === 1 &&
+  task.loss === null;
 
 /** What the task is for: a score, a merge, or a training's loss curve. */
 function resultPanel(task, points, origins, context) {
@@ -320,7 +335,8 @@ function view({ task, points, entries, data, demands, reports, origins }, contex
 
 export const taskPage = {
   name: "task",
-  title: ({ task }) => `${isEvaluation(task) ? "Evaluation" : "Task"} ${task.name ? format.sanitize(task.name, 48) : format.shortHash(task.task)}`,
+  title: ({ task }) =>
+    `${isEvaluation(task) ? "Evaluation" : "Task"} ${task.name ? format.sanitize(task.name, 48) : format.shortHash(task.task)}`,
   notFound: (id) => notFound("Task", id),
   load,
   watch,

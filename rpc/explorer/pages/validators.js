@@ -49,7 +49,9 @@ const columns = (votes, upgrade) => [
   {
     head: "Validator",
     cell: (validator) =>
-      validator.account ? ui.account(validator.account, { copy: true }) : h("span", { class: "dim" }, "development author"),
+      validator.account
+        ? ui.account(validator.account, { copy: true })
+        : h("span", { class: "dim" }, "development author"),
   },
   { head: "Session key", hide: true, cell: (validator) => ui.hash(validator.sessionKey, { copy: "session key" }) },
   ...(upgrade ? [readyColumn(upgrade)] : []),

@@ -25,7 +25,12 @@ const columns = [
     num: true,
     cell: (worker) =>
       worker.capacity || worker.jobs.length
-        ? h("span", { class: "num" }, worker.jobs.length, h("span", { class: "dim" }, ` / ${format.grouped(worker.capacity)}`))
+        ? h(
+            "span",
+            { class: "num" },
+            worker.jobs.length,
+            h("span", { class: "dim" }, ` / ${format.grouped(worker.capacity)}`),
+          )
         : h("span", { class: "dim" }, "paused"),
   },
   { head: "Completed", num: true, hide: true, cell: (worker) => ui.number(worker.completed) },
@@ -34,7 +39,9 @@ const columns = [
     num: true,
     hide: true,
     cell: (worker) =>
-      Number(worker.faults) ? h("span", { class: "bad-text num" }, format.grouped(worker.faults)) : ui.number(worker.faults),
+      Number(worker.faults)
+        ? h("span", { class: "bad-text num" }, format.grouped(worker.faults))
+        : ui.number(worker.faults),
   },
   { head: "Slashed", num: true, hide: true, cell: (worker) => ui.roundedAmount(worker.slashed) },
   { head: "Earned", num: true, cell: (worker) => ui.roundedAmount(worker.earned) },
@@ -125,12 +132,16 @@ const skippedTaskColumns = [
 /** Whether a worker is eligible, and why recent tasks skipped it. A new role may have no standing yet. */
 function eligibility(standing) {
   if (!standing) return null;
-  const badge = standing.obstacle ? ui.badge("waits", "bad", "not eligible") : ui.badge("stands", "good", "eligible for tasks");
+  const badge = standing.obstacle
+    ? ui.badge("waits", "bad", "not eligible")
+    : ui.badge("stands", "good", "eligible for tasks");
   return [
     h("p", {}, badge, standing.obstacle ? [" ", withCode(standing.obstacle)] : null),
     standing.maxStake ? h("p", {}, "Stakes at most ", ui.amount(standing.maxStake), " per job.") : null,
     standing.privateTasks === false ? h("p", {}, "Does not accept private tasks.") : null,
-    standing.obstacle || !standing.passedBy.length ? null : ui.table("Why recent tasks were not assigned to this worker", skippedTaskColumns, standing.passedBy),
+    standing.obstacle || !standing.passedBy.length
+      ? null
+      : ui.table("Why recent tasks were not assigned to this worker", skippedTaskColumns, standing.passedBy),
   ];
 }
 
@@ -153,7 +164,8 @@ const leavingPanel = ({ account, leaving }) =>
         { head: "Amount", num: true, cell: (chunk) => ui.amount(chunk.amount) },
         {
           head: "Withdrawable",
-          cell: (chunk) => (chunk.free <= Date.now() ? "now" : h("span", { class: "num" }, format.localTime(chunk.free).slice(0, 16))),
+          cell: (chunk) =>
+            chunk.free <= Date.now() ? "now" : h("span", { class: "num" }, format.localTime(chunk.free).slice(0, 16)),
         },
       ],
       leaving,
@@ -170,7 +182,9 @@ const leavingPanel = ({ account, leaving }) =>
 const holderPanel = (holder) =>
   ui.section(
     "As a holder",
-    holder.leaving ? "leaving once its last placement ends" : h("span", {}, "since block ", ui.block(holder.since.block)),
+    holder.leaving
+      ? "leaving once its last placement ends"
+      : h("span", {}, "since block ", ui.block(holder.since.block)),
     ui.facts(
       [
         ["bond", ui.amount(holder.bond)],
@@ -191,7 +205,8 @@ const receiptColumns = [
   {
     head: "Fee",
     num: true,
-    cell: (receipt) => (receipt.placement.pay ? ui.roundedAmount(receipt.placement.pay) : h("span", { class: "dim" }, "–")),
+    cell: (receipt) =>
+      receipt.placement.pay ? ui.roundedAmount(receipt.placement.pay) : h("span", { class: "dim" }, "–"),
   },
 ];
 
@@ -224,7 +239,9 @@ function view(worker, context) {
     worker.roles.map((registration) =>
       ui.section(
         `As a ${format.words(registration.role)}`,
-        registration.since ? h("span", {}, "since block ", ui.block(registration.since.block ?? registration.since)) : null,
+        registration.since
+          ? h("span", {}, "since block ", ui.block(registration.since.block ?? registration.since))
+          : null,
         eligibility(worker.standing.roles.find(({ role }) => role === registration.role)),
         workerFacts(registration, "columns"),
         jobs(registration),
