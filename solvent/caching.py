@@ -5,22 +5,24 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from solvent.client import ERA_BLOCKS, Client, Submitted, _decode_entry, _Sent
+from solvent.client import Client
 from solvent.connection.failover import Failover
 from solvent.connection.inclusion import is_unknown_block
 from solvent.connection.storage_snapshots import Snapshot, Snapshots
 from solvent.errors import ClientError, RpcFailed, SubmissionRefused
 from solvent.extrinsics.arguments import NO_KEY, storage_key
-from solvent.outcomes import Outcome
+from solvent.extrinsics.outbox import Outbox, Sent
+from solvent.extrinsics.signer import ERA_BLOCKS, Signer, Submitted
+from solvent.outcomes import Outcome, decode_entry
 from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
-from solvent.runtime.codec import Record, encode
+from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
@@ -68,12 +70,11 @@ class CachingClient(Client):
         self._snapshots = Snapshots(self.call)
         self._latest: _Latest | None = None
         self._thread = threading.local()
-        self._included_at, self._height = -math.inf, 0
-        self._polling, self._counting = threading.Lock(), threading.Lock()
+        self._included_at = -math.inf
+        self._height = 0
+        self._polling = threading.Lock()
         self._polled: tuple[Header, float] | None = None
-        self._nonces: dict[bytes, tuple[int, int, float]] = {}
-        """Signer -> its next nonce, and the transport's disruptions and the time when the node was asked."""
-        self._lasting: Header | None = None
+        self._signer = _CountingSigner(self, self._outbox, self._best)
         self._reporting: set[str] = set()
         """The nodes that are known to report requests for blobs."""
 
@@ -119,7 +120,7 @@ class CachingClient(Client):
         """Read a storage item as `Client.read` does, from the cache if possible."""
         place = storage_key(descriptor, key)
         snapshot = self._current([place]) if at is None else self._snapshots.take(at, [place])
-        return _decode_entry(descriptor, snapshot.values[place])
+        return decode_entry(descriptor, snapshot.values[place])
 
     def prefetch(self, descriptor: Map[Any, Any], keys: Iterable[Any]) -> None:
         """Fetch entries of a map together, and keep them up to date as if they had been read."""
@@ -172,7 +173,7 @@ class CachingClient(Client):
             outcome = super().wait(submitted, timeout)
         except ClientError:
             if timeout:  # it may have left a gap in the nonces
-                self._nonces.clear()
+                self._signer.on_nonce_doubtful()
             raise
         self._height = max(self._height, outcome.block_number)
         self._included_at = self._thread.floor = time.monotonic()
@@ -181,7 +182,7 @@ class CachingClient(Client):
     def count_waiting(self, secret_key: bytes) -> int:
         """Return how many extrinsics of a signer are in no block yet."""
         signer = public_key(secret_key)
-        next_nonce, _, _ = self._prepare(signer, None)
+        next_nonce, _, _ = self._signer.prepare(signer, None)
         return next_nonce - self._read_nonce(signer)
 
     def _read_nonce(self, signer: bytes) -> int:
@@ -196,60 +197,67 @@ class CachingClient(Client):
 
         :returns: The extrinsic to wait for: ``submitted`` itself if nothing holds it up, or the pool refuses the copy.
         """
-        original = _Sent(submitted).extrinsic
-        with self._signing, due_at(NOW):
+        original = Sent(submitted).extrinsic
+        with self._outbox.signing, due_at(NOW):
             nonce = self._read_nonce(original.signer)
             if nonce >= submitted.nonce:
                 return submitted
-            facts = self._facts()
             signed = sign_extrinsic(
                 secret_key,
                 original.call,
                 nonce,
                 original.tip,
                 original.era,
-                facts.genesis_hash,
+                self.genesis_hash(),
                 submitted.anchor,
-                facts.spec_version,
+                system.SPEC_VERSION,
             )
             raw = encode(signed)
-            copy = _Sent(replace(submitted, hash=extrinsic_hash(raw), raw=raw, nonce=nonce))
+            copy = replace(submitted, hash=extrinsic_hash(raw), raw=raw, nonce=nonce)
             try:
-                self._hand_in(copy)
+                self._outbox.replace(submitted, copy)
             except SubmissionRefused:
                 return submitted
-            self._sent.pop(submitted.hash, None)
-            self._keep(copy)
-            self._nonces.clear()  # the pool may have dropped the first copy, which leaves a gap
-        return copy.submitted
+            self._signer.on_nonce_doubtful()  # the pool may have dropped the first copy, which leaves a gap
+        return copy
 
-    def _prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
+
+class _CountingSigner(Signer):
+    """Counts nonces and keeps the era's first block, so that most signatures cost no call. Mutable."""
+
+    def __init__(self, client: Client, outbox: Outbox, best: Callable[[], Header]) -> None:
+        super().__init__(client, outbox.salt)
+        self._outbox = outbox
+        self._best = best
+        self._counting = threading.Lock()
+        self._nonces: dict[bytes, tuple[int, int, float]] = {}
+        """Signer -> its next nonce, and the transport's disruptions and the time when the node was asked."""
+        self._lasting: Header | None = None
+
+    def prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
         head = self._best()
         with self._counting, due_at(NOW):
             nonce, disruptions, asked_at = self._nonces.get(signer, (0, 0, -math.inf))
-            if disruptions != self._transport.disruptions or time.monotonic() > asked_at + NONCE_SECONDS:
-                disruptions = self._transport.disruptions
-                nonce = self.call("system_accountNextIndex", to_ss58(signer))
+            if disruptions != self._outbox.disruptions or time.monotonic() > asked_at + NONCE_SECONDS:
+                disruptions = self._outbox.disruptions
+                nonce = self._client.call("system_accountNextIndex", to_ss58(signer))
                 self._nonces[signer] = nonce, disruptions, time.monotonic()
             lasting = self._lasting
             if anchor is None and (lasting is None or not 0 <= head.number - lasting.number < ERA_BLOCKS // 16):
-                final = self.finalized_hash()
+                final = self._client.finalized_hash()
                 lasting = self._lasting_block(head, final)
                 self._lasting = lasting if header_hash(lasting) == final else None
         return nonce, head, anchor or lasting or head
 
-    def _forget_nonces(self) -> None:
-        self._nonces.clear()
-
-    def _submit_once(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
-        try:
-            submitted = super()._submit_once(secret_key, pallet, args, tip, anchor)
-        except ClientError:
-            self._nonces.clear()
-            self._lasting = None
-            raise
-        signer = public_key(secret_key)
+    def on_accepted(self, signer: bytes, nonce: int) -> None:
         with self._counting:
             if (known := self._nonces.get(signer)) is not None:
-                self._nonces[signer] = max(known[0], submitted.nonce + 1), known[1], known[2]
-        return submitted
+                next_nonce, disruptions, asked_at = known
+                self._nonces[signer] = max(next_nonce, nonce + 1), disruptions, asked_at
+
+    def on_failed(self) -> None:
+        self._nonces.clear()
+        self._lasting = None
+
+    def on_nonce_doubtful(self) -> None:
+        self._nonces.clear()

@@ -12,21 +12,16 @@ are integer units, 10⁹ per SOLV.
 
 from __future__ import annotations
 
-import random
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-import httpx
-
-from solvent.connection.blob_batches import Outgoing, get_batches, put_batches
 from solvent.connection.blob_reupload import Uploads
-from solvent.connection.blobs import FileSink, get_blob, put_blob, read_blob, read_blob_from_disk, save_blob
+from solvent.connection.blobs import get_blob, put_blob, save_blob
 from solvent.connection.heads import Heads
-from solvent.connection.inclusion import Blocks, is_unknown_block
+from solvent.connection.inclusion import Blocks
 from solvent.connection.transport import RATE_PATIENCE, Transport
 from solvent.errors import (
     BadAddress,
@@ -35,7 +30,6 @@ from solvent.errors import (
     BlobFailed,
     ClientError,
     ExtrinsicExpired,
-    ExtrinsicUsurped,
     NodeUnreachable,
     RateLimited,
     RpcFailed,
@@ -43,32 +37,26 @@ from solvent.errors import (
     WaitTimedOut,
 )
 from solvent.extrinsics.arguments import NO_KEY as NO_KEY
-from solvent.extrinsics.arguments import build_call, require_seed, storage_key
-from solvent.extrinsics.salt import Salt, is_duty
+from solvent.extrinsics.arguments import build_call, storage_key
+from solvent.extrinsics.outbox import Outbox, race_for_nonce
 from solvent.extrinsics.sending import resend_if_usurped
+from solvent.extrinsics.signer import Signer, Submitted
+from solvent.extrinsics.waiter import Waiter
 from solvent.outcomes import (
     Outcome,
     bytes_of_hex,
-    convert_units,
     decode_answer,
+    decode_entry,
     decode_event,
     decode_proof,
     dry_run_error,
+    hex_of_bytes,
 )
-from solvent.pacing import NOW, DeadlineLock, due_at
-from solvent.proxies import require_proxies, wrap_call
 from solvent.runtime.block import (
-    Extrinsic,
     Header,
-    decode_extrinsic,
-    extrinsic_hash,
     header_hash,
-    mortal_era,
-    sign_extrinsic,
 )
-from solvent.runtime.codec import Record, encode
-from solvent.runtime.crypto import public_key, to_ss58
-from solvent.runtime.errors import SolventError
+from solvent.runtime.codec import Record
 from solvent.runtime.executive import Failure
 from solvent.runtime.merkle import verify_proof
 from solvent.runtime.pallets import system
@@ -94,78 +82,9 @@ __all__ = [
     "decode_event",
 ]
 
-ERA_BLOCKS = 1024
-"""Blocks for which an extrinsic stays valid. A development chain makes a block for nearly every extrinsic."""
-
-FIRST_POLL_SECONDS, POLL_SECONDS = 0.006, 0.5
-"""The first and the longest polling interval of `Client.wait` without a subscription; it doubles in between."""
-
-RESUBMIT_SECONDS = 2.0
-"""How soon `Client.wait` resubmits its extrinsic if the node may have lost it; five times that without any sign."""
-MAX_KEPT_EXTRINSICS = 256
-"""How many of its latest extrinsics a client keeps, to give them to a node that lacks them."""
-
 PAGE = 500
 MAX_ROOTS_PER_CALL = 1000
-_T = TypeVar("_T")
-
 MAX_BLOB_BYTES = 16 * 1024**3
-_BANNED, _ALREADY_IMPORTED, _NONCE_PENDING, _POOL_FULL, _INVALID_PARAMS = 1012, 1013, 1014, 1016, -32602
-_NONCE_ATTEMPTS = 256
-"""How often a call is signed while other programs of its account take the nonce first."""
-_DUTY_ATTEMPTS = 16
-"""The same for a duty, which does not pause in between. The pool also refuses it if another copy is pending."""
-_NONCE_PAUSE_SECONDS, _LONGEST_NONCE_PAUSE_SECONDS = 0.01, 0.5
-"""The longest random pause before the next attempt grows by the first, up to the second."""
-
-
-@dataclass(frozen=True, slots=True)
-class Submitted:
-    """An extrinsic that the transaction pool has accepted. Pass it to `Client.wait`.
-
-    :ivar hash: The extrinsic's hash.
-    :ivar raw: The signed, encoded extrinsic.
-    :ivar nonce: The account nonce that it uses.
-    :ivar block_number: The height of ``anchor``.
-    :ivar death: The first height at which it can no longer be included.
-    :ivar anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
-    :ivar after: The hash of the best block when it was signed, which cannot include it; empty if unknown.
-    """
-
-    hash: bytes
-    raw: bytes
-    nonce: int
-    block_number: int
-    death: int
-    anchor: bytes
-    after: bytes = b""
-
-
-@dataclass(slots=True)
-class _Sent:
-    """An extrinsic that a node may have. Mutable."""
-
-    submitted: Submitted
-    searched: set[bytes] = field(default_factory=set)
-    """Blocks that do not include it."""
-    is_doubtful: bool = False
-    """Whether a response was lost, so that its caller does not know what became of it."""
-
-    @property
-    def extrinsic(self) -> Extrinsic:
-        item = decode_extrinsic(self.submitted.raw)
-        assert isinstance(item, Extrinsic)
-        return item
-
-    @property
-    def is_duty(self) -> bool:
-        return is_duty(self.extrinsic.call)
-
-
-@dataclass(frozen=True, slots=True)
-class _ChainFacts:
-    genesis_hash: bytes
-    spec_version: int
 
 
 class Client:
@@ -193,14 +112,11 @@ class Client:
         patience: float = 5.0,
         rate_patience: float = RATE_PATIENCE,
     ) -> None:
-        self._transport, self._timeout = Transport(url, timeout, patience, rate_patience), timeout
-        self._known_facts: _ChainFacts | None = None
-        self._signing = DeadlineLock()
-        self._salt = Salt()
-        self._has_proxies = False
-        self._sent: dict[bytes, _Sent] = {}
-        self._restored: dict[bytes, int] = {}
-        """Signer -> the transport's disruptions when the node last had all of that signer's extrinsics."""
+        self._transport = Transport(url, timeout, patience, rate_patience)
+        self._timeout = timeout
+        self._genesis_hash: bytes | None = None
+        self._outbox = Outbox(self, self._transport)
+        self._signer = Signer(self, self._outbox.salt)
         self._blocks = Blocks(lambda *call: self.call(*call))
         self._heads = Heads(lambda: self.subscribe("chain_subscribeNewHeads"), self._blocks.on_header)
         self._uploads = Uploads(self._put_blob)
@@ -275,12 +191,12 @@ class Client:
         :param hash_: The block's hash, against which the header is verified. Default: the best block.
         :raises BadAnswer: The node does not know the block, or returned a different header.
         """
-        answer = self.call("chain_getHeader", _hex(hash_) if hash_ else None)
+        answer = self.call("chain_getHeader", hex_of_bytes(hash_) if hash_ else None)
         if answer is None:
-            raise BadAnswer(f"the node does not know block {_hex(hash_ or b'')}")
+            raise BadAnswer(f"the node does not know block {hex_of_bytes(hash_ or b'')}")
         header = decode_answer(answer.get("encoded"), Header)
         if hash_ is not None and header_hash(header) != hash_:
-            raise BadAnswer(f"the node returned a header whose hash is not {_hex(hash_)}")
+            raise BadAnswer(f"the node returned a header whose hash is not {hex_of_bytes(hash_)}")
         return header
 
     def finalized_hash(self) -> bytes:
@@ -298,7 +214,15 @@ class Client:
 
     def genesis_hash(self) -> bytes:
         """Return the chain's genesis hash. Raises `BadAnswer` if the node has another ``specVersion``."""
-        return self._facts().genesis_hash
+        if self._genesis_hash is None:
+            hash_, version = self.batch([("chain_getBlockHash", [0]), ("state_getRuntimeVersion", [])])
+            if version["specVersion"] != system.SPEC_VERSION:
+                raise BadAnswer(
+                    f"the node has specVersion {version['specVersion']} and this client {system.SPEC_VERSION}; use "
+                    "the same release for both"
+                )
+            self._genesis_hash = bytes_of_hex(hash_)
+        return self._genesis_hash
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
         """Read a storage value or one entry of a storage map, trusting the node.
@@ -312,8 +236,8 @@ class Client:
         :raises RpcFailed: The block is unknown, or its state was pruned.
         """
         place = storage_key(descriptor, key)
-        answer = self.call("state_getStorage", _hex(place), _hex(at) if at else None)
-        return _decode_entry(descriptor, None if answer is None else bytes_of_hex(answer))
+        answer = self.call("state_getStorage", hex_of_bytes(place), hex_of_bytes(at) if at else None)
+        return decode_entry(descriptor, None if answer is None else bytes_of_hex(answer))
 
     def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
         """Iterate over all entries of a storage map, in storage order.
@@ -322,10 +246,10 @@ class Client:
         :param at: The hash of the block whose state to read. Default: the best block when the iteration starts.
         :returns: An iterator over pairs of a decoded key and its value.
         """
-        pinned = _hex(at) if at else self.call("chain_getBlockHash")
+        pinned = hex_of_bytes(at) if at else self.call("chain_getBlockHash")
         start: str | None = None
         while True:
-            keys = self.call("state_getKeysPaged", _hex(descriptor.prefix), PAGE, start, pinned)
+            keys = self.call("state_getKeysPaged", hex_of_bytes(descriptor.prefix), PAGE, start, pinned)
             if not keys:
                 return
             [changes] = self.call("state_queryStorageAt", keys, pinned)
@@ -350,15 +274,15 @@ class Client:
         place = storage_key(descriptor, key)
         value, answer = self.batch(
             [
-                ("state_getStorage", [_hex(place), _hex(at)]),
-                ("state_getReadProof", [[_hex(place)], _hex(at)]),
+                ("state_getStorage", [hex_of_bytes(place), hex_of_bytes(at)]),
+                ("state_getReadProof", [[hex_of_bytes(place)], hex_of_bytes(at)]),
             ]
         )
         data = None if value is None else bytes_of_hex(value)
         proof = decode_proof(answer)
         if not verify_proof(self.header(at).state_root, place, data, proof):
             raise BadAnswer(f"the node's storage proof of {descriptor.pallet}.{descriptor.name} is invalid")
-        return _decode_entry(descriptor, data)
+        return decode_entry(descriptor, data)
 
     # --- writing
 
@@ -380,143 +304,7 @@ class Client:
         :raises NodeUnreachable: No node answered, but one may have the extrinsic. If this client is asked for the same
             call again within its era, it submits that same extrinsic, so the call cannot take effect twice.
         """
-
-        def attempt() -> Submitted:
-            with self._signing, due_at(NOW):
-                try:
-                    return self._submit_once(seed, pallet, args, tip, anchor)
-                finally:
-                    self._salt.renew()
-
-        return self._race_for_nonce(attempt, is_urgent=is_duty(build_call(pallet, args)))
-
-    def _race_for_nonce(self, sign_and_send: Callable[[], _T], is_urgent: bool = False) -> _T:
-        """Repeat a request while another program of the account takes the nonce between reading and using it."""
-        for lost_races in range((_DUTY_ATTEMPTS if is_urgent else _NONCE_ATTEMPTS) - 1):
-            try:
-                return sign_and_send()
-            except SubmissionRefused as error:
-                if not _is_nonce_taken(error):
-                    raise
-            self._forget_nonces()
-            if not is_urgent:
-                # Otherwise the losers would meet again. The global generator is the user's, and may be seeded.
-                longest = min(lost_races * _NONCE_PAUSE_SECONDS, _LONGEST_NONCE_PAUSE_SECONDS)
-                time.sleep(random.SystemRandom().uniform(0, longest))
-        return sign_and_send()
-
-    def _forget_nonces(self) -> None:
-        """Ask the node for the next nonce again. Only a subclass counts nonces itself."""
-
-    def _submit_once(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
-        signer = public_key(require_seed(secret_key))
-        sent = _Sent(self._sign(secret_key, pallet, args, tip, anchor))
-        while self._restored.setdefault(signer, self._transport.disruptions) != self._transport.disruptions:
-            self._restore(signer)  # or else the nonce could be that of an extrinsic which only another node has
-            sent = _Sent(self._sign(secret_key, pallet, args, tip, anchor))
-        for earlier in [pending for pending in list(self._sent.values()) if pending.is_doubtful]:
-            is_same = (earlier.extrinsic.signer, earlier.extrinsic.call) == (signer, sent.extrinsic.call)
-            is_recent = sent.submitted.block_number < earlier.submitted.death
-            if is_same and is_recent and (anchor is None or earlier.submitted.anchor == sent.submitted.anchor):
-                sent = earlier
-        try:
-            self._hand_in(sent)
-        except ClientError as error:
-            if sent.is_doubtful:
-                self._keep(sent)
-                _warn_of_doubt(error, sent.submitted)
-            raise
-        sent.is_doubtful = False
-        self._keep(sent)
-        return sent.submitted
-
-    def _keep(self, sent: _Sent) -> None:
-        self._sent[sent.submitted.hash] = sent
-        for oldest in list(self._sent)[:-MAX_KEPT_EXTRINSICS]:
-            self._sent.pop(oldest, None)
-
-    def _restore(self, signer: bytes) -> None:
-        """Give the node those of a signer's extrinsics that it lacks, in order. They keep their bytes and nonces, so
-        each takes effect at most once."""
-        disruptions = self._transport.disruptions
-        mine = {
-            pending.submitted.nonce: pending
-            for pending in list(self._sent.values())
-            if pending.extrinsic.signer == signer
-        }
-        nonce = self.call("system_accountNextIndex", to_ss58(signer)) if mine else 0
-        with suppress(SubmissionRefused):  # the later ones would only wait behind a gap
-            while nonce in mine:
-                self._hand_in(_Sent(mine[nonce].submitted))
-                nonce += 1
-        self._restored[signer] = disruptions
-
-    def _sign(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None = None) -> Submitted:
-        signer, facts = public_key(require_seed(secret_key)), self._facts()
-        nonce, head, header = self._prepare(signer, anchor)
-        era = mortal_era(ERA_BLOCKS, header.number)
-        call = wrap_call(secret_key, build_call(pallet, args))
-        if call.pallet in ("proxy", "utility") and not self._has_proxies:
-            require_proxies(self)
-            self._has_proxies = True
-        tip = self._salt.add_to(tip, call)
-        extrinsic = sign_extrinsic(
-            secret_key, call, nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
-        )
-        raw = encode(extrinsic)
-        death = header.number + ERA_BLOCKS
-        return Submitted(extrinsic_hash(raw), raw, nonce, header.number, death, header_hash(header), header_hash(head))
-
-    def _prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
-        """Return what a signature needs: the signer's next nonce, the best block, and the era's first block."""
-        final, answer, nonce = self.batch(
-            [("chain_getFinalizedHead", []), ("chain_getHeader", []), ("system_accountNextIndex", [to_ss58(signer)])]
-        )
-        head = decode_answer(answer["encoded"], Header)
-        return nonce, head, anchor or self._lasting_block(head, bytes_of_hex(final))
-
-    def _lasting_block(self, head: Header, final: bytes) -> Header:
-        """Return the block at which an era starts: the finalized one, unless finality stalled long ago."""
-        if header_hash(head) == final:
-            return head
-        header = self.header(final)
-        return header if head.number - header.number < ERA_BLOCKS // 2 else head
-
-    def _hand_in(self, sent: _Sent) -> None:
-        """Submit an extrinsic, retrying across a restart or a failover.
-
-        After a lost response some node may have it. No refusal then proves that it is void, so `wait` has to decide.
-        Otherwise, the same bytes from another program are a refusal, since their outcome is that program's.
-        """
-
-        def attempt() -> None:
-            try:
-                self._post(sent.submitted, with_key=not sent.is_duty)
-            except (httpx.ConnectError, httpx.ConnectTimeout):
-                raise
-            except (httpx.TransportError, BadAnswer):
-                sent.is_doubtful = True
-                raise
-            except SubmissionRefused as error:
-                is_own = _read_is_repeat(error)
-                if is_own is None:
-                    is_own = error.code == _ALREADY_IMPORTED
-                if not is_own and not sent.is_doubtful:
-                    error.args = (convert_units(str(error)),)
-                    raise
-
-        self._transport.retry(attempt)
-
-    def _post(self, submitted: Submitted, with_key: bool) -> None:
-        raw = _hex(submitted.raw)
-        if with_key:
-            try:
-                self._transport.call_once("author_submitExtrinsic", raw, _hex(self._salt.sender_key))
-                return
-            except RpcFailed as error:
-                if error.code != _INVALID_PARAMS:  # releases up to 0.5.0 take no sender key
-                    raise
-        self._transport.call_once("author_submitExtrinsic", raw)
+        return self._outbox.submit(self._signer, seed, pallet, args, tip, anchor)
 
     def submit_and_wait(
         self,
@@ -552,8 +340,7 @@ class Client:
                 return self.wait(submitted, max(round(deadline - time.monotonic(), 1), 0))
             except NodeUnreachable as error:
                 # The caller has no handle to wait for again, so repeating the call must find this extrinsic.
-                self._keep(_Sent(submitted, is_doubtful=True))
-                _warn_of_doubt(error, submitted)
+                self._outbox.keep_as_doubtful(submitted, error)
                 raise
 
         return resend_if_usurped(attempt)
@@ -571,80 +358,7 @@ class Client:
         :raises WaitTimedOut: The timeout passed. The extrinsic may still be included.
         :raises SubmissionRefused: The pool dropped the extrinsic and rejected its resubmission.
         """
-        sent = self._sent.get(submitted.hash) or _Sent(submitted)
-        try:
-            return self._await_inclusion(submitted, sent.searched, timeout)
-        except (ExtrinsicExpired, SubmissionRefused):
-            self._sent.pop(submitted.hash, None)  # the caller may sign the call again
-            raise
-
-    def _await_inclusion(self, submitted: Submitted, searched: set[bytes], timeout: float) -> Outcome:
-        checked_at, best, pause = time.monotonic(), self.head(), FIRST_POLL_SECONDS
-        deadline, height, disruptions = checked_at + timeout, best.number, self._transport.disruptions
-        while (outcome := self._scan(submitted, best, searched)) is None:
-            if best.number + 1 >= submitted.death:
-                raise ExtrinsicExpired(
-                    f"the extrinsic's era ended at block {best.number} before it was included; submit it again"
-                )
-            if (now := time.monotonic()) >= deadline:
-                raise WaitTimedOut(
-                    f"the extrinsic was not included within {timeout:g} seconds, up to block {best.number}; it may "
-                    "still be"
-                )
-            may_be_lost = self._transport.disruptions != disruptions or best.number > height + 2
-            if now >= checked_at + RESUBMIT_SECONDS * (1 if may_be_lost else 5):
-                height, disruptions = best.number, self._transport.disruptions
-                self._resubmit(submitted, searched)
-                checked_at = time.monotonic()
-            best = self._heads.after(best, min(RESUBMIT_SECONDS, deadline - now), pause) or self.head()
-            pause = min(2 * pause, POLL_SECONDS)
-        return outcome
-
-    def _scan(self, submitted: Submitted, best: Header, searched: set[bytes]) -> Outcome | None:
-        """Search the blocks up to ``best`` for the extrinsic, and add those without it to ``searched``."""
-        first = submitted.block_number
-        try:
-            chain = self._blocks.chain(first, best)
-            start = chain.index(submitted.after) + 1 if submitted.after in chain else 1
-            for number, block in enumerate(chain[start:], first + start):
-                if block not in searched and (outcome := self._blocks.find(submitted.hash, number, block)):
-                    return outcome
-                searched.add(block)
-        except RpcFailed as error:
-            if not is_unknown_block(error) or self.block_hash(best.number) == header_hash(best):
-                raise
-        return None
-
-    def _resubmit(self, submitted: Submitted, searched: set[bytes]) -> None:
-        """Resubmit an extrinsic, and the earlier ones that it needs, in case the node lost them."""
-        if self.block_hash(submitted.block_number) not in (None, submitted.anchor):
-            raise ExtrinsicExpired(
-                f"the extrinsic was signed for block {submitted.block_number} of a fork that is no longer the "
-                "best chain"
-            )
-        sent = _Sent(submitted)
-        is_own = submitted.hash in self._sent
-        if is_own:
-            with self._signing, due_at(NOW):
-                self._restore(sent.extrinsic.signer)
-        try:
-            self._transport.retry(lambda: self._post(submitted, with_key=is_own and not sent.is_duty))
-        except SubmissionRefused as error:
-            if error.code in (_ALREADY_IMPORTED, _POOL_FULL):  # a peer of a full node may still have it
-                return
-            if not _is_nonce_taken(error):
-                raise
-            if self._is_usurped(sent, searched):
-                raise ExtrinsicUsurped(
-                    f"another extrinsic was finalized with nonce {submitted.nonce}; submit the call again"
-                ) from None
-
-    def _is_usurped(self, sent: _Sent, searched: set[bytes]) -> bool:
-        """Return whether the finalized chain has used an extrinsic's nonce, and does not include it."""
-        final = self.header(self.finalized_hash())
-        if (self.read(system.NONCES, sent.extrinsic.signer, header_hash(final)) or 0) <= sent.submitted.nonce:
-            return False
-        return self._scan(sent.submitted, final, searched) is None and header_hash(final) in searched
+        return Waiter(self, self._outbox, self._blocks, self._heads).wait(submitted, timeout)
 
     def estimate_fee(self, seed: bytes, pallet: str, args: Record, tip: int = 0) -> int:
         """Estimate a call's transaction fee, without submitting it.
@@ -658,10 +372,10 @@ class Client:
         """
 
         def query() -> int:
-            submitted = self._sign(seed, pallet, args, tip)
-            return int(self.call("payment_queryInfo", _hex(submitted.raw))["partialFee"])
+            submitted = self._signer.sign(seed, pallet, args, tip)
+            return int(self.call("payment_queryInfo", hex_of_bytes(submitted.raw))["partialFee"])
 
-        return self._race_for_nonce(query)
+        return race_for_nonce(self._signer, query)
 
     def foresee(
         self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None
@@ -677,7 +391,7 @@ class Client:
         :returns: The error with which the call would fail now. None if it would succeed, or if the node did not run it.
         :raises BadArgument: The seed, pallet or arguments are invalid.
         """
-        return dry_run_error(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
+        return dry_run_error(self.call, self._signer.sign(seed, pallet, args, tip, anchor).raw)
 
     # --- blobs
 
@@ -731,80 +445,9 @@ class Client:
 
         :raises RpcFailed: The node runs release 0.1.0, which lacks this method.
         """
-        listed = [_hex(root) for root in roots]
+        listed = [hex_of_bytes(root) for root in roots]
         pages = [
             listed[start : start + MAX_ROOTS_PER_CALL] for start in range(0, max(len(listed), 1), MAX_ROOTS_PER_CALL)
         ]
         answers = self.batch([("blobs_wanted", [page]) for page in pages])
         return {bytes_of_hex(root) for answer in answers for root in answer}
-
-    def _facts(self) -> _ChainFacts:
-        if self._known_facts is None:
-            hash_, version = self.batch([("chain_getBlockHash", [0]), ("state_getRuntimeVersion", [])])
-            if version["specVersion"] != system.SPEC_VERSION:
-                raise BadAnswer(
-                    f"the node has specVersion {version['specVersion']} and this client {system.SPEC_VERSION}; use "
-                    "the same release for both"
-                )
-            self._known_facts = _ChainFacts(bytes_of_hex(hash_), version["specVersion"])
-        return self._known_facts
-
-
-# --- Shortcuts for the transfer of states. They are no methods, since every method of `Client` is public.
-
-
-def download_unverified(client: Client, root: bytes, max_bytes: int, read: Callable[[memoryview], _T]) -> _T:
-    """Download a blob without hashing it, and return what ``read`` makes of it. That must verify the content."""
-    return read_blob(client._transport, root, max_bytes, read)
-
-
-def download_to_file(client: Client, root: bytes, max_bytes: int, file: FileSink, read: Callable[[Path], _T]) -> _T:
-    """Do as `download_unverified`, but download into an empty ``file``, whose path ``read`` gets."""
-    return read_blob_from_disk(client._transport, root, max_bytes, file, read)
-
-
-def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the root and the verified bytes of those ``wanted`` (root, size) that come in batches."""
-    return get_batches(client._transport.failover.current, wanted)
-
-
-def upload_batches(client: Client, blobs: Sequence[Outgoing], secret_key: bytes) -> set[bytes]:
-    """Store what batches can of these blobs, and return their roots. The others need `Client.put_blob`."""
-    genesis_hash = client.genesis_hash()
-    failover = client._transport.failover
-    node = failover.current
-    stored = put_batches(node, genesis_hash, blobs, secret_key)
-    if len(failover.nodes) > 1:
-        with suppress(OSError):  # as in `Client.put_blob`
-            for blob in blobs:
-                if blob.root in stored:
-                    client._uploads.add(blob.root, blob.file or blob.read(), secret_key)
-    return stored if node is failover.current else set()
-
-
-def _is_nonce_taken(error: SubmissionRefused) -> bool:
-    """Return whether a refusal may mean that another extrinsic has the nonce. A pool bans one that it found stale."""
-    return error.code in (_BANNED, _ALREADY_IMPORTED, _NONCE_PENDING) or error.reason == "stale_nonce"
-
-
-def _read_is_repeat(error: SubmissionRefused) -> bool | None:
-    """Return whether a node got the refused bytes from this client before, or from another; None if it cannot say."""
-    return error.data.get("isRepeat") if isinstance(error.data, dict) else None
-
-
-def _warn_of_doubt(error: ClientError, submitted: Submitted) -> None:
-    """Add to an error's message that the call may take effect nevertheless."""
-    error.args = (f"{error}. The extrinsic {_hex(submitted.hash)} may still be executed",)
-
-
-def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) -> Any:
-    if data is None:
-        return descriptor.default if isinstance(descriptor, Value) else None
-    try:
-        return descriptor.decode_value(data)
-    except SolventError as error:
-        raise BadAnswer(f"cannot decode the node's {descriptor.pallet}.{descriptor.name}: {error}") from None
-
-
-def _hex(data: bytes) -> str:
-    return "0x" + data.hex()

@@ -11,9 +11,10 @@ from solvent.amounts import format_amount, mark_padded_amounts
 from solvent.errors import BadAnswer, RpcFailed
 from solvent.runtime import registry
 from solvent.runtime.codec import Record, decode
-from solvent.runtime.errors import CodecError
+from solvent.runtime.errors import CodecError, SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.merkle import Proof
+from solvent.runtime.state import Map, Value
 from solvent.terminal import printable
 
 R = TypeVar("R", bound=Record)
@@ -117,6 +118,11 @@ def decode_event(event: dict[str, Any]) -> tuple[str, str, Record]:
     return event["pallet"], event["name"], decode(bytes_of_hex(event["data"]), pallet.events[event["name"]])
 
 
+def hex_of_bytes(data: bytes) -> str:
+    """Return bytes as JSON-RPC writes them."""
+    return "0x" + data.hex()
+
+
 def bytes_of_hex(text: Any) -> bytes:
     """Decode a hex string from the node. Raises `BadAnswer` if it is malformed."""
     try:
@@ -132,6 +138,16 @@ def decode_answer(text: Any, kind: type[R]) -> R:
     except CodecError as error:
         raise BadAnswer(f"the node's answer is {error}") from None
     return record
+
+
+def decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) -> Any:
+    """Decode a storage item. If nothing is stored, return a single value's default, or None for a map entry."""
+    if data is None:
+        return descriptor.default if isinstance(descriptor, Value) else None
+    try:
+        return descriptor.decode_value(data)
+    except SolventError as error:
+        raise BadAnswer(f"cannot decode the node's {descriptor.pallet}.{descriptor.name}: {error}") from None
 
 
 def decode_proof(answer: Any) -> Proof:

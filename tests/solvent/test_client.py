@@ -167,7 +167,7 @@ def test_a_header_that_does_not_hash_to_its_block_hash_is_refused(
 
 
 def test_an_extrinsic_nobody_has_times_out_or_expires(client: Client) -> None:
-    raw = client._sign(NOBODY, "system", system.Remark(b"never"), 0).raw
+    raw = client._signer.sign(NOBODY, "system", system.Remark(b"never"), 0).raw
     number = client.head().number
     with pytest.raises(WaitTimedOut):
         client.wait(Submitted(bytes(32), raw, 0, number, number + 1000, bytes(32)), timeout=0.05)
@@ -180,8 +180,8 @@ def test_a_waiting_client_resubmits_a_lost_extrinsic(
 ) -> None:
     """The node forgets its pool, as a restart does; the waiting client brings the extrinsic back."""
     _, client = both
-    monkeypatch.setattr("solvent.client.RESUBMIT_SECONDS", 0.05)
-    lost = client._sign(ALICE, "system", system.Remark(b"lost"), 0)
+    monkeypatch.setattr("solvent.extrinsics.waiter.RESUBMIT_SECONDS", 0.05)
+    lost = client._signer.sign(ALICE, "system", system.Remark(b"lost"), 0)
     outcome = client.wait(lost)
     assert outcome.ok
     item = decode_extrinsic(lost.raw)

@@ -39,9 +39,9 @@ def test_a_full_node_reports_peers_votes_and_finality(tmp_path: Path) -> None:
         assert justification.target_number >= 1
 
         transfer = balances.Transfer(BOB, 4321)
-        tried = full.call("system_dryRun", "0x" + full._sign(ALICE, "balances", transfer, 0).raw.hex())
+        tried = full.call("system_dryRun", "0x" + full._signer.sign(ALICE, "balances", transfer, 0).raw.hex())
         assert tried["ok"], tried
-        submitted = full._sign(ALICE, "balances", transfer, 0)
+        submitted = full._signer.sign(ALICE, "balances", transfer, 0)
         with full.subscribe("author_submitAndWatchExtrinsic", "0x" + submitted.raw.hex()) as statuses:
             seen = [statuses.next_within(60.0)]
             while "finalized" not in seen[-1]:

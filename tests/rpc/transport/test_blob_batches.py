@@ -11,9 +11,10 @@ import httpx
 import numpy as np
 import pytest
 
-from solvent.client import BadAnswer, BlobFailed, Client, upload_batches
+from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.connection import blob_batches
 from solvent.connection.blob_reupload import Uploads
+from solvent.connection.state_transfers import upload_batches
 from solvent.ml import progress
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors

@@ -125,7 +125,7 @@ def test_a_dry_run_predicts_the_blocks_result_and_changes_nothing(running: Runni
     _, client = running
     if client.head().number == 0:
         client.submit_and_wait(ALICE, "system", system.Remark(b"first"))
-    good = client._sign(ALICE, "balances", balances.Transfer(public_key(BOB), 777), 0)
+    good = client._signer.sign(ALICE, "balances", balances.Transfer(public_key(BOB), 777), 0)
     tried = client.call("system_dryRun", "0x" + good.raw.hex())
     assert tried["ok"]
     assert any(event["name"] == "Transferred" and event["fields"]["amount"] == "777" for event in tried["events"])
@@ -133,7 +133,7 @@ def test_a_dry_run_predicts_the_blocks_result_and_changes_nothing(running: Runni
     outcome = client.submit_and_wait(ALICE, "balances", balances.Transfer(public_key(BOB), 777))
     assert client.read(balances.ACCOUNTS, public_key(BOB)).free == before.free + 777
     assert outcome.fee == pytest.approx(int(tried["fee"]), rel=0.01)  # blocks in between may move the multiplier
-    poor = client._sign(BOB, "balances", balances.Transfer(public_key(ALICE), 10**17), 0)
+    poor = client._signer.sign(BOB, "balances", balances.Transfer(public_key(ALICE), 10**17), 0)
     assert client.call("system_dryRun", "0x" + poor.raw.hex())["error"]["code"] == "InsufficientBalance"
     with pytest.raises(RpcFailed) as caught:
         client.call("system_dryRun", "0x" + good.raw.hex())

@@ -136,7 +136,7 @@ def test_a_subscriber_to_part_of_the_state_is_notified_only_of_blocks_that_chang
 
 def test_a_watched_extrinsic_is_ready_then_in_a_block_then_final(running: Running) -> None:
     _, client = running
-    submitted = client._sign(ALICE, "system", system.Remark(b"watched"), 0)
+    submitted = client._signer.sign(ALICE, "system", system.Remark(b"watched"), 0)
     with client.subscribe("author_submitAndWatchExtrinsic", "0x" + submitted.raw.hex()) as statuses:
         assert statuses.next_within(10.0) == "ready"
         included = statuses.next_within(10.0)["inBlock"]

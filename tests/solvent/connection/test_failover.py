@@ -35,7 +35,7 @@ def direct(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 @pytest.fixture
 def pair(direct: Client, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     """A client that uses the first of two ways to one chain."""
-    monkeypatch.setattr("solvent.client.RESUBMIT_SECONDS", 0.01)
+    monkeypatch.setattr("solvent.extrinsics.waiter.RESUBMIT_SECONDS", 0.01)
     with (
         in_front_of(direct.url) as first,
         in_front_of(direct.url) as second,

@@ -78,7 +78,7 @@ class ForkingNode:
 
 @pytest.fixture
 def node(monkeypatch: pytest.MonkeyPatch) -> ForkingNode:
-    monkeypatch.setattr("solvent.client.RESUBMIT_SECONDS", 0.02)
+    monkeypatch.setattr("solvent.extrinsics.waiter.RESUBMIT_SECONDS", 0.02)
     return ForkingNode()
 
 
@@ -86,6 +86,7 @@ def node(monkeypatch: pytest.MonkeyPatch) -> ForkingNode:
 def client(node: ForkingNode, monkeypatch: pytest.MonkeyPatch) -> Client:
     client = Client()
     monkeypatch.setattr(client, "_transport", node)
+    monkeypatch.setattr(client._outbox, "_transport", node)
     client._heads.close()  # this node has no subscriptions
     return client
 
@@ -118,5 +119,5 @@ def test_a_call_may_be_bound_to_the_block_that_it_answers(client: Client) -> Non
 
 
 def test_where_finality_stopped_long_ago_the_best_block_counts(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("solvent.client.ERA_BLOCKS", 2)
+    monkeypatch.setattr("solvent.extrinsics.signer.ERA_BLOCKS", 2)
     assert client.submit(ALICE, "system", system.Remark(b"here")).anchor == header_hash(OLD[2])

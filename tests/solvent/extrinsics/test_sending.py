@@ -51,7 +51,7 @@ def test_a_call_is_dry_run_after_the_pending_calls_of_its_account(client: Client
 
 
 def test_no_dry_run_is_made_for_a_sender_that_cannot_pay(client: Client) -> None:
-    signed = client._sign(derive_seed("//Nobody"), "system", system.Remark(b""), 0)
+    signed = client._signer.sign(derive_seed("//Nobody"), "system", system.Remark(b""), 0)
     with pytest.raises(SubmissionRefused) as caught:
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert caught.value.reason == "unaffordable"
@@ -113,7 +113,7 @@ def test_a_node_without_dry_run_time_left_reports_it_and_accepts_the_call(
 ) -> None:
     monkeypatch.setattr(rate_limit, "ONE", TimeBudget(1e-9, 0.0))
     assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
-    signed = client._sign(ALICE, "system", system.Remark(b""), 0)
+    signed = client._signer.sign(ALICE, "system", system.Remark(b""), 0)
     with pytest.raises(RpcFailed, match="Rate limit"):
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert send_and_wait(client, ALICE, "system", system.Remark(b"")).ok

@@ -40,7 +40,7 @@ def direct(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
 
 @pytest.fixture
 def client(direct: Client, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
-    monkeypatch.setattr("solvent.client.RESUBMIT_SECONDS", 0.01)
+    monkeypatch.setattr("solvent.extrinsics.waiter.RESUBMIT_SECONDS", 0.01)
     with Client(direct.url) as client:
         yield client
 
@@ -75,9 +75,9 @@ def test_one_node_tells_apart_senders_that_drew_the_same_tip(
 
 def test_a_higher_tip_does_not_displace_a_pending_call(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=3600.0) as (_, client):
-        client._prepare = lambda *_: (1, client.head(), client.head())  # behind a gap, so it stays pending
+        client._signer.prepare = lambda *_: (1, client.head(), client.head())  # behind a gap, so it stays pending
         pending = client.submit(ALICE, "balances", PAYMENT)
-        rival = "0x" + client._sign(ALICE, "system", REMARK, TOKEN).raw.hex()
+        rival = "0x" + client._signer.sign(ALICE, "system", REMARK, TOKEN).raw.hex()
         with pytest.raises(SubmissionRefused, match="another pending extrinsic has nonce 1"):
             client.call(SUBMIT, rival, "0x01")
         assert client.call("author_pendingExtrinsics") == ["0x" + pending.raw.hex()]
@@ -91,13 +91,13 @@ def test_a_higher_tip_does_not_displace_a_pending_call(tmp_path: Path) -> None:
 def test_a_call_that_loses_its_nonce_at_another_node_is_signed_again(
     client: Client, direct: Client, monkeypatch: pytest.MonkeyPatch, send: Any
 ) -> None:
-    post, before = client._post, funds(direct)
+    post, before = client._outbox._post, funds(direct)
 
     def lose_to_rival(*_: object, **__: object) -> None:
-        monkeypatch.setattr(client, "_post", post)
+        monkeypatch.setattr(client._outbox, "_post", post)
         assert direct.submit_and_wait(ALICE, "balances", PAYMENT).ok
 
-    monkeypatch.setattr(client, "_post", lose_to_rival)
+    monkeypatch.setattr(client._outbox, "_post", lose_to_rival)
     assert send(client, ALICE, "balances", PAYMENT).ok
     assert funds(direct) == before + 2 * PAYMENT.amount
 
@@ -105,14 +105,14 @@ def test_a_call_that_loses_its_nonce_at_another_node_is_signed_again(
 def test_a_request_that_a_proxy_repeats_after_its_block_pays_once(
     client: Client, direct: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    post, before = client._post, funds(direct)
+    post, before = client._outbox._post, funds(direct)
 
     def post_twice(submitted: Any, with_key: bool) -> None:
         post(submitted, with_key)
         direct.wait(submitted)
         post(submitted, with_key)
 
-    monkeypatch.setattr(client, "_post", post_twice)
+    monkeypatch.setattr(client._outbox, "_post", post_twice)
     assert client.submit_and_wait(ALICE, "balances", PAYMENT).ok
     assert funds(direct) == before + PAYMENT.amount
 
@@ -125,7 +125,7 @@ def test_a_call_that_is_repeated_after_its_wait_lost_the_node_pays_once(
 
     before = funds(direct)
     with monkeypatch.context() as patch:
-        patch.setattr(client, "_await_inclusion", lose_node)
+        patch.setattr(client, "wait", lose_node)
         with pytest.raises(NodeUnreachable, match="may still be executed"):
             client.submit_and_wait(ALICE, "balances", PAYMENT)
     assert client.submit_and_wait(ALICE, "balances", PAYMENT).ok
@@ -164,7 +164,7 @@ def test_an_impossible_tip_is_refused_before_signing(client: Client, tip: Any) -
 def test_duties_and_revoking_a_proxy_need_no_free_balance(client: Client) -> None:
     owner, key = derive_seed("//Dave"), derive_seed("//Key")
     assert client.submit_and_wait(owner, "proxy", proxy.AddProxy(public_key(key), "worker", TOKEN)).ok
-    duty = client._sign(ProxySeed(key, public_key(owner)), "tasks", tasks.Accept(bytes(32)), 0)
+    duty = client._signer.sign(ProxySeed(key, public_key(owner)), "tasks", tasks.Accept(bytes(32)), 0)
     assert decode_extrinsic(duty.raw).tip == 0
     assert client.submit_and_wait(owner, "balances", balances.TransferAll(BOB, keep_alive=True)).ok
     with pytest.raises(SubmissionRefused, match=r"the fee is 0\.\d+ SOLV"):
@@ -197,7 +197,7 @@ def send_from_many(clients: Sequence[Client], seed: int, pay: Callable[[Client, 
 def test_many_senders_pay_once_each_despite_lost_responses_and_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    monkeypatch.setattr("solvent.client.RESUBMIT_SECONDS", 0.1)
+    monkeypatch.setattr("solvent.extrinsics.waiter.RESUBMIT_SECONDS", 0.1)
     settings = {"rpc_port": reserve_port(), "seal_seconds": 0.2}
     payments = threading.Semaphore(0)
 
