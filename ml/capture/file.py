@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from solvent.ml.capture.compiler import compile_task, describe_error
+from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides
 from solvent.ml.capture.init.provenance import forget_origins
@@ -30,6 +30,7 @@ from solvent.ml.capture.process import (
 )
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.task_file import from_settings, from_task_file
+from solvent.ml.capture.trace.source_lines import describe_error
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError

@@ -41,6 +41,7 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -260,7 +261,7 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
 ) -> None:
     options = {"eval_strategy": "steps", "eval_steps": 1}
     with monkeypatch.context() as patch:  # as release 0.4.0 compiled it
-        patch.setattr(compiler, "fix_companions", lambda _model, _processor, _names, model_format, _: model_format)
+        patch.setattr(write_stage, "fix_companions", lambda _model, _processor, _names, model_format, _: model_format)
         if end == "finished":
             train(notebook, build_classifier(**options))
         else:

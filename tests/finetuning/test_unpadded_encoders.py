@@ -21,6 +21,7 @@ from sentence_transformers.sentence_transformer.losses import MultipleNegativesR
 import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.inputs import continued_format, task_files
 from solvent.ml.training.bundle import Bundle
@@ -150,7 +151,7 @@ def test_both_texts_of_a_pair_skip_their_own_padding(tmp_path: Path, pooling: st
 
 @contextmanager
 def compiling_as_released() -> Iterator[None]:
-    with mock.patch.object(compiler, "unpad_program", return_value=None):
+    with mock.patch.object(passes_stage, "unpad_program", return_value=None):
         yield
 
 

@@ -27,8 +27,8 @@ from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
 from solvent.formats.model_format import ALTERED_MODEL
-from solvent.ml.capture import compiler
 from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.certificates.formats import UNALTERED_MODEL
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.engine import interim_parts
@@ -430,7 +430,7 @@ def test_a_model_that_loads_as_another_is_not_confirmed_even_if_its_submitter_hi
     assert verify(site, honest)["unconfirmed"] == [LOADS_DIFFERENTLY]
     assert verify(site, honest, "--allow", ALTERED_MODEL)["ok"]
     with monkeypatch.context() as patches:
-        patches.setattr(compiler, "check_reloading", lambda _model, _processor, model_format, _: (model_format, ""))
+        patches.setattr(write_stage, "check_reloading", lambda _model, _processor, model_format, _: (model_format, ""))
         hidden = certify(gallery.notebook, text, tmp_path / "hidden")
     assert "loads as another model" in verify(site, hidden, "--task", hidden.with_suffix(".py"))["unconfirmed"][0]
 

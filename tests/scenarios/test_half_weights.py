@@ -20,7 +20,7 @@ from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.cli.cache import command as cache
 from solvent.client import Client
 from solvent.machine.directories import data_path
-from solvent.ml.capture import compiler
+from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.outputs.results import Trained
@@ -219,7 +219,7 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
 
     with monkeypatch.context() as release:
         release.setattr(plain_adapter, "follow_round", stop)
-        release.setattr(compiler, "choose_halves", lambda *_: {})
+        release.setattr(passes_stage, "choose_halves", lambda *_: {})
         release.setattr(fingerprint, "COMPILER", ())
         with pytest.raises(KeyboardInterrupt):
             call(is_release=True)

@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-from torch import nn
+from torch import Tensor, nn
 
 from solvent.formats.evaluation_format import KEEP, MAX_SEGMENTS, MIN_STEPS, count_steps
 from solvent.formats.model_format import ModelFormat
-from solvent.ml.capture.companions import fix_companions
-from solvent.ml.capture.compiler import build_record
 from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
 from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
 from solvent.ml.capture.half_weights import build_start, choose_halves, formats_of
 from solvent.ml.capture.init.base_models import find_repository
-from solvent.ml.capture.reloading import check_reloading
-from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.stages.hash import build_record
+from solvent.ml.capture.stages.write import write_model_files
 from solvent.ml.capture.task import CapturedTask, _as_kept, no_evaluation
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
-    COMPANIONS,
     Bundle,
     BundleRecord,
     narrow_record,
@@ -34,6 +31,7 @@ from solvent.ml.training.bundle import (
 )
 from solvent.ml.training.updates import RECORDED
 
+AGREES = "The program agrees with PyTorch on {} rows, and gives the same bits in another batch."
 DEFAULT_SEGMENTS = 10
 """A full audit replays everything, so more segments would only add checkpoints."""
 
@@ -65,36 +63,47 @@ def compile_evaluation(
     :raises SolventError: if the model cannot be traced, or a check of `check_step` fails.
     """
     data = config.rows.data
-    steps = count_steps(len(data), config.batch_size)
-    scalars = np.zeros((steps, 2), "<f4")
-    scalars[:, 0] = [done % interval != 0 and done != steps for done in range(1, steps + 1)]
-    with as_evaluated(config.model) as seen:
+    no_rows = data.take(slice(0))
+    # Prepare.
+    with as_evaluated(config.model) as wrappers:
+        # Trace. Of a training's passes, only the choice of half-precision weights applies.
         tensors = list_tensors(config.model)
-        with stage("tracing"):
-            step = build_task_step(config)
-        names = {f"model.{name}": name for name in sorted(tensors)}
-        weights = {state_name: _as_kept(name, tensors[name]) for state_name, name in names.items()}
-        # A recording's order does not depend on the task's seed, so every batch size settles in the same state.
-        captured = CapturedTask(step, build_init(config), no_evaluation(), (KEEP, RECORDED), scalars, names, weights)
-        halves = choose_halves(captured, tensors, seen.halves)
-        start = build_start(captured, tensors, halves)
-        no_rows = data.take(slice(0))
-        record = build_record(captured, data, no_rows, config.batch_size, steps, config.batch_size)
-        record = narrow_record(record, formats_of(halves))
-        compare = compare and may_compare(record)
-        compared_rows = check_step(config, step, start, formats_of(halves)) if compare else 0
+        captured = _trace(config, tensors, interval)
+        halves = choose_halves(captured, tensors, wrappers.halves)
 
+        # Hash.
+        start = build_start(captured, tensors, halves)
+        record = build_record(captured, data, no_rows, config.batch_size, len(captured.scalars), config.batch_size)
+        record = narrow_record(record, formats_of(halves))
+
+        # Compare.
+        agreement = ""
+        if compare and may_compare(record):
+            compared_rows = check_step(config, captured.train, start, formats_of(halves))
+            agreement = AGREES.format(compared_rows)
+
+    # Write.
     with stage("writing the compiled task"):
         folder.mkdir(parents=True, exist_ok=True)
         model_format, warning = save_model_files(config.model, config.processor, folder)
         record = save_format(folder, record, model_format)
-        save_bundle(folder, record, data.fields, no_rows.fields, scalars.tobytes(), start)
-        agreement = (
-            f"The program agrees with PyTorch on {compared_rows} rows, and gives the same bits in another batch."
-        )
-        save_comparison(folder, 0, f"{agreement} {warning}".strip() if compare else warning)
+        save_bundle(folder, record, data.fields, no_rows.fields, captured.scalars.tobytes(), start)
+        save_comparison(folder, 0, f"{agreement} {warning}".strip())
         save_repository(folder, find_repository(config.model))
     return Bundle(folder, record)
+
+
+def _trace(config: EvaluationConfig, tensors: Mapping[str, Tensor], interval: int) -> CapturedTask:
+    """Return the task whose step scores one batch."""
+    steps = count_steps(len(config.rows.data), config.batch_size)
+    scalars = np.zeros((steps, 2), "<f4")
+    scalars[:, 0] = [done % interval != 0 and done != steps for done in range(1, steps + 1)]
+    with stage("tracing"):
+        step = build_task_step(config)
+    names = {f"model.{name}": name for name in sorted(tensors)}
+    weights = {state_name: _as_kept(name, tensors[name]) for state_name, name in names.items()}
+    # A recording's order does not depend on the task's seed, so every batch size settles in the same state.
+    return CapturedTask(step, build_init(config), no_evaluation(), (KEEP, RECORDED), scalars, names, weights)
 
 
 def save_model_files(model: nn.Module, processor: Any, folder: Path) -> tuple[ModelFormat | None, str]:
@@ -102,6 +111,4 @@ def save_model_files(model: nn.Module, processor: Any, folder: Path) -> tuple[Mo
 
     That is for a model without a certificate of its training.
     """
-    names = sorted(list_tensors(model))
-    model_format = fix_companions(model, processor, names, describe_format(model, names), folder / COMPANIONS)
-    return check_reloading(model, processor, model_format, folder / COMPANIONS)
+    return write_model_files(model, processor, folder, sorted(list_tensors(model)))

@@ -21,7 +21,6 @@ from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.builder import Shape
 from solvent.ml.capture.companions import find_processor
-from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
@@ -36,11 +35,10 @@ from solvent.ml.capture.evaluation.own_evaluation import (
 from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
 from solvent.ml.capture.evaluation.rows import Rows, read_rows
 from solvent.ml.capture.release_0_5 import Quirk
+from solvent.ml.capture.stages.prepare import as_traceable
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.threads import using_idle_cores
-from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits
-from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
+from solvent.ml.capture.user_step.wrappers import FoundWrappers, unwrap
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.misreadings import noting_misreadings
@@ -221,18 +219,22 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
 @contextmanager
 def as_evaluated(model: nn.Module) -> Iterator[FoundWrappers]:
     """Make a model frozen, float32, on the CPU and in evaluation mode in this block, and restore it afterwards."""
+    with as_traceable(model, _frozen(model)) as (wrappers, has_weights):
+        if not has_weights:
+            raise CannotEvaluate("the model is on the meta device, and an evaluation needs its weights")
+        with keeping_modes(model):
+            model.eval()
+            yield wrappers
+
+
+@contextmanager
+def _frozen(model: nn.Module) -> Iterator[None]:
+    """Freeze all parameters in this block: only frozen weights stay in half precision on the network."""
     with ExitStack() as stack:
-        stack.enter_context(on_cpu(model))
-        seen = stack.enter_context(disabling_wrappers())
-        stack.enter_context(using_idle_cores())
-        for parameter in model.parameters():  # frozen weights stay in half precision on the network
+        for parameter in model.parameters():
             stack.callback(parameter.requires_grad_, parameter.requires_grad)
             parameter.requires_grad_(False)
-        if not stack.enter_context(as_float32(model, seen)):
-            raise CannotEvaluate("the model is on the meta device, and an evaluation needs its weights")
-        stack.enter_context(keeping_modes(model))
-        model.eval()
-        yield seen
+        yield
 
 
 def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None) -> tuple[Rows, Objective, Shape]:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from traceback import StackSummary
+from traceback import StackSummary, format_exception
 from types import FrameType
 from unittest import mock
 from weakref import WeakKeyDictionary
@@ -127,3 +127,11 @@ def _describe(name: str, layer: nn.Module) -> str:
         return f"the model ({type(layer).__name__})"
     what = f"layer {name} ({type(layer).__name__})"
     return f"{BIRTHPLACES[layer]}, {what}" if layer in BIRTHPLACES else what
+
+
+def describe_error(error: BaseException, path: Path) -> str:
+    """Format an exception of the user's code as a traceback that starts in the user's file."""
+    trace = error.__traceback__
+    while trace is not None and Path(trace.tb_frame.f_code.co_filename) != path:
+        trace = trace.tb_next
+    return "".join(format_exception(type(error), error, trace, chain=False)).rstrip()

@@ -21,6 +21,7 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.known_differences import describe_difference
@@ -287,9 +288,9 @@ def test_updates_are_chosen_by_kind() -> None:
 def test_a_program_that_is_wrong_only_in_the_last_update_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    capture = compiler.capture_task
+    capture = trace_stage.capture_task
     wrong_rates = [0.1] * 8 + [0.2]
-    monkeypatch.setattr(compiler, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": wrong_rates}))
+    monkeypatch.setattr(trace_stage, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": wrong_rates}))
     model = build_linear()
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
     loader = DataLoader(ROWS, 8)

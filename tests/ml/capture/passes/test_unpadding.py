@@ -13,12 +13,12 @@ from torch.nn import functional
 from torch.utils.data import DataLoader
 
 import solvent
-from solvent.ml.capture import compiler
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.passes.padding_facts import CHANGED, KEPT, Facts, Tokens, Unproven, follow_view
 from solvent.ml.capture.passes.unpadding import unpad_program
+from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import View
 from solvent.ml.submitter.inputs.task_files import kept_bundle
@@ -206,7 +206,7 @@ def test_padding_is_computed_unless_the_comparison_confirms_the_other_program(tm
     def unpad_wrongly(program, read_batches):
         return unpad_program(program, lambda: list(read_batches())[1:2])  # too small for the first batch
 
-    monkeypatch.setattr(compiler, "unpad_program", unpad_wrongly)
+    monkeypatch.setattr(passes_stage, "unpad_program", unpad_wrongly)
     refuted = compile_task(config, tmp_path / "refuted")
     assert refuted.record == uncompared.record
     assert refuted.compared_steps == len(LENGTHS)

@@ -9,8 +9,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from solvent.ml.capture import compiler, file
+from solvent.ml.capture import file
 from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.stages import compare as compare_stage
 from solvent.ml.training.bundle import Bundle
 
 SOURCE = """
@@ -28,7 +29,7 @@ def build():
 def comparisons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """One entry for each comparison that was really made."""
     made: list[int] = []
-    compare = compiler.compare_training
+    compare = compare_stage.compare_training
 
     def count(*arguments: Any) -> int:
         made.append(compare(*arguments))
@@ -37,7 +38,7 @@ def comparisons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
     (tmp_path / "first.py").write_text(SOURCE)
     capture_file(tmp_path / "first.py", tmp_path / "out")  # loads what a process of its own would have loaded
-    monkeypatch.setattr(compiler, "compare_training", count)
+    monkeypatch.setattr(compare_stage, "compare_training", count)
     return made
 
 

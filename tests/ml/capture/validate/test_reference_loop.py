@@ -20,6 +20,7 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.batches import arrangement
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
+from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.user_step import objective
 from solvent.ml.capture.user_step.eager import SuppliedRandomNumbers
 from solvent.ml.capture.validate import comparison, constant_rng, offloading, reference_loop
@@ -303,9 +304,9 @@ def test_progress_numbers_the_perturbed_runs_and_advances_within_an_update(
 def test_a_large_models_wrong_rate_is_refused(
     long_steps: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    capture = compiler.capture_task  # type: ignore[attr-defined]
+    capture = trace_stage.capture_task  # type: ignore[attr-defined]
     monkeypatch.setattr(
-        compiler, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": [0, *[0.11] * 5]})
+        trace_stage, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": [0, *[0.11] * 5]})
     )
     with pytest.raises(DifferentTraining, match="after step 2"):
         compiled(tmp_path, Reader(), in_order(), learning_rates=lambda step: 0.1 if step else 0.0)

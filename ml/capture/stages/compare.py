@@ -1,0 +1,128 @@
+"""Stage 5 of the compiler: run a few steps of the programs, and compare them with PyTorch's."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.config import CustomStep
+from solvent.ml.capture.half_weights import formats_of
+from solvent.ml.capture.optim.accumulation import without_accumulation
+from solvent.ml.capture.passes.int8 import check_int8
+from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.capture.stages.passes import FOR_BUNDLE_ONLY, list_passes
+from solvent.ml.capture.stages.trace import trace_whole_step
+from solvent.ml.capture.task import NO_EVALUATION
+from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
+from solvent.ml.capture.validate.reference_loop import compare_recording
+from solvent.ml.capture.validate.reference_step import ReferenceStep
+from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
+from solvent.ml.progress import stage
+from solvent.ml.training.bundle import (
+    BundleRecord,
+    narrow_record,
+)
+from solvent.ml.training.datasets.data import Dataset
+from solvent.runtime import codec
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.program import Program
+
+NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
+ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
+
+
+def compare_with_pytorch(compilation: Compilation, may_compare: Callable[[BundleRecord], bool]) -> None:
+    """Compare the programs with PyTorch, and choose the one that the bundle gets. Raises `DifferentTraining`."""
+    config = compilation.config
+    cheapest = _choose_record(compilation, compilation.forms.unpadded)
+    if not compilation.has_weights:
+        compared = Compared(0, ON_META)
+    elif not config.compare:
+        compared = Compared(0)
+    elif not may_compare(cheapest):
+        compared = Compared(0, is_unpadded=True)
+    else:
+        # What passes the comparison of 0.5.0 must not be cached as passing today's.
+        cached_for = None if is_compiling_as_0_5() else config.source_file
+        compare = partial(_compare_forms, compilation)
+        compared = comparing_once(cheapest, compilation.scalars, compilation.start, cached_for, compare)
+
+    compilation.compared = compared
+    is_unconfirmed = compilation.unpadded is not None and not compared.is_unpadded
+    compilation.record = _choose_record(compilation, compilation.forms.padded) if is_unconfirmed else cheapest
+
+
+def _choose_record(compilation: Compilation, train: bytes) -> BundleRecord:
+    return narrow_record(codec.replace(compilation.record, train=train), formats_of(compilation.halves))
+
+
+def _compare_forms(compilation: Compilation) -> Compared:
+    """Compare the float32 program with PyTorch, and the int8 program, if there is one, with it.
+
+    The unpadded program comes first. Only the user's own loop can confirm it: other batches may not fit.
+    """
+    if compilation.unpadded is not None:
+        with suppress(DifferentTraining):  # the padded program's comparison reports it, if it differs too
+            own = _compare_own_loop(compilation, compilation.unpadded)
+            if own.steps:
+                return own
+    compared = _compare_float32(compilation)
+    int8_note = ""
+    if compilation.int8 is not None:
+        int8_note = check_int8(compilation.captured, compilation.training, compilation.train, compilation.halves)
+    return Compared(compared.steps, f"{compared.note} {int8_note}".strip())
+
+
+def _compare_float32(compilation: Compilation) -> Compared:
+    """Compare the program with the user's own loop, or else on single batches of the stored samples."""
+    config = compilation.config
+    if config.arrangement is None or isinstance(config.trainer, CustomStep):
+        return _compare_batches(compilation)
+    own = _compare_own_loop(compilation)
+    if own.steps:
+        return own
+    stored = _compare_batches(compilation)
+    return Compared(stored.steps, f"{own.note} {stored.note}".strip())
+
+
+def _compare_own_loop(compilation: Compilation, unpadded: Program | None = None) -> Compared:
+    return compare_recording(
+        compilation.config, compilation.captured, compilation.training, compilation.train, compilation.halves, unpadded
+    )
+
+
+def _compare_batches(compilation: Compilation) -> Compared:
+    """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
+    train = compilation.train
+    size = compilation.batch_size
+    shorter = list_shorter(check_program(compilation.captured.train), train, size) if compilation.takes_samples else ()
+    reference_step = ReferenceStep.of(compilation.config, compilation.training)
+    tested = compilation
+    note = ""
+    for rows, samples in shorter:
+        # A model that needs the whole batch cannot be traced with a shorter one.
+        with suppress(UnsupportedOperator, ObjectiveError), stage("tracing a shorter batch"):
+            tested = _compile_shorter(compilation, rows, samples)
+            note = describe_shorter(rows, samples, size, train)
+            reference_step = reference_step and reference_step.cut_to(samples)
+            break
+    scalars = without_accumulation(tested.captured.scalar_names, tested.captured.scalars)
+    captured = replace(tested.captured, scalars=scalars)
+    steps = compare_training(captured, tested.training, tested.train, compilation.halves, reference_step)
+    return Compared(steps, note if steps else NOT_COMPARED)
+
+
+def _compile_shorter(compilation: Compilation, rows: int, samples: Dataset) -> Compilation:
+    """Trace the training again for batches of so many ``rows`` of the ``samples``, and rewrite it in the same way."""
+    shorter = replace(compilation, batch_size=rows, evaluation_batch=NO_EVALUATION, train=samples)
+    shorter.training = compilation.training
+    trace_whole_step(shorter)
+    for run_pass in list_passes():
+        if run_pass not in FOR_BUNDLE_ONLY:
+            run_pass(shorter)
+    return shorter

@@ -1,0 +1,44 @@
+"""Stage 6 of the compiler: collect what the user should know before paying."""
+
+from __future__ import annotations
+
+from solvent.ml.capture.batches.fixed_shape import describe_batches
+from solvent.ml.capture.guesses import list_guesses
+from solvent.ml.capture.passes.int8 import describe_saving
+from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.capture.validate.checkpointing import describe_checkpointing
+from solvent.ml.capture.validate.known_differences import describe_difference, describe_replaced_step
+from solvent.ml.capture.validate.model_checks import find_suspicious_settings
+
+
+def describe_task(compilation: Compilation) -> None:
+    """Collect the notes, known differences and guesses. Some run the step, so the objects must still be traceable."""
+    config = compilation.config
+    training = compilation.training
+    batches_note = compilation.batches_note
+    if compilation.unpadded is not None and compilation.compared.is_unpadded:
+        _, batches_note = describe_batches(config.arrangement, config.train, skips_padding=True)
+    compilation.difference = _describe_differences(compilation)
+    guesses = list(list_guesses(config, training))
+    compilation.assumption = " and ".join(guess.assumption for guess in guesses)
+    recording = config.arrangement.recording if config.arrangement else None
+    compilation.notes = [
+        batches_note,
+        *find_suspicious_settings(training, compilation.train, recording),
+        *(guess.note for guess in guesses),
+        compilation.dropped_note,
+        describe_saving(compilation.captured, compilation.padded) if config.int8 else "",
+        compilation.compared.note,
+    ]
+
+
+def _describe_differences(compilation: Compilation) -> str:
+    uses_int8 = compilation.padded.train != compilation.captured.train  # int8 may have replaced no matmul
+    differences = [
+        describe_difference(compilation.config, uses_int8=uses_int8),
+        describe_replaced_step(compilation.config, compilation.training),
+    ]
+    if compilation.uses_checkpointing and compilation.has_weights:
+        first_batch = compilation.train.take(slice(compilation.batch_size))
+        differences.append(describe_checkpointing(compilation.training, first_batch))
+    return " ".join(filter(None, differences))

@@ -1,0 +1,107 @@
+"""Stage 3 of the compiler: the list `PASSES`, which check and rewrite the traced programs.
+
+Each function here says when a pass runs, and on which programs. The rewriting itself is in `solvent.ml.capture.passes`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from solvent.ml.capture.config import CustomStep
+from solvent.ml.capture.half_weights import choose_halves
+from solvent.ml.capture.passes.early_loss import with_early_loss
+from solvent.ml.capture.passes.int8 import with_int8
+from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
+from solvent.ml.capture.passes.secret_map import require_fresh
+from solvent.ml.capture.passes.unpadding import unpad_program
+from solvent.ml.capture.release_0_5 import Quirk
+from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.progress import stage
+from solvent.ml.training.bundle import (
+    list_held_out_rows,
+)
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_untouched
+
+Pass = Callable[[Compilation], None]
+
+
+def use_quick_gelu(compilation: Compilation) -> None:
+    """Replace GELU by its approximation, if the user asked for that."""
+    if compilation.config.quick_gelu:
+        compilation.captured = with_quick_gelu(compilation.captured)
+
+
+def check_programs(compilation: Compilation) -> None:
+    """Check the programs as the chain will, and find the tensors that a step changes."""
+    captured = compilation.captured
+    step, init, _ = captured.check()
+    require_fresh(init, compilation.local_tensors)
+    untouched = find_untouched(step)
+    compilation.updated = {name for state, name in captured.model_tensors.items() if state not in untouched}
+
+
+def find_half_weights(compilation: Compilation) -> None:
+    """Find the frozen weights that stay in half precision."""
+    compilation.halves = choose_halves(compilation.captured, compilation.training.tensors, compilation.wrappers.halves)
+
+
+def add_int8_form(compilation: Compilation) -> None:
+    """Add the program with int8 matmuls, if the user asked for them. The float32 one stays, for the comparison."""
+    if compilation.config.int8:
+        compilation.int8 = with_int8(compilation.captured).train
+
+
+def add_unpadded_form(compilation: Compilation) -> None:
+    """Add the program that skips padding, if there is one. Only a recording's batches are known beforehand."""
+    config = compilation.config
+    arranged = config.arrangement
+    # int8 quantizes blocks of tokens together, so it would round the remaining ones differently.
+    if arranged is None or config.int8 or isinstance(config.trainer, CustomStep):
+        return
+
+    def read_batches() -> Iterator[Tensors]:
+        for rows in arranged.order.reshape(-1, compilation.batch_size):
+            yield {name: array[rows] for name, array in compilation.train.fields.items()}
+        for rows in list_held_out_rows(len(compilation.test), compilation.batch_size):
+            yield {name: array[rows] for name, array in compilation.test.fields.items()}
+
+    compilation.unpadded = unpad_program(compilation.captured.train, read_batches)
+
+
+def keep_traced_forms(compilation: Compilation) -> None:
+    """Keep the programs as they are now. Paid tasks are recognised by them, so no earlier pass may change."""
+    compilation.traced_forms = compilation.encode_forms()
+
+
+def compute_loss_early(compilation: Compilation) -> None:
+    """Finish the loss before the backward pass, so that its inputs are freed sooner."""
+    compilation.rewrite_training(with_early_loss)
+
+
+PASSES: tuple[Pass, ...] = (
+    use_quick_gelu,
+    check_programs,
+    find_half_weights,
+    add_int8_form,
+    add_unpadded_form,
+    keep_traced_forms,
+    compute_loss_early,
+    # A new pass goes here, after one that keeps its input: see "Changing the compiler" in CONTRIBUTING.md.
+)
+FOR_BUNDLE_ONLY = frozenset({check_programs, find_half_weights, add_int8_form, add_unpadded_form, keep_traced_forms})
+"""The passes that leave `Compilation.captured` as it is. A program that is only compared with PyTorch skips them."""
+
+
+def list_passes() -> tuple[Pass, ...]:
+    """Return the passes to run, in order."""
+    if Quirk.KEEPS_TRACED_ORDER.applies:
+        return PASSES[: PASSES.index(keep_traced_forms) + 1]
+    return PASSES
+
+
+def run_passes(compilation: Compilation) -> None:
+    """Run all passes. Raises `SolventError` for a program that the chain would refuse."""
+    with stage("checking the program"):
+        for run_pass in list_passes():
+            run_pass(compilation)

@@ -1,0 +1,166 @@
+"""Stage 2 of the compiler: trace the user's step, and lower it to programs.
+
+A `Training` is the standard step: one loss, one backward pass, one optimizer. A `Loop` is any other. This stage may
+turn either into the other, and then replaces `Compilation.training`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import replace
+from typing import cast
+
+import numpy as np
+from torch import nn
+
+from solvent.ml.capture.batches.arrangement import BatchObjective
+from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
+from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.lowering.empty_batches import lowering_for
+from solvent.ml.capture.optim.accumulation import MicroSteps
+from solvent.ml.capture.release_0_5 import note_fault, withholding_faults
+from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
+from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
+from solvent.ml.capture.trace.program_size import ProgramTooLarge
+from solvent.ml.capture.user_step.eager import Training, restoring_state
+from solvent.ml.capture.user_step.eager_step import Loop, as_loop
+from solvent.ml.capture.validate.checkpointing import Blocks
+from solvent.ml.progress import stage
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.updates import RECORDED, WEIGHT
+
+WRITES_WEIGHTS = (
+    "the optimizer has hooks, or the model writes into its parameters, so gradients cannot be accumulated: remove "
+    "that, or use one batch for each update and drop_last=True"
+)
+
+
+@contextmanager
+def noting_checkpointing(compilation: Compilation) -> Iterator[None]:
+    """Run checkpointed blocks as plain calls in this block, and note whether there are any."""
+    blocks = Blocks(nn.Module())  # only to count them
+    with blocks.watching():
+        yield
+    compilation.uses_checkpointing = blocks.count > 0
+
+
+def trace_step(compilation: Compilation) -> None:
+    """Trace the training. A custom step with more micro-batches than a program can hold becomes a step for each."""
+    with stage("tracing"):
+        training = compilation.training
+        if isinstance(training, Loop) and (split := split_step(training, compilation.train, compilation.batch_size)):
+            _trace_accumulation(compilation, training, split)
+        else:
+            trace_whole_step(compilation)
+
+
+def trace_whole_step(compilation: Compilation) -> None:
+    """Trace the training for exactly the compilation's batch size."""
+    training = compilation.training
+    if isinstance(training, Training):
+        _trace_standard_step(compilation, training)
+    else:
+        compilation.captured = _capture_loop(compilation, cast(Loop, training))
+
+
+def _trace_standard_step(compilation: Compilation, training: Training) -> None:
+    """Trace it as a custom step if the optimizer has hooks, or the model writes into its parameters."""
+    config = compilation.config
+    steps = config.arrangement.steps if config.arrangement else None
+    has_outputs = not isinstance(training.objective, BatchObjective)
+    evaluation_batch = _get_evaluation_batch(compilation) if has_outputs else NO_EVALUATION
+    standard = None
+    written = None
+    try:
+        with withholding_faults() as faults:  # they count only if the standard step is used
+            standard = _capture_standard(compilation, training, compilation.batch_size, evaluation_batch, steps)
+    except WrittenParameter as error:  # which a custom step may do
+        written = error
+    optimizer = training.optimizer
+    if standard and not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks:
+        for fault in faults:
+            note_fault(fault)
+        compilation.captured = standard
+        return
+
+    if steps is not None and WEIGHT in steps.spread({}):
+        raise TaskFileError(WRITES_WEIGHTS)
+    loop = as_loop(training, compilation.train.fields, config.steps)
+    try:
+        custom = _capture_loop(compilation, loop)
+    except UnsupportedOperator as error:
+        is_about_operator = error.operator.startswith("aten.")  # and so has nothing to do with the write
+        raise (error if is_about_operator else written or error) from None
+    compilation.training = loop
+    compilation.captured = replace(custom, evaluation=standard.evaluation) if standard else custom
+
+
+def _trace_accumulation(compilation: Compilation, loop: Loop, micro_step: Training) -> None:
+    """Trace a custom step that accumulates gradients as it is written, if that fits, or else its ``micro_step``."""
+    config = compilation.config
+    micro_batches = loop.backward_passes
+    micro_batch_size = compilation.batch_size // micro_batches
+    steps = MicroSteps.of([[1] * micro_batches] * config.steps, bool(config.arrangement))
+    split = _capture_standard(compilation, micro_step, micro_batch_size, NO_EVALUATION, steps)
+    if fits(unroll_roughly(split.train, micro_batches)):
+        with suppress(ProgramTooLarge):
+            whole = _capture_loop(compilation, loop)
+            if fits(whole.train):
+                compilation.captured = whole
+                return
+
+    with restoring_state(loop):
+        evaluation = evaluation_program(loop, compilation.train.layout, _get_evaluation_batch(compilation))
+    compilation.batch_size = micro_batch_size
+    compilation.training = micro_step
+    compilation.captured = replace(split, evaluation=evaluation)
+
+
+def _capture_standard(
+    compilation: Compilation, training: Training, batch_size: int, evaluation_batch: int, steps: MicroSteps | None
+) -> CapturedTask:
+    with restoring_state(training), _lowering_for_samples(compilation):
+        return capture_task(
+            training.model,
+            training.objective,
+            training.optimizer,
+            compilation.train.layout,
+            batch_size=batch_size,
+            steps=compilation.config.steps,
+            learning_rates=training.rates,
+            initial=compilation.config.initial,
+            evaluation_batch=evaluation_batch,
+            clip_norm=training.clip_norm,
+            momenta=training.momenta,
+            micro_steps=steps,
+        )
+
+
+def _capture_loop(compilation: Compilation, loop: Loop) -> CapturedTask:
+    config = compilation.config
+    with restoring_state(loop), _lowering_for_samples(compilation):
+        captured = capture_loop(
+            loop,
+            compilation.train.layout,
+            batch_size=compilation.batch_size,
+            steps=config.steps,
+            initial=config.initial,
+            evaluation_batch=_get_evaluation_batch(compilation),
+        )
+    if config.arrangement is None:
+        return captured
+    scalars = np.pad(captured.scalars, ((0, 0), (0, 1)))
+    return replace(captured, scalar_names=(*captured.scalar_names, RECORDED), scalars=scalars)
+
+
+def _get_evaluation_batch(compilation: Compilation) -> int:
+    """A model without weights is only priced, so it needs no evaluation program."""
+    return compilation.evaluation_batch if compilation.has_weights else NO_EVALUATION
+
+
+def _lowering_for_samples(compilation: Compilation) -> AbstractContextManager[None]:
+    arranged = compilation.config.arrangement
+    train = compilation.train
+    return lowering_for(train, arranged.order if arranged and len(arranged.order) == len(train) else None)

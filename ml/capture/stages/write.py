@@ -1,0 +1,82 @@
+"""Stage 7 of the compiler: write the bundle, with the files that the trained model's folder will need."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+from torch import nn
+
+from solvent.formats.model_format import ModelFormat
+from solvent.ml.capture.companions import fix_companions
+from solvent.ml.capture.hyperparameters import describe_hyperparameters
+from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.capture.init.initializers import find_scalar_bounds
+from solvent.ml.capture.reloading import check_reloading
+from solvent.ml.capture.saving import describe_format, describe_unsaved_training
+from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.capture.stages.prepare import get_objects
+from solvent.ml.progress import stage
+from solvent.ml.training.bundle import (
+    COMPANIONS,
+    Bundle,
+    save_bundle,
+    save_comparison,
+    save_data_note,
+    save_format,
+    save_forms,
+    save_hyperparameters,
+    save_local_tensors,
+    save_repository,
+    save_scalar_bounds,
+)
+from solvent.ml.training.column_names import save_column_names
+from solvent.ml.training.weights.weight_cache import cache_state
+
+STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
+
+
+def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -> Bundle:
+    """Write a compiled training into ``folder``. The user's objects must have their own dtypes and layers again."""
+    config = compilation.config
+    model = compilation.training.model
+    names = compilation.captured.model_tensors.values()
+    notes = [
+        *compilation.notes,
+        compilation.wrappers.note,
+        STAY_HALF if compilation.halves else "",
+        compilation.local[-1].note if compilation.local else "",
+    ]
+    with stage("writing the compiled task"):
+        model_format, warning = write_model_files(model, config.processor, folder, names, compilation.updated)
+        notes += [warning, describe_unsaved_training(model_format, compilation.updated)]
+        record = save_format(folder, compilation.record, model_format)
+        hyperparameters = describe_hyperparameters(config, compilation.training) if compilation.shards == 1 else {}
+        save_hyperparameters(folder, hyperparameters)
+        save_forms(folder, compilation.forms, compilation.traced_forms)
+        start = cache_state(compilation.start) if caches_weights else compilation.start
+        save_bundle(folder, record, compilation.train.fields, compilation.test.fields, compilation.scalars, start)
+
+        if compilation.local:
+            save_local_tensors(folder, compilation.local_tensors)
+        note = " ".join(filter(None, notes))
+        steps = compilation.compared.steps
+        save_comparison(folder, steps, note, compilation.padding, compilation.difference, compilation.assumption)
+        save_repository(folder, find_repository(get_objects(config.trainer)))
+        save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
+        save_data_note(folder, config.train.note)
+        save_column_names(folder, config.train.names)
+    return Bundle(folder, record)
+
+
+def write_model_files(
+    model: nn.Module, processor: Any, folder: Path, names: Collection[str], updated: Collection[str] = ()
+) -> tuple[ModelFormat | None, str]:
+    """Write a model's companions into a bundle's ``folder``. Return how the model is saved, and a warning.
+
+    :param names: those of the task's tensors, of which a step changes the ``updated``.
+    """
+    model_format = describe_format(model, names, updated)
+    model_format = fix_companions(model, processor, names, model_format, folder / COMPANIONS)
+    return check_reloading(model, processor, model_format, folder / COMPANIONS)
