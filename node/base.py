@@ -211,11 +211,12 @@ class BaseNode:
             # Before any request is served, or a client could be given the nonce of a saved extrinsic.
             restore_pending(self._database, self.pool, self.ledger.head_number, self.now())
             async with trio.open_nursery() as nursery:
+                # First, or a joining node could be served a genesis without this node's address.
+                await self._start(nursery)
                 self.server: Server = await nursery.start(
                     serve_rpc, self, self._listener, self._stop.wait, self.config.rpc
                 )
                 self._start_metrics(nursery)
-                await self._start(nursery)
                 nursery.start_soon(self._run_until_stop, self.scores.run)
                 nursery.start_soon(self._run_until_stop, partial(self._retention.run, self.bell))
                 if self.config.holder is not None:
