@@ -475,6 +475,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.workers.service.departure import idle_while_departed
     from solvent.ml.workers.service.jobs import ThreadedJobs
     from solvent.ml.workers.service.monitor import Monitor
+    from solvent.ml.workers.service.node_wait import NodeWait
     from solvent.ml.workers.service.session import Session, claim_folder, run
     from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
     from solvent.ml.workers.telemetry.event_log import EventLog, format_error
@@ -526,7 +527,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 log.event("metrics_served", port=port)
             with monitor.running():
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
-                run(worker, options["patience"], on_stop=partial(_leave_draw, worker))
+                run(worker, options["patience"], partial(_leave_draw, worker), NodeWait(session, client).must_wait)
             if options.get("no_rejoin"):
                 idle_while_departed(session)
     except (SolventError, OSError) as error:

@@ -294,12 +294,17 @@ class Worker(Protocol):
     def leave(self) -> None: ...
 
 
-def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], None] = lambda: None) -> None:
+def run(
+    worker: Worker,
+    patience: float | None = None,
+    on_stop: Callable[[], None] = lambda: None,
+    must_wait: Callable[[Header], bool] = lambda head: False,
+) -> None:
     """Give a worker its turns until it is told to stop. Then call ``on_stop``, before waiting for its jobs.
 
     An unreachable node is logged once, and retried with increasing pauses. `NodeUnreachable` is raised only after
     ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
-    continues.
+    continues. It takes no turn while ``must_wait`` is true of the best block.
     """
     session = worker.session
     log = worker.session.log
@@ -312,12 +317,14 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
         try:
             session.wake_timer.begin()
             head = session.chain.head()
-            if head.number and not is_runtime_checked:  # every chain's genesis state has version 1
-                _warn_of_outdated_runtime(session)
-                is_runtime_checked = True
-            busy = worker.turn()
-            sweeper.turn()
-            session.count_fees()
+            is_waiting = must_wait(head)
+            if not is_waiting:
+                if head.number and not is_runtime_checked:  # every chain's genesis state has version 1
+                    _warn_of_outdated_runtime(session)
+                    is_runtime_checked = True
+                busy = worker.turn()
+                sweeper.turn()
+                session.count_fees()
             complaint = ""
             session.metrics.refusal = ""
             if lost_at is not None:
@@ -326,7 +333,9 @@ def run(worker: Worker, patience: float | None = None, on_stop: Callable[[], Non
                 pause = RETRY_SECONDS
                 session.metrics.node_is_away = False
             _spare_rate_limit(session)
-            if not busy and not _sleep(session):
+            if is_waiting:
+                _wait(session, RETRY_SECONDS)
+            elif not busy and not _sleep(session):
                 _await_block(session, head)
         except NodeUnreachable as error:
             now = time.monotonic()

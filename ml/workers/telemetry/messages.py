@@ -56,6 +56,7 @@ SENTENCES = {
     "obstructed": "Duties are at risk ({cause}): {detail}",
     "unobstructed": "No longer hindered by {cause}, after {seconds} s.",
     "fined": "Fined {amount} for task {task}. Reason: {reason}. Likely cause: {cause}",
+    "waiting_for_node": "Waiting for the node {url} to sync; it is at block {block}.",
     "node_back": "Reconnected after {away_seconds} s.",
 }
 """Event -> its sentence, with the event's fields."""
