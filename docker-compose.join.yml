@@ -7,6 +7,7 @@
 #   docker compose up --build --detach
 #
 # For a Compose network on this same machine, add docker-compose.same-host.yml.
+# On a long chain a new full node warp syncs, and a validator executes every block. SOLVENT_SYNC=full or warp sets both.
 #
 # The volume `accounts` has the only copy of the accounts' keys, and `--profile '*' down --volumes` deletes it. To
 # delete only the chain, as after the founder has reset the network: `docker compose down`, then `docker compose run --rm reset`.
@@ -46,6 +47,7 @@ services:
     image: ${COMPOSE_PROJECT_NAME}-node
     build: {context: ., target: node}
     command: [node, --join, &join "${SOLVENT_JOIN:?set it to the join URL that the founder handed out}", --base-path, /data, --name, node, --rpc-external, --port, "${SOLVENT_PEER_PORT:-30333}"]
+    environment: &syncing {<<: *environment, SOLVENT_SYNC: "${SOLVENT_SYNC:-}"}
     ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944", "${SOLVENT_PEER_PORT:-30333}:${SOLVENT_PEER_PORT:-30333}"]
     volumes: ["node:/data"]
 
@@ -89,6 +91,7 @@ services:
     profiles: [validator]
     entrypoint: [sh, -ec, 'test -s password || (umask 077 && head -c 24 /dev/urandom | base64 >password); exec solvent "$$@"', sh]
     command: [node, --join, *join, --base-path, /data, --name, validator, --validator, --password-file, password]
+    environment: *syncing
     depends_on: [node]
     volumes: ["validator:/data"]
 

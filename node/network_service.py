@@ -28,11 +28,12 @@ from solvent.chain.network.requests import TIMEOUT
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.sync.block_sync import SyncState
 from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, CheckpointUnchecked
-from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, choose_warp
+from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, choose_warp, has_begun_sync, has_passed
 from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.node.blobs.validator import ValidatorHolder
+from solvent.node.invited_warp import guide_warp
 from solvent.node.networks import (
     MAX_BOOTNODES,
     QUIET_SLOTS,
@@ -45,6 +46,7 @@ from solvent.node.networks import (
 from solvent.node.round_state import round_state
 from solvent.node.session_keys import describe_lost_key
 from solvent.node.stall import LOOK_SECONDS, StallWatch
+from solvent.node.sync_watch import SyncWatch
 from solvent.node.upgrade_schedules import ScheduleWatch
 from solvent.node.upgrades import UpgradeReminder, warn_of_upgrades
 from solvent.p2p.addresses import parse_address
@@ -85,6 +87,7 @@ CHECKPOINT_SECONDS = 20.0
 """Between two warnings that no peer has the checkpoint."""
 MAX_UNJUDGED = 8192
 """Messages whose verdict is still to come; the host gives up on older ones by itself."""
+FULL_SYNC_INSTEAD = "executing blocks, since warp sync is not possible: %s"
 
 logger = logging.getLogger("solvent.node")
 
@@ -101,11 +104,13 @@ class NetworkNode(BaseNode):
         bootnodes = config.all_bootnodes
         super().__init__(config.node, is_primary)
         self._keys, self._is_public = config.keys, bool(config.public)
+        warp = self._choose_warp(config)
+        self._inviter = config.inviter if warp is not None and warp.is_invited else None
         self.chain = ChainNode(
             self.ledger,
             self.pool,
             Keyring(config.keys.signers if config.keys else ()),
-            warp=self._choose_warp(config),
+            warp=warp,
             quiet_slots=self._quiet_slots(config),
         )
         if self.chain.warp is None and (checkpoint := self._choose_checkpoint(config)):
@@ -136,6 +141,9 @@ class NetworkNode(BaseNode):
         self.host.serve(f"/{messages.UPGRADES}", self._answer_schedule)
         self._has_bootnodes = bool(bootnodes or config.reserved)
         self._on_finalized = on_finalized
+        self.on_syncing: Callable[[], None] = lambda: None
+        """Called every few seconds while the node is behind."""
+        self._sync_watch = SyncWatch(self.chain)
         self._upgrade_reminder = UpgradeReminder(self.ledger)
         self._unjudged: dict[bytes, Incoming] = {}
         self._nursery: trio.Nursery | None = None
@@ -151,9 +159,12 @@ class NetworkNode(BaseNode):
         Peers may have pruned it too, and a restarted node would then wait for ever. Only an explicit checkpoint for
         full sync is never skipped.
         """
+        checkpoint = config.checkpoint or trusted_checkpoint(self.config.genesis)
+        may_warp = config.warp or config.inviter is not None
+        if checkpoint is not None and may_warp and has_passed(self.ledger, checkpoint):
+            return None
         if config.checkpoint and not config.warp:
             return config.checkpoint
-        checkpoint = config.checkpoint or trusted_checkpoint(self.config.genesis)
         lacks_blocks = self.ledger.store.oldest_block() > 1
         if checkpoint is not None and lacks_blocks and self.ledger.header(checkpoint) is None:
             logger.warning(
@@ -165,16 +176,27 @@ class NetworkNode(BaseNode):
         return checkpoint
 
     def _choose_warp(self, config: NetworkConfig) -> WarpOptions | None:
-        if not config.warp:
+        """Plan a warp sync, if one is asked for or is the default. Raises `CheckpointNeeded` only at a first start:
+        the command that has started a node must restart it after any downtime."""
+        is_archive = self.ledger.store.window is None
+        is_new_full_node = self.ledger.finalized_number == 0 and config.keys is None and not is_archive
+        if not config.warp and not (config.inviter is not None and is_new_full_node):
             return None
         genesis = self.config.genesis
         checkpoint = config.checkpoint or trusted_checkpoint(genesis)
+        is_required = config.warp and not has_begun_sync(self.ledger)
         try:
-            return choose_warp(self.ledger, genesis.get("launched"), checkpoint, time.time())
-        except SolventError:
+            options = choose_warp(self.ledger, genesis.get("launched"), checkpoint, time.time())
+        except SolventError as error:
+            if isinstance(error, CheckpointNeeded) and checkpoint is None and config.inviter is not None:
+                return WarpOptions(is_invited=True)
+            if not is_required:
+                logger.warning(FULL_SYNC_INSTEAD, error)
+                return None
             self._listener.close()
             self._database.close()
             raise
+        return None if options is None else replace(options, is_required=is_required)
 
     def _quiet_slots(self, config: NetworkConfig) -> int:
         """Return how many slots to listen for another machine that signs with the same key. By default it listens only
@@ -263,13 +285,13 @@ class NetworkNode(BaseNode):
         return self._now()
 
     def is_syncing(self) -> bool:
-        return self.chain.sync_state.is_syncing or self.chain.clock_watch.is_behind()
+        return self.sync_state().is_syncing or self.chain.clock_watch.is_behind()
 
     def clock_offset(self) -> float:
         return self.chain.clock_watch.offset()
 
     def sync_state(self) -> SyncState:
-        return self.chain.sync_state
+        return self._sync_watch.get_state(self._now())
 
     def round_state(self) -> Any:
         return round_state(self.chain.finality.voter, self.chain.finality.set_id)
@@ -288,6 +310,9 @@ class NetworkNode(BaseNode):
             nursery.start_soon(self._receive)
             nursery.start_soon(self._drive)
             nursery.start_soon(self._watch_for_stall)
+            nursery.start_soon(self._watch_sync)
+            if self.chain.warp is not None and self._inviter is not None:
+                nursery.start_soon(guide_warp, self.chain, self.chain.warp, self._inviter)
             for signer in self._keys.signers if self._keys else ():
                 nursery.start_soon(ValidatorHolder(self, signer).run)
             task_status.started()
@@ -347,6 +372,13 @@ class NetworkNode(BaseNode):
             peers = [peer.id for peer in self.host.peers()]
             watch.look(peers, self.host.foreign_bootnodes, self._now(), self.host.bootnode_problems)
 
+    async def _watch_sync(self) -> None:
+        while True:
+            await trio.sleep(LOOK_SECONDS)
+            self._sync_watch.look(self._now())
+            if self.sync_state().is_syncing:
+                self.on_syncing()
+
     async def _compare_schedules(self, peer: str) -> None:
         request = encode_message(self.schedules.build_schedule())
         limit = messages.MAX_BYTES[UpgradeSchedule]
@@ -370,11 +402,17 @@ class NetworkNode(BaseNode):
             logger.warning("peers have pruned the blocks below %d; restart with --sync warp", lowest)
 
     def _warn_of_checkpoint(self, now: float) -> None:
-        trusted = self.chain.trusted
-        if trusted is not None and trusted.number is None and self.peer_count() and now >= self._next_reminder:
+        checkpoint = self._find_unserved_checkpoint()
+        if checkpoint is not None and self.peer_count() and now >= self._next_reminder:
             self._next_reminder = now + CHECKPOINT_SECONDS
             advice = "nothing is imported until one does; check --checkpoint and --bootnodes, or the genesis file"
-            logger.warning("no peer has the checkpoint 0x%s, and %s", trusted.checkpoint.hex(), advice)
+            logger.warning("no peer has the checkpoint 0x%s, and %s", checkpoint.hex(), advice)
+
+    def _find_unserved_checkpoint(self) -> bytes | None:
+        if self.chain.warp is not None and self.chain.is_warping:
+            return self.chain.warp.unserved_checkpoint
+        trusted = self.chain.trusted
+        return trusted.checkpoint if trusted is not None and trusted.number is None else None
 
     def _warn_of_clock(self, now: float) -> None:
         """Warn periodically while the clock is off, since peers then reject this validator's blocks and votes."""
@@ -451,6 +489,8 @@ class NetworkNode(BaseNode):
                 self._fall_silent(key, what)
             case FinalityBroken(reason):
                 self.fail(ChainBroken(reason))
+            case WarpRefused(reason, is_fatal=False):
+                logger.warning(FULL_SYNC_INSTEAD, reason)
             case WarpRefused(reason) | CheckpointConflict(reason):
                 self.fail(CheckpointNeeded(reason))
             case CheckpointUnchecked(reason):

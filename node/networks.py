@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, DEVELOPMENT_BALANCE, NodeConfig, development_genesis
 from solvent.node.keystore import KeystoreError, SeedSigner, development_signer, write_private
@@ -20,7 +20,7 @@ from solvent.node.session_keys import SessionKeys
 from solvent.p2p.addresses import Address, parse_address
 from solvent.p2p.interface import AddressInvalid, Limits
 from solvent.runtime import merkle
-from solvent.runtime.block import genesis_header, header_hash
+from solvent.runtime.block import Header, genesis_header, header_hash
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.genesis import GenesisError, build_genesis
 from solvent.runtime.pallets.balances import ACCOUNTS
@@ -171,6 +171,16 @@ CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
 """Chains that go by a name instead of a genesis file."""
 
 
+class Inviter(Protocol):
+    """The node of a join URL."""
+
+    @property
+    def url(self) -> str: ...
+
+    def fetch_finalized(self) -> Header:
+        """Return its finalized head. Raises `SolventError` if it is unreachable, or behind."""
+
+
 @dataclass(frozen=True, slots=True)
 class NetworkConfig:
     """A node's network configuration. ``keys`` are a validator's; a full node has none.
@@ -180,6 +190,8 @@ class NetworkConfig:
     contain, and overrides the genesis file's. A validator listens for ``quiet_slots`` before it signs; by default for
     `QUIET_SLOTS` if its database has no signing history. ``public`` are the addresses that it announces to peers.
     It stays connected to the ``reserved`` nodes, and with ``reserved_only`` to no others.
+    An ``inviter`` supplies a warp's checkpoint if there is none. With one, a node that has finalized nothing warps even
+    without ``warp``, unless it is a validator or an archive.
     """
 
     node: NodeConfig
@@ -194,6 +206,7 @@ class NetworkConfig:
     public: tuple[str, ...] = ()
     reserved: tuple[str, ...] = ()
     reserved_only: bool = False
+    inviter: Inviter | None = None
 
     @property
     def all_bootnodes(self) -> tuple[str, ...]:

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
-from typing import Any
+from typing import Any, Literal
 
 from solvent.chain.consensus.slots import EARLY_SLOTS, SlotClock, slot_of_header
 from solvent.chain.effects import Ask, Punish
@@ -51,13 +51,16 @@ is late, empty or of another chain may come from an honest peer: others are aske
 PAUSE_SECONDS = 30.0
 """How long a peer whose chain lacks our finalized block is left alone."""
 
+SyncStage = Literal["synced", "connecting", "checkpoint", "proofs", "state", "blocks"]
+"""What a node waits for: nothing, a first peer, a trusted block, a warp's validator sets or state, or newer blocks."""
+
 
 @dataclass(frozen=True, slots=True)
 class SyncState:
     """A node's sync progress: its starting block, its best block, and the best block that peers report.
 
     ``downloaded`` is the share of a state that a warp has got so far, None when the node does not warp. ``missing`` are
-    older blocks that are still to come.
+    older blocks that are still to come. `solvent.node.sync_watch` fills in the fields that have defaults.
     """
 
     starting: int
@@ -66,6 +69,13 @@ class SyncState:
     is_syncing: bool
     downloaded: float | None
     missing: int
+    stage: SyncStage = "synced"
+    proved: int = 0
+    """The block up to which a running warp has verified the validator sets."""
+    remaining_seconds: float | None = None
+    """An estimate for this stage; None if there is none."""
+    is_advancing: bool = False
+    """Whether the node is syncing, and has recently made progress."""
 
 
 @dataclass(slots=True)

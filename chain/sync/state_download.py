@@ -80,6 +80,8 @@ class StateDownload:
         self._spans = cut_places()
         self._is_wiped = not is_new
         self._refused: dict[str, float] = {}
+        self.is_cancelled = False
+        """Whether late pieces are dropped, since they would end up in the state of a later download."""
 
     @classmethod
     def resume(cls, ledger: Ledger, requests: Requests[Effect]) -> StateDownload | None:
@@ -172,7 +174,7 @@ class StateDownload:
             if data is None:
                 self._refused[peer] = later + REFUSED_SECONDS
                 return []
-            return self._take(span, peer, data)
+            return [] if self.is_cancelled else self._take(span, peer, data)
 
         return self._requests.ask(peer, STATE, request, MAX_RESPONSE_BYTES, now, take)
 

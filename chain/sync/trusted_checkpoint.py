@@ -65,6 +65,11 @@ class TrustedChain:
         """Whether this node's chain contains the checkpoint."""
         return self.is_traced and self._ledger.head_number >= (self.number or 0)
 
+    @property
+    def traced(self) -> int:
+        """How many blocks, from the checkpoint downwards, are known."""
+        return len(self._hashes) // _HASH_BYTES
+
     def allows(self, number: int, hash_: bytes) -> bool:
         """Return whether a block is an ancestor of the checkpoint, or higher than it."""
         if self.number is None or number > self.number:

@@ -35,10 +35,11 @@ from solvent.chain.network.messages import (
     decode_message,
 )
 from solvent.chain.network.requests import Requests
+from solvent.chain.storage.columns import height_key
 from solvent.chain.storage.db import Batch
-from solvent.chain.storage.store import META, changes_authorities
-from solvent.chain.sync.block_sync import PeerState
-from solvent.chain.sync.state_download import StateDownload
+from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META, changes_authorities
+from solvent.chain.sync.block_sync import PeerState, SyncStage
+from solvent.chain.sync.state_download import DOWNLOAD, StateDownload
 from solvent.runtime.block import Authority, Header, header_hash
 from solvent.runtime.codec import U63, Hash, Record, decode, encode, replace
 from solvent.runtime.errors import CodecError, InvalidBlock, SolventError
@@ -48,6 +49,8 @@ from solvent.runtime.state import State
 from solvent.runtime.voters import InvalidAuthorities
 
 PROVED = META + b"warp"
+PASSED = META + b"passed checkpoint"
+"""The checkpoint of the last finished warp. The block itself may be pruned, or not downloaded yet."""
 MIN_GAP = 512
 """Fewer blocks than this are executed sooner than a state is downloaded."""
 FRESH = 32
@@ -69,13 +72,18 @@ class WarpOptions:
 
     checkpoint: bytes | None = None
     least_gap: int = MIN_GAP
+    is_required: bool = True
+    """Whether a checkpoint that is too old stops the node. Otherwise it executes the blocks that lead to it."""
+    is_invited: bool = False
+    """Whether the checkpoint comes later, by `Warp.restart`. It is the newest that there is, so it may have any age."""
 
 
 @dataclass(frozen=True, slots=True)
 class WarpRefused:
-    """The requested warp sync is impossible, so the node cannot continue."""
+    """The requested warp sync is impossible. If that ``is_fatal``, the node cannot continue; else it syncs fully."""
 
     reason: str
+    is_fatal: bool = True
 
 
 class Proved(Record):
@@ -114,9 +122,22 @@ def choose_warp(ledger: Ledger, began: float | None, checkpoint: bytes | None, n
     since = clock.start_of(slot_of_header(header)) if header.number else began
     if header.number and clock.slot_at(now) - slot_of_header(header) < MIN_GAP:
         return None
-    if checkpoint is None:
-        _require_recent(since, slashable_seconds(state), now)
-    return WarpOptions(checkpoint)
+    if checkpoint is not None and not has_passed(ledger, checkpoint):
+        return WarpOptions(checkpoint)
+    _require_recent(since, slashable_seconds(state), now)
+    return WarpOptions()
+
+
+def has_passed(ledger: Ledger, checkpoint: bytes) -> bool:
+    """Return whether this node has finalized a checkpoint, or has warped by it."""
+    header = ledger.header(checkpoint)
+    is_final = header is not None and header.number <= ledger.finalized_number
+    return is_final or ledger.store.database.get(PASSED) == checkpoint
+
+
+def has_begun_sync(ledger: Ledger) -> bool:
+    """Return whether an earlier start has finalized a block, or proved one to be final."""
+    return ledger.finalized_number > 0 or ledger.store.database.get(PROVED) is not None
 
 
 def _require_recent(since: float | None, limit: float, now: float) -> None:
@@ -144,18 +165,58 @@ class Warp:
         self._ledger, self._clock, self._requests, self._peers = ledger, clock, requests, peers
         self._options = options
         self.is_active = True
+        self.download: StateDownload | None = None
+        self._is_abandoned = False
+        self._settled_at: float | None = None
+        self._attempt = 0
+        """Counts the restarts, so that answers to earlier requests are dropped."""
+        self.restart(options.checkpoint)
+
+    def restart(self, checkpoint: bytes | None) -> None:
+        """Start with this checkpoint. Only what was proved and downloaded for the same one is kept."""
+        self._drop_requests()
+        self._checkpoint = checkpoint
         self._is_refused = False
         self._last: tuple[Header, bytes] | None = None
         """The last final block, with its justification."""
-        self._proved = self._recall() or self._begin()
+        recalled = self._recall()
+        self._proved = recalled or self._begin()
         self._anchor: tuple[int, bytes] | None = None
-        self._walk = options.checkpoint or b""
-        self._is_asking = False
+        self._walk = checkpoint or b""
         self._exhausted: set[str] = set()
         """Peers that have nothing newer than what is proved."""
         self._paused: dict[str, float] = {}
-        self._settled_at: float | None = None
-        self.download: StateDownload | None = StateDownload.resume(ledger, requests)
+        self._has_leftovers = recalled is None and checkpoint is not None
+        if not self._has_leftovers and not self._awaits_checkpoint:
+            self.download = StateDownload.resume(self._ledger, self._requests)
+
+    def abandon(self) -> None:
+        """End at the next `advance`, without a state, so that the node executes the blocks instead."""
+        self._drop_requests()
+        self._is_abandoned = True
+
+    def _drop_requests(self) -> None:
+        self._attempt += 1
+        self._is_asking = False
+        self._drop_download()
+
+    def _drop_download(self) -> None:
+        if self.download is not None:
+            self.download.is_cancelled = True
+        self.download = None
+
+    def _discard_proofs(self) -> Commit:
+        """Delete the proofs of an unfinished warp. They may be of another chain, and peers would be served them."""
+        store = self._ledger.store
+        batch: Batch = {PROVED: None, DOWNLOAD: None}
+        number = self._ledger.finalized_number
+        while (kept := store.next_justification(number + 1)) is not None:
+            number = kept[0]
+            batch[JUSTIFICATION + height_key(number)] = None
+            batch[HEIGHT + height_key(number)] = None
+            if (hash_ := store.hash_at(number)) is not None:
+                batch[HEADER + hash_] = None
+        return Commit(batch)
 
     def _begin(self) -> Proved:
         """Start from the block that this node has finalized itself."""
@@ -164,7 +225,7 @@ class Warp:
         header = ledger.header(ledger.finalized)
         assert header is not None
         members = session.authorities_of(session.MEMBERS.get(state))
-        checkpoint = self._options.checkpoint or b""
+        checkpoint = self._checkpoint or b""
         set_id = session.current(state).set_id
         return Proved(header.number, ledger.finalized, set_id, members, checkpoint, not checkpoint)
 
@@ -176,7 +237,7 @@ class Warp:
         if known is None or known.number <= self._ledger.finalized_number:
             return None
         header, justification = store.header(known.hash), store.justification(known.number)
-        if known.checkpoint != (self._options.checkpoint or b"") or header is None or justification is None:
+        if known.checkpoint != (self._checkpoint or b"") or header is None or justification is None:
             return None
         self._last = (header, justification)
         return known
@@ -193,6 +254,28 @@ class Warp:
         """The highest block that is known to be final."""
         return max(self._position(), 0 if self.download is None else self.download.target.number)
 
+    @property
+    def stage(self) -> SyncStage:
+        """What is being asked for."""
+        if self._awaits_checkpoint or (self._checkpoint is not None and self._anchor is None):
+            return "checkpoint"
+        return "proofs" if self.download is None else "state"
+
+    @property
+    def progress(self) -> tuple[bytes, int, float]:
+        """A value that changes whenever ancestors of the checkpoint, validator sets or state have arrived."""
+        return self._walk, self._proved.set_id, 0.0 if self.download is None else self.download.share
+
+    @property
+    def unserved_checkpoint(self) -> bytes | None:
+        """The operator's checkpoint, while the peers that were asked for it have not served it."""
+        is_unserved = bool(self._paused) and self._anchor is None and self._walk == self._checkpoint
+        return self._options.checkpoint if is_unserved else None
+
+    @property
+    def _awaits_checkpoint(self) -> bool:
+        return self._options.is_invited and self._checkpoint is None
+
     def _position(self) -> int:
         return max(self._proved.number, self._last[0].number if self._last else 0)
 
@@ -205,17 +288,27 @@ class Warp:
         if download.has_work:
             return download.work()
         batch: Batch = {**download.finish(), PROVED: None}
+        if self._checkpoint is not None:
+            batch[PASSED] = self._checkpoint
         self._ledger.store.stage_proved(batch, download.target, download.justification)
         self.is_active, self.download = False, None
         return self._ledger.jump(download.target, batch)
 
     def advance(self, now: float) -> list[Effect | WarpRefused]:
         """Request the missing proofs or state."""
+        if self._is_abandoned:
+            self.is_active = False
+            return [self._discard_proofs()]
         if self._settled_at is None and self._peers:
             self._settled_at = now + SETTLE_SECONDS
         if self._settled_at is None or now < self._settled_at or not self.is_active or self._is_refused:
             return []
-        if self._options.checkpoint is not None and self._anchor is None:
+        if self._awaits_checkpoint:
+            return []
+        if self._has_leftovers:
+            self._has_leftovers = False
+            return [self._discard_proofs()]
+        if self.stage == "checkpoint":
             return [*self._ask_anchor(now)]
         effects: list[Effect | WarpRefused] = []
         if self.download is not None:
@@ -242,8 +335,11 @@ class Warp:
         if self._is_asking or not free:
             return []
         self._is_asking, peer, wanted = True, min(free), self._walk
+        attempt = self._attempt
 
         def take(data: bytes | None, later: float) -> list[Effect | WarpRefused]:
+            if attempt != self._attempt:
+                return []
             self._is_asking = False
             self._paused[peer] = later + PAUSE_SECONDS
             try:
@@ -265,15 +361,14 @@ class Warp:
     def _climb_down(self, headers: list[Header], now: float) -> list[Effect | WarpRefused]:
         """Follow the headers that the checkpoint commits to, given in ascending order."""
         top, bottom = headers[-1], headers[0]
-        if self._walk == self._options.checkpoint:
+        if self._walk == self._checkpoint:
             try:
                 age = now - self._clock.start_of(slot_of_header(top))
             except InvalidBlock as error:
-                return [self._refuse(f"the checkpoint is not a block of this network: {error}")]
+                return self._refuse(f"the checkpoint is not a block of this network: {error}")
             limit = slashable_seconds(State(self._ledger.state_at(self._ledger.finalized)))
-            if age >= limit:
-                hours = f"{age / 3600:.1f} hours old; use a block from the last {limit / 3600:.1f} hours"
-                return [self._refuse(f"the checkpoint is {hours}, as recent as possible")]
+            if age >= limit and not self._options.is_invited:
+                return self._on_old_checkpoint(age, limit)
         anchor = next((header for header in reversed(headers) if changes_authorities(header)), None)
         if anchor is not None:
             self._anchor = (anchor.number, header_hash(anchor))
@@ -286,17 +381,26 @@ class Warp:
         if number > self._ledger.finalized_number:
             return []
         if self._ledger.store.hash_at(number) != hash_:
-            return [
-                self._refuse(
-                    "the checkpoint conflicts with this node's finalized blocks; check --checkpoint and --chain"
-                )
-            ]
+            return self._refuse(
+                "the checkpoint conflicts with this node's finalized blocks; check --checkpoint and --chain"
+            )
         self._proved = replace(self._proved, anchored=True)
         return []
 
-    def _refuse(self, reason: str) -> WarpRefused:
+    def _on_old_checkpoint(self, age: float, limit: float) -> list[Effect | WarpRefused]:
+        reason = (
+            f"the checkpoint is {age / 3600:.1f} hours old; use a block from the last {limit / 3600:.1f} hours, "
+            "as recent as possible"
+        )
+        if self._options.is_required:
+            return self._refuse(reason)
+        self.abandon()
+        return [WarpRefused(reason, is_fatal=False)]
+
+    def _refuse(self, reason: str) -> list[Effect | WarpRefused]:
+        """Stop asking. An inviter's checkpoint does not stop the node, which tries another."""
         self._is_refused = True
-        return WarpRefused(reason)
+        return [] if self._options.is_invited else [WarpRefused(reason)]
 
     # --- steps
 
@@ -315,8 +419,11 @@ class Warp:
         if self._is_asking or not able:
             return []
         self._is_asking, peer = True, able[0]
+        attempt = self._attempt
 
         def take(data: bytes | None, later: float) -> list[Effect]:
+            if attempt != self._attempt:
+                return []
             self._is_asking = False
             return self._on_steps(peer, data, later)
 
@@ -351,7 +458,7 @@ class Warp:
         if self._last == last:
             self._paused[peer] = now + PAUSE_SECONDS
         if self._last is not None and self.download is not None and self._last[0].number > self.download.target.number:
-            self.download = None
+            self._drop_download()
         if self._proved == before:
             return []
         batch[PROVED] = encode(self._proved)

@@ -4,8 +4,8 @@
 
     http://192.0.2.1:9944/#/join/0xGENESIS_HASH
 
-The hash covers the genesis state. The file's other fields are the node's word, so those that warp sync would trust are
-dropped, and the runtime upgrades are pinned at the first start.
+The hash covers the genesis state. The file's other fields are the node's word, so those that would bind later syncs
+are dropped, and the runtime upgrades are pinned at the first start.
 """
 
 from __future__ import annotations
@@ -23,17 +23,20 @@ from solvent.cli.chains import PINNED
 from solvent.cli.output import warn
 from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
 from solvent.connection.endpoint import to_http_url
+from solvent.connection.failover import FAILURES
 from solvent.errors import ProxyFailed
 from solvent.node.config import has_one_author
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
 from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
 from solvent.rpc.errors import METHOD_NOT_FOUND
+from solvent.runtime.block import Header
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import parse_genesis
 from solvent.text_files import read_text_file
 
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0
+HEAD_TIMEOUT_SECONDS = 5.0
 EXAMPLE = "http://192.0.2.1:9944/#/join/0xGENESIS_HASH"
 
 
@@ -56,6 +59,17 @@ class Invitation:
         """The name of the default data directory. Chain ids are not unique, and are known only after the fetch."""
         name = self.genesis_hash.hex()[:16] if self.genesis_hash else urlsplit(self.url).netloc
         return "joined-" + re.sub(r"\W", "-", name)
+
+    def fetch_finalized(self) -> Header:
+        """Return the finalized head of the URL's node. Raises `JoinFailed` if it is unreachable, or behind."""
+        try:
+            with Client(self.url, timeout=HEAD_TIMEOUT_SECONDS, patience=0.0) as client:
+                if not client.call("system_health")["isSyncing"]:
+                    return client.header(client.finalized_hash())
+        except FAILURES as error:
+            problem = str(error).partition("; ")[0]
+            raise JoinFailed(f"the node at {self.url} did not name its finalized block: {problem}") from None
+        raise JoinFailed(f"the node at {self.url} is itself still syncing")
 
 
 def parse_invitation(text: str) -> Invitation:
@@ -159,4 +173,4 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
             f"the node at {invitation.url} plans the runtime upgrades {current.get('upgrades', {})}, but "
             f"{pinned.get('upgrades', {})} are pinned; to accept its plan, remove {path} and restart"
         )
-    return {**pinned, "bootnodes": current["bootnodes"]}
+    return {**pinned, "bootnodes": current["bootnodes"] or pinned.get("bootnodes", [])}

@@ -64,6 +64,7 @@ class Joining:
             public=self.public_addr,
             reserved=self.reserved_nodes,
             reserved_only=self.reserved_only,
+            inviter=self.invitation if self.syncing.warp or self.syncing.is_mode_default else None,
         )
 
 

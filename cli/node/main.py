@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import time
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +18,7 @@ from solvent.cli.node.invitation import Invitation, load_invited
 from solvent.cli.node.joining import Joining, expand_address_lists, joining_options
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import SERVING_SECTIONS
+from solvent.cli.node.status_lines import StatusLines, describe_sync
 from solvent.cli.options import JSON, combine, option_with_default
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
@@ -33,25 +33,6 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system
 
 logger = logging.getLogger("solvent.node")
-
-STATUS_SECONDS = 5.0
-
-
-class StatusLines:
-    """Prints the best and finalized heights, at most every `STATUS_SECONDS`. Mutable."""
-
-    def __init__(self) -> None:
-        self._next = 0.0
-
-    def show(self, number: int, best: int, peers: int) -> None:
-        """Print, unless a line was printed a moment ago."""
-        now = time.monotonic()
-        if now < self._next:
-            return
-        self._next = now + STATUS_SECONDS
-        clock = time.strftime("%H:%M:%S")
-        say(f"{clock}  best #{best}, final #{number}, {peers} peer{'' if peers == 1 else 's'}")
-
 
 SECTIONS = {
     "Chain": ("--join", "--chain", "--dev", "--base-path", "--tmp", "--name"),
@@ -193,7 +174,14 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
     from solvent.node.network_service import NetworkNode  # the network library takes a second to load
 
     lines = StatusLines()
-    node = NetworkNode(config, lambda number, _: lines.show(number, node.ledger.head_number, node.peer_count()))
+
+    def show_status(*_: object) -> None:
+        if lines.is_due:
+            progress = describe_sync(node.sync_state())
+            lines.show(node.ledger.finalized_number, node.ledger.head_number, node.peer_count(), progress)
+
+    node = NetworkNode(config, show_status)
+    node.on_syncing = show_status
     if is_pinned:  # only now is the data directory known to be this chain's
         pin_genesis(config.node.genesis, config.node.base_path)
     warn_of_outdated_runtime(node.ledger)
@@ -221,8 +209,8 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
             logger.warning("%s", lost_key)
         if node.chain.is_quiet and config.keys and config.keys.signers:
             say("Before signing, listening to peers for a few slots in case another machine uses the same key.")
-        if node.chain.is_warping:
-            say("Warp sync: no blocks are executed until a finalized state is downloaded.")
+        if node.chain.is_warping and (config.warp or config.checkpoint):  # an inviter's checkpoint is logged later
+            say("Warp sync: if the chain is far ahead, its blocks are not executed, and their events will be missing.")
 
     run_node(node, welcome)
 

@@ -8,6 +8,7 @@ from functools import wraps
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from solvent.cli.options import option_with_default
 from solvent.cli.output import BLOCK_HASH
@@ -37,17 +38,19 @@ class Syncing:
     checkpoint: bytes | None
     state_window: int | None
     block_window: int | None
+    is_mode_default: bool = False
 
 
 def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options, and hand them to the command as ``syncing``."""
 
-    @option_with_default(
+    @click.option(
         "--sync",
-        "full",
-        click.Choice(["full", "warp"]),
-        "Choose the sync mode: full executes every block; warp verifies only finality proofs, then "
-        "downloads a finalized state.",
+        default="full",
+        type=click.Choice(["full", "warp"]),
+        envvar="SOLVENT_SYNC",
+        help="Choose the sync mode: full executes every block; warp verifies only finality proofs, then downloads a "
+        "finalized state. Default: full, but warp for a new node with --join that is no validator or archive.",
     )
     @click.option(
         "--checkpoint",
@@ -63,6 +66,7 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         sync: str, checkpoint: bytes | None, state_pruning: int | str, blocks_pruning: int | str, **others: Any
     ) -> Any:
         state, blocks = (None if window == ARCHIVE else int(window) for window in (state_pruning, blocks_pruning))
-        return function(syncing=Syncing(sync == "warp", checkpoint, state, blocks), **others)
+        is_mode_default = click.get_current_context().get_parameter_source("sync") is ParameterSource.DEFAULT
+        return function(syncing=Syncing(sync == "warp", checkpoint, state, blocks, is_mode_default), **others)
 
     return command

@@ -1,4 +1,7 @@
-"""The ``GET /health`` endpoint: 200 if the node is healthy, otherwise 503, for load balancers and operators."""
+"""The ``GET /health`` endpoint: 200 if the node is healthy, otherwise 503, for load balancers and operators.
+
+With ``?syncing=ok``, for containers, it also answers 200 while a sync makes progress. The body is the same.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,11 @@ LARGEST_LAG = 64
 """Blocks that finality may be behind."""
 
 
+def stale_seconds(slot_seconds: float) -> float:
+    """Return the age beyond which a chain's newest block is stale."""
+    return max(OLDEST_SECONDS, OLDEST_SLOTS * slot_seconds)
+
+
 def check_health(node: NodeView) -> dict[str, Any]:
     """Return the node's health metrics. ``problems`` lists why it is unhealthy, and is empty if it is healthy."""
     ledger = node.ledger
@@ -27,7 +35,7 @@ def check_health(node: NodeView) -> dict[str, Any]:
         problems.append("the node is syncing")
     if not node.is_development and node.peer_count() == 0:
         problems.append("the node has no peers")
-    if age is not None and age > max(OLDEST_SECONDS, OLDEST_SLOTS * slot):
+    if age is not None and age > stale_seconds(slot):
         problems.append(f"the best block is {age:.0f} seconds old")
     offset = node.clock_offset()
     if abs(offset) > slot:

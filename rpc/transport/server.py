@@ -172,7 +172,8 @@ class Server:
 
     async def _health(self, request: Request) -> Response:
         health = check_health(self.node)
-        return JSONResponse(health, 503 if health["problems"] else 200)
+        is_excused = request.query_params.get("syncing") == "ok" and self.node.sync_state().is_advancing
+        return JSONResponse(health, 503 if health["problems"] and not is_excused else 200)
 
     async def _blob(self, request: Request) -> Response:
         return await handle_blob(self.node, request)
