@@ -72,9 +72,9 @@ ENTRYPOINT ["solvent"]
 
 # The health checks bypass the proxy that Docker may name in a container's environment.
 FROM base AS worker-base
-ENV SOLVENT_URL=http://127.0.0.1:9944
+ENV SOLVENT_URL=http://127.0.0.1:9944 XDG_CACHE_HOME=/data/cache
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
-    CMD ["python", "-c", "import os; from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open(os.environ['SOLVENT_URL'] + '/health', timeout=12)"]
+    CMD ["python", "-c", "import os; from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open(os.environ['SOLVENT_URL'] + '/health?syncing=ok', timeout=12)"]
 CMD ["worker", "--help"]
 
 FROM worker-base AS worker
@@ -84,12 +84,15 @@ COPY --from=package /package /opt/solvent
 FROM worker-base AS worker-gpu
 COPY --from=worker-gpu-dependencies /opt/solvent /opt/solvent
 COPY --from=package /package /opt/solvent
-ENV NVIDIA_DRIVER_CAPABILITIES=compute,utility XDG_CACHE_HOME=/data/cache
+ENV NVIDIA_DRIVER_CAPABILITIES=compute,utility
 
 FROM base AS node
 COPY --from=node-dependencies /opt/solvent /opt/solvent
 COPY --from=package /package /opt/solvent
+# A read-only container cannot cache the sealed runtimes' bytecode, and would compile them at every start.
+RUN python -c 'from solvent.runtime.releases import DIGESTS, archives; [archives.load_bytecode(version) for version in DIGESTS]' \
+    && ls ~/.cache/solvent/runtimes/*.bytecode
 EXPOSE 30333 9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
-    CMD ["python", "-c", "from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open('http://127.0.0.1:9944/health', timeout=12)"]
+    CMD ["python", "-c", "from urllib.request import ProxyHandler, build_opener; build_opener(ProxyHandler({})).open('http://127.0.0.1:9944/health?syncing=ok', timeout=12)"]
 CMD ["node", "--help"]
