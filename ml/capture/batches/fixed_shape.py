@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field, replace
-from functools import partial
-from typing import TypeVar
+from dataclasses import replace
 
 import numpy as np
 import torch
 from torch import nn
-from torch.nn.modules.batchnorm import _BatchNorm
 
 from solvent.ml.capture.batches.arrangement import (
-    FILLING,
     PACKING,
-    PADDING,
     Arrangement,
-    Change,
     Fields,
-    Step,
     Trial,
     count_elements,
     count_rows,
-    describe_changes,
-    show_gap,
     store,
 )
 from solvent.ml.capture.batches.packing import (
@@ -36,8 +27,9 @@ from solvent.ml.capture.batches.packing import (
     find_cheapest_packing,
     list_spans,
 )
-from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
-from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling, should_ignore_borrowed
+from solvent.ml.capture.batches.padding import find_shapes
+from solvent.ml.capture.batches.padding_effects import PaddingEffects
+from solvent.ml.capture.batches.padding_plan import PaddingPlan, list_steps, plan_padding
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
 from solvent.ml.capture.batches.trials import Finding, build_trials, run_trial
@@ -59,34 +51,11 @@ OUTLIERS = (
     "Every row is as long as the longest sequence, which costs about {ratio:.1f} times as much as your batches: a "
     "max_length of {advised:,} would cut at most {share:.0%} of them."
 )
-PADDED = (
-    "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
-    "mask, or pad all batches to one length."
-)
-BORROWED = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, and are filled with rows of another batch, because "
-    "{reason}; drop_last=True leaves them out."
-)
-REPEATED = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
-    "batch norm's running variance differs slightly; drop_last=True leaves them out."
-)
-FILLED = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, and the rows that fill them may change the loss "
-    "at other weights or in some batches; drop_last=True leaves them out."
-)
-BUFFERED = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, and filling them may change the buffer {name}, "
-    "which the model writes to; drop_last=True leaves them out."
-)
 SHARDS_SHUFFLE = "Shards draw their own batches from the samples that the loader gave: its order is not kept."
 SHARDS_REPEAT = (
     "{count:,} of the {total:,} rows are copies that fill its short batches, and train at full weight unless the loss "
     "ignores their labels; drop_last=True leaves those batches out."
 )
-DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
-GAP = "Where it was measured, that changes an update's gradient by up to {}."
-Form = TypeVar("Form")
 
 
 def arrange(
@@ -218,196 +187,38 @@ def _run_trials(probe: Probe, trials: Mapping[int, Trial]) -> dict[int, Finding]
     return {number: run_trial(probe, trial) for number, trial in trials.items()}
 
 
-def _choose_form(choose: Callable[[Probe], Form | None], probe: Probe) -> tuple[Form | None, bool]:
-    """Return a form that is right at every point, or else at the present weights, and whether it is the latter."""
-    form = choose(probe)
-    if form is not None or not probe.generic_weights:
-        return form, False
-    form = choose(probe.at_present_weights())
-    return form, form is not None
-
-
-@dataclass
-class _Changes:
-    """The updates whose batches `pad` has changed, each as often as it has such a batch. Mutable."""
-
-    padded: list[int] = field(default_factory=list)
-    filled: list[int] = field(default_factory=list)
-    borrowed: list[int] = field(default_factory=list)
-
-    def list_by_update(self) -> dict[int, frozenset[Change]]:
-        """Return the changes of each update that has any."""
-        changes: dict[int, frozenset[Change]] = {}
-        for change, numbers in ((PADDING, self.padded), (FILLING, self.filled + self.borrowed)):
-            for number in numbers:
-                changes[number] = changes.get(number, frozenset()) | {change}
-        return changes
-
-
 def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, may_weigh: bool) -> Arrangement:
     """Pad the fields to ``shapes``, and fill batches that have fewer rows. What changes the training gets a note."""
     batches = [batch.fields for batch in recording.batches]
-    size = max(map(count_rows, batches))
-    checked_padding = None
-    fillings: dict[tuple[bool, bool], Filling | None] = {}
-    doubted = set[Change]()  # right where the form was chosen, but not everywhere
-    if probe and shapes:
-        checked_padding, is_doubted = _choose_form(partial(choose_padding, batches, shapes), probe)
-        if is_doubted:
-            doubted.add(PADDING)
-    padding = checked_padding or observe_padding(batches, shapes)
+    plan = plan_padding(batches, shapes, probe, may_weigh)
+    updates, changes = list_steps(recording, plan, probe)
+
+    effects = PaddingEffects(recording, plan, changes, probe)
+    all_trials: tuple[Trial, ...] = ()
     if probe:
-        fillings, is_doubted = _choose_fillings(batches, size, probe, may_weigh)
-        if is_doubted:
-            doubted.add(FILLING)
-    updates, changes = _list_steps(recording, padding, fillings, probe)
-
-    wrong = {
-        PADDING: set() if checked_padding else set(changes.padded),
-        FILLING: set(changes.borrowed),
-    }
-    trials = build_trials(probe, updates, changes.list_by_update()) if probe else {}
-    findings = _run_trials(probe, trials) if probe else {}
-    # A single change shows its fault first, and then explains that of an update with two.
-    for number in sorted(findings, key=lambda number: len(trials[number].changes)):
-        if probe is None or findings[number].agrees:
-            continue
-        trial = trials[number]
-        is_explained = any(change in doubted or number in wrong[change] for change in trial.changes)
-        if not is_explained:
-            doubted |= trial.changes
-        elif number in changes.filled and FILLING not in doubted and not _is_filling_right(probe, trial, padding):
-            doubted.add(FILLING)
-
-    notes = []
-    padding_note = ""
-    if shapes and (not checked_padding or PADDING in doubted):
-        verb = "are" if len(shapes) > 1 else "is"
-        effect = "changes the loss" if probe else "may change the loss"
-        if checked_padding:
-            effect = "may change the loss at other weights or in some batches"
-        padding_note = PADDED.format(names=f"{', '.join(shapes)} {verb}", effect=effect)
-        notes.append(padding_note)
-    if changes.borrowed:
-        reason = "the loss is not a mean or a sum over single rows" if probe and may_weigh else "a step has one shape"
-        if probe and may_weigh and _updates_running_variance(probe.model):
-            reason += " (batch norm mixes them)"
-        notes.append(BORROWED.format(count=len(changes.borrowed), total=len(batches), size=size, reason=reason))
-    if changes.filled and FILLING in doubted:
-        notes.append(FILLED.format(count=len(changes.filled), total=len(batches), size=size))
-    elif changes.filled and probe and _updates_running_variance(probe.model):
-        notes.append(REPEATED.format(count=len(changes.filled), total=len(batches), size=size))
-        wrong[FILLING].update(changes.filled)
-    elif changes.filled and probe and probe.written_buffers:
-        name = min(probe.written_buffers)
-        notes.append(BUFFERED.format(count=len(changes.filled), total=len(batches), size=size, name=name))
-        doubted.add(FILLING)
-
-    is_certain = bool(wrong[FILLING] or (wrong[PADDING] and probe))
-    for change, numbers in ((PADDING, changes.padded), (FILLING, changes.filled)):
-        if change in doubted:
-            wrong[change].update(numbers)
-    gap = max((finding.gap for finding in findings.values()), default=0.0)
+        trials = build_trials(probe, updates, changes.list_by_update())
+        effects.add_findings(probe, trials, _run_trials(probe, trials))
+        all_trials = (*trials.values(), *probe.passed)
 
     arranged = store(recording, updates)
-    used = sum(measure_tokens(fields, shapes)[0] for fields in batches)
-    full = next(fields for fields in batches if count_rows(fields) == size)
-    _, positions_per_step = measure_tokens(padding.apply(full), shapes)
     return replace(
         arranged,
-        as_samples=padding.apply,
-        padding=1 - used / max(1, len(arranged.steps) * positions_per_step),
-        notes=tuple(notes),
-        padding_note=padding_note,
-        inexact=frozenset(wrong[PADDING] | wrong[FILLING]),
-        difference=_describe_difference(wrong, len(updates), is_certain and not doubted, gap),
-        trials=(*trials.values(), *(probe.passed if probe else ())),
+        as_samples=plan.padding.apply,
+        padding=_measure_padding(batches, plan, len(arranged.steps)),
+        notes=effects.list_notes(),
+        padding_note=effects.describe_padding(),
+        inexact=effects.inexact,
+        difference=effects.describe_difference(),
+        trials=all_trials,
     )
 
 
-def _is_filling_right(probe: Probe, trial: Trial, padding: Padding) -> bool:
-    """Repeat a trial with both sides padded: wrong padding would explain any gap, and hide a second cause."""
-    padded = [(weight, padding.apply(fields)) for weight, fields in trial.recorded]
-    return run_trial(probe, Trial(frozenset({FILLING}), padded, trial.stored)).agrees
-
-
-def _list_steps(
-    recording: Recording, padding: Padding, fillings: Mapping[tuple[bool, bool], Filling | None], probe: Probe | None
-) -> tuple[list[list[Step]], _Changes]:
-    """Return the steps of each update. A short batch without a filling borrows rows of the latest full one."""
-    size = max(count_rows(batch.fields) for batch in recording.batches)
-    latest_full = next(batch.fields for batch in recording.batches if count_rows(batch.fields) == size)
-    ignores_borrowed = False
-    updates: list[list[Step]] = []
-    changes = _Changes()
-    for number, update in enumerate(recording.updates):
-        update_steps: list[Step] = []
-        for batch in update.batches:
-            fields = batch.fields
-            rows = count_rows(fields)
-            steps: list[Step]
-            if rows == size:
-                latest_full = fields
-                steps = [(1.0, partial(dict, fields))]
-            elif filling := fillings.get(_kind(rows, size)):
-                steps = filling.apply(fields, size)
-                changes.filled.append(number)
-            else:
-                if probe and not changes.borrowed and not Quirk.KEEPS_BORROWED_LABELS.applies:
-                    ignores_borrowed = should_ignore_borrowed(padding.apply(fields), padding.apply(latest_full), probe)
-                steps = [(1.0, partial(_borrow, padding, fields, latest_full, ignores_borrowed))]
-                changes.borrowed.append(number)
-            update_steps += [(batch.weight * weight, partial(_padded, padding, make)) for weight, make in steps]
-            if any(fields[name].shape[1:] != shape for name, shape in padding.shapes.items()):
-                changes.padded.append(number)
-        updates.append(update_steps)
-    return updates, changes
-
-
-def _describe_difference(wrong: Mapping[Change, set[int]], total: int, is_certain: bool, gap: float) -> str:
-    """Say how many updates are ``wrong``, why, and by how much. The notes say what would make them equal."""
-    count = len(set[int]().union(*wrong.values()))
-    if not count:
-        return ""
-    causes, _ = describe_changes([change for change, numbers in wrong.items() if numbers])
-    difference = DIFFERS.format(verb="differs" if is_certain else "may differ", count=count, total=total, causes=causes)
-    return f"{difference} {GAP.format(show_gap(gap))}" if gap else difference
-
-
-def _updates_running_variance(model: nn.Module) -> bool:
-    norms = (layer for layer in model.modules() if isinstance(layer, _BatchNorm))
-    return any(norm.training and norm.track_running_stats for norm in norms)
-
-
-def _padded(padding: Padding, make: Callable[[], Fields]) -> Fields:
-    return padding.apply(make())
-
-
-def _borrow(padding: Padding, short: Fields, full: Fields, is_ignored: bool) -> Fields:
-    return borrow_rows(padding.apply(short), padding.apply(full), is_ignored)
-
-
-def _kind(rows: int, size: int) -> tuple[bool, bool]:
-    """Return what decides how a batch can be filled: whether repeating it does, and whether it may be pairs."""
-    return size % rows == 0, rows % 2 == 0
-
-
-def _choose_fillings(
-    batches: Sequence[Fields], size: int, probe: Probe, may_weigh: bool
-) -> tuple[dict[tuple[bool, bool], Filling | None], bool]:
-    """Choose a filling for each `_kind` of short batch, and return whether one is right only at the present weights.
-
-    The batch that is probed is the smallest of those with the most rows, since a single row shows little.
-    """
-    ranked = sorted(batches, key=lambda fields: (-count_rows(fields), count_elements(fields)))
-    full = ranked[0]
-    short = {_kind(count_rows(fields), size): fields for fields in reversed(ranked) if count_rows(fields) < size}
-    fillings = {}
-    has_doubted = False
-    for kind, fields in short.items():
-        fillings[kind], is_doubted = _choose_form(partial(choose_filling, fields, full, may_weigh=may_weigh), probe)
-        has_doubted |= is_doubted
-    return fillings, has_doubted
+def _measure_padding(batches: Sequence[Fields], plan: PaddingPlan, steps: int) -> float:
+    """Return the share of the positions of so many ``steps`` that the recorded batches do not use."""
+    used = sum(measure_tokens(fields, plan.shapes)[0] for fields in batches)
+    full = next(fields for fields in batches if count_rows(fields) == plan.batch_size)
+    _, positions_per_step = measure_tokens(plan.padding.apply(full), plan.shapes)
+    return 1 - used / max(1, steps * positions_per_step)
 
 
 def describe_batches(arranged: Arrangement | None, data: Dataset, skips_padding: bool = False) -> tuple[float, str]:

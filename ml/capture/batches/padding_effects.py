@@ -1,0 +1,159 @@
+"""Which updates differ from PyTorch's because their batches are padded or filled, and the notes that say so."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from torch import nn
+from torch.nn.modules.batchnorm import _BatchNorm
+
+from solvent.ml.capture.batches.arrangement import (
+    FILLING,
+    PADDING,
+    Change,
+    Trial,
+    describe_changes,
+    show_gap,
+)
+from solvent.ml.capture.batches.padding import Padding
+from solvent.ml.capture.batches.padding_plan import ChangedUpdates, PaddingPlan
+from solvent.ml.capture.batches.probe import Probe
+from solvent.ml.capture.batches.trials import Finding, run_trial
+from solvent.ml.samples.recording import Recording
+
+PADDED = (
+    "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
+    "mask, or pad all batches to one length."
+)
+BORROWED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and are filled with rows of another batch, because "
+    "{reason}; drop_last=True leaves them out."
+)
+REPEATED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
+    "batch norm's running variance differs slightly; drop_last=True leaves them out."
+)
+FILLED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and the rows that fill them may change the loss "
+    "at other weights or in some batches; drop_last=True leaves them out."
+)
+BUFFERED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and filling them may change the buffer {name}, "
+    "which the model writes to; drop_last=True leaves them out."
+)
+DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
+GAP = "Where it was measured, that changes an update's gradient by up to {}."
+
+
+class PaddingEffects:
+    """What a `PaddingPlan` does to a training. Mutable: `add_findings` completes it."""
+
+    def __init__(self, recording: Recording, plan: PaddingPlan, changes: ChangedUpdates, probe: Probe | None) -> None:
+        self._recording = recording
+        self._plan = plan
+        self._changes = changes
+        self._probe = probe
+        # The updates that each change is taken to make wrong.
+        self._wrong = {
+            PADDING: set[int]() if plan.is_padding_checked else set(changes.padded),
+            FILLING: set(changes.borrowed),
+        }
+        # The changes that were right where they were chosen, but may be wrong in any update that has them.
+        self._doubted = set(plan.doubted)
+        self._filling_note = ""
+        self._gap = 0.0
+
+    def add_findings(self, probe: Probe, trials: Mapping[int, Trial], findings: Mapping[int, Finding]) -> None:
+        """Take in the results of the ``trials``, by the number of their update."""
+        self._gap = max((finding.gap for finding in findings.values()), default=0.0)
+        # A single change shows its fault first, and then explains that of an update with two.
+        for number in sorted(findings, key=lambda number: len(trials[number].changes)):
+            if not findings[number].agrees:
+                self._explain_failure(probe, number, trials[number])
+        if self._changes.filled:
+            self._judge_filling(probe)
+
+    def _explain_failure(self, probe: Probe, number: int, trial: Trial) -> None:
+        is_explained = any(change in self._doubted or number in self._wrong[change] for change in trial.changes)
+        has_trusted_filling = number in self._changes.filled and FILLING not in self._doubted
+        if not is_explained:
+            self._doubted |= trial.changes
+        elif has_trusted_filling and not _is_filling_right(probe, trial, self._plan.padding):
+            self._doubted.add(FILLING)
+
+    def _judge_filling(self, probe: Probe) -> None:
+        """Even rows that change no gradient may change the model's buffers."""
+        filled = self._changes.filled
+        if FILLING in self._doubted:
+            self._filling_note = self._describe_short(FILLED, filled)
+        elif _updates_running_variance(probe.model):
+            self._filling_note = self._describe_short(REPEATED, filled)
+            self._wrong[FILLING].update(filled)
+        elif probe.written_buffers:
+            self._filling_note = self._describe_short(BUFFERED, filled, name=min(probe.written_buffers))
+            self._doubted.add(FILLING)
+
+    @property
+    def inexact(self) -> frozenset[int]:
+        """The updates that differ from PyTorch's, or may."""
+        return frozenset(self._find_inexact(PADDING) | self._find_inexact(FILLING))
+
+    def _find_inexact(self, change: Change) -> set[int]:
+        if change not in self._doubted:
+            return self._wrong[change]
+        changed = self._changes.padded if change == PADDING else self._changes.filled
+        return self._wrong[change].union(changed)
+
+    def describe_difference(self) -> str:
+        """Say how many updates are `inexact`, why, and by how much."""
+        if not self.inexact:
+            return ""
+        causes, _ = describe_changes([change for change in (PADDING, FILLING) if self._find_inexact(change)])
+        is_shown = bool(self._wrong[FILLING] or (self._wrong[PADDING] and self._probe))
+        verb = "differs" if is_shown and not self._doubted else "may differ"
+        total = len(self._recording.updates)
+        difference = DIFFERS.format(verb=verb, count=len(self.inexact), total=total, causes=causes)
+        return f"{difference} {GAP.format(show_gap(self._gap))}" if self._gap else difference
+
+    def list_notes(self) -> tuple[str, ...]:
+        """Return a note for each cause of a difference, which says what would remove it."""
+        return tuple(filter(None, [self.describe_padding(), self._describe_borrowing(), self._filling_note]))
+
+    def describe_padding(self) -> str:
+        """Return the note on padding; empty if it changes nothing."""
+        plan = self._plan
+        if not plan.shapes or (plan.is_padding_checked and PADDING not in self._doubted):
+            return ""
+        if plan.is_padding_checked:
+            effect = "may change the loss at other weights or in some batches"
+        elif self._probe:
+            effect = "changes the loss"
+        else:
+            effect = "may change the loss"
+        verb = "are" if len(plan.shapes) > 1 else "is"
+        return PADDED.format(names=f"{', '.join(plan.shapes)} {verb}", effect=effect)
+
+    def _describe_borrowing(self) -> str:
+        if not self._changes.borrowed:
+            return ""
+        reason = "a step has one shape"
+        if self._probe and self._plan.may_weigh:
+            reason = "the loss is not a mean or a sum over single rows"
+            if _updates_running_variance(self._probe.model):
+                reason += " (batch norm mixes them)"
+        return self._describe_short(BORROWED, self._changes.borrowed, reason=reason)
+
+    def _describe_short(self, template: str, short: Sequence[int], **details: str) -> str:
+        total = len(self._recording.batches)
+        return template.format(count=len(short), total=total, size=self._plan.batch_size, **details)
+
+
+def _is_filling_right(probe: Probe, trial: Trial, padding: Padding) -> bool:
+    """Repeat a trial with both sides padded: wrong padding would explain any gap, and hide a second cause."""
+    padded = [(weight, padding.apply(fields)) for weight, fields in trial.recorded]
+    return run_trial(probe, Trial(frozenset({FILLING}), padded, trial.stored)).agrees
+
+
+def _updates_running_variance(model: nn.Module) -> bool:
+    norms = (layer for layer in model.modules() if isinstance(layer, _BatchNorm))
+    return any(norm.training and norm.track_running_stats for norm in norms)
