@@ -2,7 +2,8 @@
 
 The client trusts only the genesis hash. The genesis configuration, which any node can supply, must produce that hash,
 and it lists the first validator set. Each change of the set is finalized by the previous set, and the current set signs
-the latest finalized block (`solvent.runtime.finality`). Storage proofs are verified against that block's state root.
+the latest finalized block (`solvent.runtime.finality`). While the same validators keep voting, changes are skipped
+(`solvent.finality`). Storage proofs are verified against that block's state root.
 """
 
 from __future__ import annotations
@@ -10,16 +11,19 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable
+from itertools import chain
 from typing import Any
 
 from solvent.client import NO_KEY, Client
-from solvent.errors import BadAnswer, ClientError, StaleHead
-from solvent.outcomes import bytes_of_hex
+from solvent.errors import BadAnswer, ClientError, RpcFailed, StaleHead
+from solvent.finality.history import fetch_ancestors, fetch_header
+from solvent.finality.search import find_steps
+from solvent.finality.steps import changes_validators, read_announced_set, verify_step
 from solvent.runtime import merkle
 from solvent.runtime.block import Header, genesis_header, header_hash, slot_of
-from solvent.runtime.codec import decode
+from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
-from solvent.runtime.finality import TrustedSet, follow_step
+from solvent.runtime.finality import TrustedSet
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.known_answers import validate_library
 from solvent.runtime.pallets import session, system, timestamp
@@ -28,8 +32,15 @@ from solvent.runtime.seals import validate_seal
 from solvent.runtime.state import Map, State, Value
 
 MAX_AGE_SECONDS = 60.0
-MAX_ROUNDS = 10_000
-"""The maximum number of responses that one `follow` reads. Each holds hundreds of validator set changes."""
+CHECKPOINT_ADVICE = "use a more recent checkpoint, or a node that has all blocks"
+
+
+def fetch_checkpoint(client: Client, checkpoint: bytes) -> Header:
+    """Return the header of a trusted block. Raises `BadAnswer` if the node lacks it."""
+    try:
+        return fetch_header(client, checkpoint)
+    except BadAnswer as error:
+        raise BadAnswer(f"{error}. If that is a block of the node's network, {CHECKPOINT_ADVICE}") from None
 
 
 class LightClient:
@@ -77,7 +88,7 @@ class LightClient:
             self._head = self._sealed_head() if self._has_one_author() else self._voted_head()
         except ClientError:
             raise
-        except (SolventError, KeyError, TypeError) as error:
+        except (SolventError, AttributeError, KeyError, TypeError) as error:
             raise BadAnswer(f"the node's proof is invalid: {error}") from None
         self._require_fresh(header_hash(self._head))
         return self._head
@@ -113,10 +124,33 @@ class LightClient:
     def _begin(self) -> TrustedSet:
         """Return the validator set at genesis, or at the checkpoint."""
         if self._checkpoint is None:
-            members = session.authorities_of(session.MEMBERS.get(self._first_state()))
-            return TrustedSet(0, self.genesis_hash, session.current(self._first_state()).set_id, members)
-        at, verify = self._checkpoint, self.client.verify_storage
-        header = self.client.header(at)
+            return self._founders()
+        header = fetch_checkpoint(self.client, self._checkpoint)
+        try:
+            return self._read_set(header)
+        except RpcFailed:  # nodes keep headers for much longer than states
+            return replace(self._find_announced_set(header), number=header.number, hash=self._checkpoint)
+
+    def _founders(self) -> TrustedSet:
+        members = session.authorities_of(session.MEMBERS.get(self._first_state()))
+        return TrustedSet(0, self.genesis_hash, session.current(self._first_state()).set_id, members)
+
+    def _find_announced_set(self, checkpoint: Header) -> TrustedSet:
+        """Return the last validator set that a trusted block or one of its ancestors announced."""
+        for header in chain([checkpoint], fetch_ancestors(self.client, checkpoint)):
+            if changes_validators(header):
+                return read_announced_set(header)
+            if header_hash(header) == self.genesis_hash:
+                return self._founders()
+        raise BadAnswer(
+            f"the node has neither the state of the checkpoint, block {checkpoint.number:,}, nor the blocks before "
+            f"it; {CHECKPOINT_ADVICE}"
+        )
+
+    def _read_set(self, header: Header) -> TrustedSet:
+        """Return the validator set in a trusted block's state."""
+        at = header_hash(header)
+        verify = self.client.verify_storage
         current: Session | None = verify(session.SESSIONS, verify(session.INDEX, at=at), at=at)
         if current is None:
             raise BadAnswer(f"block 0x{at.hex()} has no session")
@@ -129,13 +163,9 @@ class LightClient:
         """Follow the validator set changes up to the latest justification."""
         trusted = self.trusted or self._begin()
         head = self._head
-        for _ in range(MAX_ROUNDS):
-            answer = self.client.call("grandpa_proveAuthorities", trusted.number)
-            for step in answer["steps"]:
-                head = decode(bytes_of_hex(step["header"]), Header)
-                trusted = follow_step(trusted, head, bytes_of_hex(step["justification"]), self.genesis_hash)
-            if answer["complete"] or not answer["steps"]:
-                break
+        for step in find_steps(self.client, trusted):
+            trusted = verify_step(trusted, step.header, step.proof, self.genesis_hash)
+            head = step.header
         self.trusted = trusted
         return head if head is not None else self.client.header(trusted.hash)
 

@@ -19,7 +19,8 @@ from solvent.certificates.evidence import (
     show_hash,
     verify_entries,
 )
-from solvent.certificates.finality import CHAIN_KEYS, FOUNDER_KEYS, changes_validators
+from solvent.certificates.finality import CHAIN_KEYS, FOUNDER_KEYS
+from solvent.certificates.finality_proofs import collect_blocks
 from solvent.certificates.records import (
     TASK_MAPS,
     NotSettled,
@@ -32,8 +33,9 @@ from solvent.certificates.records import (
 from solvent.certificates.saved_evidence import read_saved_program, read_saved_settlement
 from solvent.client import Client
 from solvent.errors import BadAnswer, RpcFailed, WaitTimedOut
-from solvent.light import MAX_ROUNDS
-from solvent.outcomes import bytes_of_hex, decode_answer, decode_proof
+from solvent.finality.history import fetch_steps
+from solvent.finality.steps import changes_validators
+from solvent.outcomes import bytes_of_hex, decode_proof
 from solvent.runtime import merkle
 from solvent.runtime.block import Header, genesis_header, header_hash
 from solvent.runtime.genesis import build_genesis, parse_genesis
@@ -58,6 +60,7 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
     :param timeout: How long to wait for finality, in seconds.
     :raises NotSettled: The task or one of its ancestors has not settled.
     :raises WaitTimedOut: The settlement is not final in time.
+    :raises ProofTooLong: The node has no finality proof that fits a certificate.
     """
     first = build_genesis(parse_genesis(json.dumps(client.call("chain_getGenesis"))))
     tree = merkle.update(lambda path: None, first.changes())
@@ -115,17 +118,11 @@ def prove_block_hash(client: Client, head: Header, number: int) -> bytes | None:
 
 def find_next_change(client: Client, after: int, until: int) -> int | None:
     """Return the first block in a range of numbers that changed the validator set, as the node tells it."""
-    for _ in range(MAX_ROUNDS):
-        answer = client.call("grandpa_proveAuthorities", after)
-        for step in answer["steps"]:
-            header = decode_answer(step["header"], Header)
-            if header.number > until:
-                return None
-            if changes_validators(header):
-                return header.number
-            after = header.number
-        if answer["complete"] or not answer["steps"]:
+    for header, _ in fetch_steps(client, after):
+        if header.number > until:
             break
+        if changes_validators(header):
+            return header.number
     return None
 
 
@@ -168,18 +165,10 @@ def _prove(client: Client, head: Header, keys: Sequence[bytes]) -> Entries:
 
 
 def _follow(client: Client, first: State, known: list[Finalized]) -> list[Finalized]:
-    """Return the blocks that changed the validator set and the latest finalized one, reusing the ``known`` ones."""
+    """Return the blocks that lead from the genesis to the latest finalized one, reusing the ``known`` ones."""
     if system.has_one_author(first):
         return [Finalized(client.header(client.finalized_hash()), b"")]
-    blocks = list(known)
-    for _ in range(MAX_ROUNDS):
-        answer = client.call("grandpa_proveAuthorities", blocks[-1].header.number if blocks else 0)
-        for step in answer["steps"]:
-            blocks.append(Finalized(decode_answer(step["header"], Header), bytes_of_hex(step["justification"])))
-        if answer["complete"] or not answer["steps"]:
-            break
-    changes = [block for block in blocks[:-1] if changes_validators(block.header)]
-    return changes + blocks[-1:]
+    return collect_blocks(client, known)
 
 
 def _wait_for_finality(client: Client, name: bytes, deadline: float) -> None:

@@ -65,7 +65,11 @@ class Entries(Record):
 
 
 class Finalized(Record):
-    """A header and the encoded GRANDPA justification that finalizes it, which is empty on a single-author chain."""
+    """A header and the encoded GRANDPA justification that finalizes it, which is empty on a single-author chain.
+
+    A set change may have an encoded `solvent.finality.steps.Skip` instead. Readers that know no skips can then still
+    decode the evidence, and report an unknown type of statement rather than a forgery.
+    """
 
     header: Header
     justification: bytes
@@ -82,8 +86,9 @@ class Evidence(Record):
     """Everything that proves how ``task`` settled.
 
     ``founders`` are entries of the ``genesis`` state that name the first validators. ``blocks`` are the blocks that
-    changed the validator set, and lastly the *proof block*. ``entries`` are from its state: first the chain's, then one
-    group for each task of the lineage. ``programs`` are canonical bytes, which the specs name by their hashes.
+    changed the validator set, unless skipped, and lastly the *proof block*. ``entries`` are from its state: first the
+    chain's, then one group for each task of the lineage. ``programs`` are canonical bytes, which the specs name by
+    their hashes.
     """
 
     task: Hash

@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
-from solvent.runtime.block import Header, NextAuthorities, header_hash, slot_of
+from solvent.finality.steps import changes_validators, is_skip, verify_step
+from solvent.runtime.block import Header, header_hash, slot_of
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
-from solvent.runtime.finality import TrustedSet, follow_step
+from solvent.runtime.finality import TrustedSet
 from solvent.runtime.known_answers import validate_library
 from solvent.runtime.pallets import session, system, timestamp
 from solvent.runtime.parameters import DEV
@@ -34,6 +35,7 @@ class Chain:
         genesis block is the latest that is possible.
     :ivar last_change: The number and the hash of the block that named those validators, which may be the genesis.
     :ivar has_known_keys: Whether a founding validator's key is publicly known, as on a test network.
+    :ivar has_skips: Whether the evidence skips validator sets, which needs a later type of statement.
     """
 
     id: str
@@ -47,6 +49,8 @@ class Chain:
     anchors: dict[bytes, float]
     last_change: tuple[int, bytes] = (0, b"")
     has_known_keys: bool = False
+    has_skips: bool = False
+    slot_seconds: float = 0.0
 
 
 def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
@@ -79,13 +83,10 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         anchors=_date_blocks(genesis, [block.header for block in evidence.blocks], slot),
         last_change=(changes[-1].number, header_hash(changes[-1])),
         has_known_keys=_has_known_keys(first),
+        has_skips=any(is_skip(block.justification) for block in evidence.blocks),
+        slot_seconds=slot,
     )
     return chain, state
-
-
-def changes_validators(header: Header) -> bool:
-    """Return whether a block names the next validator set."""
-    return any(isinstance(item, NextAuthorities) for item in header.digest)
 
 
 def _count_slashable_slots(state: State) -> int:
@@ -124,5 +125,5 @@ def _verify_votes(evidence: Evidence, first: State) -> int:
         is_change = changes_validators(header)
         require(is_change, f"block {header.number} is neither the proof block nor a validator set change")
     for block in evidence.blocks:
-        trusted = follow_step(trusted, block.header, block.justification, genesis)
+        trusted = verify_step(trusted, block.header, block.justification, genesis)
     return len(trusted.authorities)

@@ -63,10 +63,16 @@ def _parse_integer(digits: str) -> int:
 
 def validate_packed_size(data: bytes, source: str) -> None:
     """Raise `InvalidCertificate` if MessagePack data declares too many values, or has a type that no record has."""
+    is_small = count_packed_values(data, source) <= MAX_PACKED_VALUES
+    require(is_small, f"{source} has more than {MAX_PACKED_VALUES:,} values")
+
+
+def count_packed_values(data: bytes, source: str) -> int:
+    """Count the values that MessagePack data declares, until they exceed the limit. Raises `InvalidCertificate`."""
     position = 0
     declared = 1
     visited = 0
-    while visited < declared and position < len(data):
+    while visited < declared <= MAX_PACKED_VALUES and position < len(data):
         marker = data[position]
         position += 1
         visited += 1
@@ -85,5 +91,4 @@ def validate_packed_size(data: bytes, source: str) -> None:
             position += FIXED_SIZES[marker]
         elif 0x80 <= marker < 0xE0:  # the other markers are small integers
             raise InvalidCertificate(f"{source} is malformed")
-        if declared > MAX_PACKED_VALUES:
-            raise InvalidCertificate(f"{source} has more than {MAX_PACKED_VALUES:,} values")
+    return declared

@@ -19,14 +19,16 @@ from solvent.certificates.collecting import (
     prove_milestones,
     prove_pruned_pools,
 )
-from solvent.certificates.evidence import NotChecked, require, show_hash, verify_entries
+from solvent.certificates.evidence import InvalidCertificate, NotChecked, require, show_hash, verify_entries
 from solvent.certificates.finality import Chain
 from solvent.certificates.records import Certified, NotSettled, SettledTask, add_pruned_pools, read_lineage
 from solvent.client import Client
 from solvent.errors import RpcFailed
-from solvent.light import LightClient
-from solvent.runtime.block import Header, header_hash
+from solvent.light import LightClient, fetch_checkpoint
+from solvent.runtime.block import Header, header_hash, slot_of
+from solvent.runtime.errors import InvalidBlock
 from solvent.runtime.pallets import system, timestamp
+from solvent.runtime.seals import validate_seal
 
 
 class Renewal(NamedTuple):
@@ -38,6 +40,8 @@ class Renewal(NamedTuple):
     """The tasks that have such records, as the certificate states them."""
     head: int
     """The number of the node's latest finalized block."""
+    checkpoint_age: float = 0.0
+    """The age of the reader's checkpoint in seconds; 0 without one."""
 
 
 @dataclass(frozen=True)
@@ -82,9 +86,7 @@ def renew_records(certified: Certified, client: Client, checkpoint: bytes | None
     oldest = chain.slashable if chain.validators else math.inf
     light = LightClient(client, chain.genesis, checkpoint, max_age_seconds=oldest, now=lambda: now)
     head = light.follow()
-    if checkpoint is not None:
-        genesis = client.verify_storage(system.GENESIS_HASH, at=checkpoint)
-        require(genesis == chain.genesis, f"the checkpoint is on another chain than {show_hash(chain.genesis)}")
+    checkpoint_age = 0.0 if checkpoint is None else now - _date_checkpoint(chain, client, checkpoint)
     latest = _describe_head(chain, light, head)
     require(latest.id == chain.id, f"block {head.number} shows another chain id than the certificate")
 
@@ -111,7 +113,17 @@ def renew_records(certified: Certified, client: Client, checkpoint: bytes | None
         drawn = kept.drawn or fresh[name].drawn
         lineage[name] = replace(kept, drawn=drawn, replaced=max(kept.replaced, fresh[name].replaced))
     renewed = replace(certified, chain=chain if has_block and has_validators else latest, lineage=lineage)
-    return Renewal(renewed, unconfirmed, head.number)
+    return Renewal(renewed, unconfirmed, head.number, checkpoint_age)
+
+
+def _date_checkpoint(chain: Chain, client: Client, checkpoint: bytes) -> float:
+    """Return a trusted block's time, without its state. Raises `InvalidCertificate` if it is on another chain."""
+    header = fetch_checkpoint(client, checkpoint)
+    try:
+        validate_seal(header, chain.genesis)  # a seal also signs the genesis hash
+    except InvalidBlock:
+        raise InvalidCertificate(f"the checkpoint is on another chain than {show_hash(chain.genesis)}") from None
+    return slot_of(header.digest).slot * chain.slot_seconds
 
 
 def _describe_head(chain: Chain, light: LightClient, head: Header) -> Chain:

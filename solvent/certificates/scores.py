@@ -62,6 +62,8 @@ STATEMENT_PATH = re.compile(rf"{FOLDER}/[0-9a-f]{{16}}\.json")
 PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v1"
 PREDICATE_TYPES = {1: PREDICATE_TYPE, 2: "urn:solvent:evaluation-certificate:v2"}
 """The types of statements, by the version of `compute_metrics` that gives their metrics."""
+SKIP_PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v3"
+"""The metrics of v2, with evidence that skips validator sets."""
 MAX_EVALUATIONS = 64
 CELL_BYTES = 4
 MAX_RESULTS_BYTES = 3 * CELL_BYTES * MAX_CELLS
@@ -223,7 +225,7 @@ def _build_document(score: Score) -> dict[str, Any]:
     return {
         "_type": STATEMENT_TYPE,
         "subject": _build_subject(score.path, score.results),
-        "predicateType": PREDICATE_TYPES[score.version],
+        "predicateType": SKIP_PREDICATE_TYPE if score.certified.chain.has_skips else PREDICATE_TYPES[score.version],
         "predicate": predicate,
     }
 
@@ -235,9 +237,10 @@ def _build_subject(statement_path: str, results: bytes) -> list[dict[str, Any]]:
 def read_statement(folder: Path, path: str) -> ScoreStatement:
     """Parse the statement at a path of a stranger's folder. Raises `InvalidCertificate`."""
     document, evidence = split_statement(read_file(folder, path, MAX_BYTES))
-    is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] in PREDICATE_TYPES.values()
+    known_types = (*PREDICATE_TYPES.values(), SKIP_PREDICATE_TYPE)
+    is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] in known_types
     if not is_known:
-        raise NotChecked(f"it is not of type {PREDICATE_TYPE} or v2; a later release of Solvent may read it")
+        raise NotChecked(f"it is not of type {PREDICATE_TYPE}, v2 or v3; a later release of Solvent may read it")
     require(path == name_statement(evidence.task), "it is not named after its task")
     return ScoreStatement(path, document, evidence)
 

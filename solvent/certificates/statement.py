@@ -30,6 +30,8 @@ OTHER_SUBJECTS = (CARD_FILE, SCALARS_FILE, *CONFIG_FILES)
 STATEMENT_TYPE, PREDICATE_TYPE = "https://in-toto.io/Statement/v1", "urn:solvent:training-certificate:v1"
 POOL_PREDICATE_TYPE = "urn:solvent:training-certificate:v2"
 """The same layout, with a ``pool`` for each task that has one. Other certificates keep the type that 0.4.0 reads."""
+SKIP_PREDICATE_TYPE = "urn:solvent:training-certificate:v3"
+"""The layout of v2, with evidence that skips validator sets."""
 MAX_BYTES = 24 * 2**20
 """The largest certificate that is read."""
 WIDE_FIELDS = ("seed", "price_limit")
@@ -47,16 +49,23 @@ class Statement(NamedTuple):
 
 def encode_statement(digests: Mapping[str, str], certified: Certified, evidence: Evidence) -> bytes:
     """Return the text of a certificate. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
-    has_pool = any(task.drawn for task in certified.lineage.values())
     document = {
         "_type": STATEMENT_TYPE,
         "subject": _build_subjects(digests),
-        "predicateType": POOL_PREDICATE_TYPE if has_pool else PREDICATE_TYPE,
+        "predicateType": _choose_type(certified),
         "predicate": {**build_claims(certified), "evidence": b64encode(encode(evidence)).decode()},
     }
     text = json.dumps(document, indent=1).encode() + b"\n"
     parse_statement(text)
     return text
+
+
+def _choose_type(certified: Certified) -> str:
+    """Return the earliest type that can state a certificate, so that as many releases as possible read it."""
+    if certified.chain.has_skips:
+        return SKIP_PREDICATE_TYPE
+    has_pool = any(task.drawn for task in certified.lineage.values())
+    return POOL_PREDICATE_TYPE if has_pool else PREDICATE_TYPE
 
 
 def parse_statement(text: bytes) -> Statement:
@@ -65,9 +74,9 @@ def parse_statement(text: bytes) -> Statement:
     plain, encoded = _split_evidence(text)
     document = parse_object(plain, CERTIFICATE_FILE)
     require(document.get("_type") == STATEMENT_TYPE, f"{CERTIFICATE_FILE} is not an in-toto Statement of version 1")
-    if document.get("predicateType") not in (PREDICATE_TYPE, POOL_PREDICATE_TYPE):
+    if document.get("predicateType") not in (PREDICATE_TYPE, POOL_PREDICATE_TYPE, SKIP_PREDICATE_TYPE):
         raise NotChecked(
-            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE} or v2; a later release of Solvent may read it"
+            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE}, v2 or v3; a later release of Solvent may read it"
         )
     require(
         document.keys() == STATEMENT_KEYS,

@@ -56,7 +56,7 @@ def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes
         if checkpoint != claimed and all(header_hash(block.header) != checkpoint for block in evidence.blocks):
             raise NotChecked(
                 f"the certificate does not contain the checkpoint {show_hash(checkpoint)}. Offline, a checkpoint must "
-                "be its proof block or a validator set change before it; any other needs a node's URL"
+                "be its proof block or a validator set change that it lists; any other needs a node's URL"
             )
     elif genesis is None:
         raise NotChecked(
@@ -101,6 +101,12 @@ def confirm_with_node(certified: Certified, client: Client, checkpoint: bytes | 
         if checkpoint
         else f"The node at {client.url} follows the network that you mean.",
     )
+    if chain.validators and renewal.checkpoint_age > chain.slashable:
+        findings.warnings.append(
+            f"The checkpoint is {renewal.checkpoint_age / DAY:,.1f} days old, more than the unbonding period minus two "
+            f"eras, {chain.slashable / DAY:,.1f} days. Former validators could have signed the node's chain at no "
+            "risk. Pass a recent block as --checkpoint."
+        )
     confirmed = renewal.certified.lineage
     # What a certificate admits against itself needs no confirmation.
     findings.warnings += warn_of_pools(task for task in renewal.unconfirmed if confirmed[task.id].drawn is None)
