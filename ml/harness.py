@@ -29,10 +29,10 @@ from solvent.certificates.scores import HARNESS_DATASET, Score
 from solvent.certificates.standings import explain_unvouched
 from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
 from solvent.formats.evaluation_format import TOKENS
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, describe_evaluation
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.certificates import spot_checks
 from solvent.ml.certificates.loading import load_with_library
 from solvent.ml.certificates.score_programs import has_data, require_program

@@ -14,7 +14,7 @@ from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml import progress
-from solvent.ml.capture import process
+from solvent.ml.capture.host import child_process as process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm

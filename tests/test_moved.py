@@ -61,7 +61,7 @@ def test_released_modules_import_with_their_public_names() -> None:
 def test_an_old_name_warns_and_runs_as_a_program(elsewhere: Path) -> None:
     assert "ml.artifacts is solvent.ml.training.artifacts now" in run(elsewhere, "import ml.artifacts").stderr
     program = "import runpy; sys.argv[1:] = ['--help']; runpy.run_module('ml.capture_file', run_name='__main__')"
-    assert "solvent.ml.capture.file" in run(elsewhere, program).stdout
+    assert "solvent.ml.capture.compile_file" in run(elsewhere, program).stdout
 
 
 @pytest.mark.extended

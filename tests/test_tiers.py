@@ -16,7 +16,7 @@ IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))
 TESTED_THROUGH = {
     "ml.capture.frontends.trainers.guards": "ml.capture.frontends.trainers",
     "ml.capture.frontends.trainers.libraries": "ml.capture.frontends.trainers",
-    "ml.capture.lowering": "ml.capture.task",
+    "ml.capture.lowering": "ml.capture.trace.standard_step",
     "ml.certificates": "cli.verify",
     "ml.submitter.train_call.trainers": "ml.submitter.train_call",
     "ml.training.saved_models": "ml.submitter.outputs",

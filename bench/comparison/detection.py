@@ -34,7 +34,7 @@ from solvent.bench.comparison.learning_proofs import (
 )
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.adversaries.cheats import jumping_states
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset, load_mnist
 from solvent.ml.training.hashing import compute_state_root

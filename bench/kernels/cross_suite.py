@@ -19,7 +19,7 @@ from solvent.bench.training.architectures import ARCHITECTURES, Architecture
 from solvent.bench.training.models import build_model
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Array, Backend, Machine, Placement
 from solvent.ml.exact.executor import Executor

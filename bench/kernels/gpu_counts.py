@@ -16,7 +16,7 @@ from solvent.bench.kernels.gpu_assembly import Assembly, DisassemblerError, disa
 from solvent.bench.report import Progress, Table, silent
 from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resnet50
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact.backend import Instruction, Placement
 from solvent.ml.exact.cuda import int8, matmul
 from solvent.ml.exact.cuda.compiler import CudaCompilerError, version

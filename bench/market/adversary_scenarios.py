@@ -34,7 +34,7 @@ from solvent.bench.market.harness.network import NetworkMarket, NetworkSnapshot,
 from solvent.client import Client
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.capture.stages.hash import build_record
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.training.bundle import Bundle, Terms, save_bundle
 from solvent.ml.training.datasets.data import Dataset

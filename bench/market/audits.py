@@ -26,7 +26,7 @@ from solvent.bench.training.architectures import find_architecture
 from solvent.bench.training.local_cluster import start_cluster
 from solvent.bench.training.roles import BenchFailed
 from solvent.ml.capture.init.distributions import Normal
-from solvent.ml.capture.task import NO_EVALUATION, capture_task
+from solvent.ml.capture.trace.standard_step import NO_EVALUATION, capture_task
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import encode_tensors

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.optim.updates import RATE
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor

@@ -21,7 +21,7 @@ from solvent.bench.process_usage import Stopwatch
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, Architecture
 from solvent.bench.training.models import random_samples
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.capture.user_step.eager import Training
 from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate.comparison import compare_training

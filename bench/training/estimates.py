@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import outline, run_locally
 

@@ -31,7 +31,7 @@ from solvent.bench.training.torch_matmuls import Matmul, probe_matmuls
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
 from solvent.ml.exact.devices import open_backend

@@ -14,7 +14,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import compute_scalars_root

@@ -11,11 +11,12 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
-from solvent.ml.capture.builder import Builder, Ref, UnsupportedOperator
+from solvent.ml.capture.graph.builder import Builder, Ref, UnsupportedOperator
 from solvent.ml.capture.lowering.complex_numbers import Complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
-from solvent.ml.capture.task import KEY, keeping_modes
+from solvent.ml.capture.trace.standard_step import KEY
 from solvent.ml.capture.trace.tracer import STATE_DTYPES, Walk, trace_function
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import find_logits, own_loss
 from solvent.ml.capture.user_step.wrappers import widen
 from solvent.runtime.vm.program import Input

@@ -47,7 +47,7 @@ ACTIVITIES = {
     "solvent.ml.capture.validate.comparison:validate_static_on_trial": TRIALS,
     "solvent.ml.capture.validate.comparison:validate_static": TRIALS,
     "solvent.ml.capture.batches.probe:Probe.measure": TRIALS,
-    "solvent.ml.capture.reloading:check_reloading": TRIALS,
+    "solvent.ml.capture.model_folder.reloading:check_reloading": TRIALS,
     "solvent.ml.capture.frontends.trainers.loop:LibraryLoop._record": LOOP,
     "solvent.ml.capture.frontends.trainers.guards.guard:Guard.validate_traced": LOOP,
     "solvent.ml.capture.frontends.trainers.loop:LibraryLoop.replay": LOOP,

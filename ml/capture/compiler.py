@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.frame_stack import with_large_frame_stack
 from solvent.ml.capture.frontends.library_versions import naming_untested_versions
-from solvent.ml.capture.garbage import collecting_only_new_objects
+from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.capture.host.garbage import collecting_only_new_objects
 from solvent.ml.capture.stages.compare import compare_with_pytorch
 from solvent.ml.capture.stages.describe import describe_task
 from solvent.ml.capture.stages.hash import hash_task

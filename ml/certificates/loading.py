@@ -18,7 +18,7 @@ from solvent.certificates.weights import read_model_leaves
 from solvent.formats.half_precision import split_name
 from solvent.formats.model_format import ADAPTER_FILE, MODEL_CONFIG
 from solvent.ml.capture.evaluation.programs import list_tensors
-from solvent.ml.capture.user_step.lazy_weights import SUFFIXES
+from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.certificates.inputs import _map_model
 from solvent.ml.submitter.outputs.results import MODEL, Trained

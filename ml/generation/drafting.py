@@ -13,8 +13,8 @@ from torch import Tensor, nn
 from solvent.certificates.texts import Tokens
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.evaluation.reference import find_best
-from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.threads import using_idle_cores
+from solvent.ml.capture.host.threads import using_idle_cores
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.generation.prompts import MODEL_DETAILS, Prompt, get_model_settings, get_off_value
 from solvent.ml.progress import stage
 

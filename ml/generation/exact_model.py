@@ -9,14 +9,14 @@ from torch import Tensor, nn
 
 from solvent.certificates.texts import Text, Tokens
 from solvent.formats.evaluation_format import MIN_STEPS, TOKENS
-from solvent.ml.capture.builder import Builder, Ref
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS, predict
 from solvent.ml.capture.evaluation.compiler import compile_evaluation
 from solvent.ml.capture.evaluation.config import as_evaluated, describe_evaluation
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS
-from solvent.ml.capture.task import state_inputs
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.trace.functional_call import with_tensors
+from solvent.ml.capture.trace.standard_step import state_inputs
 from solvent.ml.capture.trace.tracer import lower_function
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage

@@ -4,7 +4,7 @@
 ``test.safetensors`` hold the samples, ``scalars.bin`` the table of step scalars, ``start.safetensors`` the weights to
 upload, and ``comparison.json`` the result of the comparison with PyTorch. An encoder's ``forms.bin`` has its training
 program with and without padding. If the compiler moved nodes, ``traced_forms.bin`` has both in the traced order.
-``solvent.ml.capture.file`` writes bundles in a subprocess, and the command line reads them without PyTorch.
+``solvent.ml.capture.compile_file`` writes bundles in a subprocess, and the command line reads them without PyTorch.
 """
 
 from __future__ import annotations

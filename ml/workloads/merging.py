@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.submitter.outputs.results import MODEL, Base
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.commitments import state_leaf

@@ -19,7 +19,7 @@ from torch import nn
 
 import solvent
 from solvent.cli.task.main import command
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.submitter import Request, Rule, Start
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import Bundle

@@ -25,7 +25,7 @@ from transformers import Trainer, TrainerCallback, TrainingArguments
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.user_step.python_state import LONGEST
+from solvent.ml.capture.host.python_state import LONGEST
 from solvent.ml.training.local import StepRange, run_locally
 
 ROWS = 12

@@ -15,7 +15,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.ml.capture.compiler import compile_task
-from solvent.ml.capture.task_file import from_task_file
+from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.test_parts import Net, X, Y

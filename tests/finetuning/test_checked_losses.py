@@ -9,7 +9,7 @@ import pytest
 import torch
 from transformers import Trainer
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.finetuning import tiny
 from tests.finetuning.test_trainers import assert_trains_alike, build_trainer
 

@@ -38,9 +38,9 @@ from solvent.certificates import Unconfirmed, verify_folder
 from solvent.downloads.url_policy import Reach
 from solvent.formats.model_format import ModelFormat, read_format
 from solvent.ml.capture import compiler
-from solvent.ml.capture.companions import fix_companions
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.model_folder.companions import fix_companions
+from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.task_names import read_notes

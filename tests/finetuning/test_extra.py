@@ -23,6 +23,6 @@ def test_the_versions_under_test_lie_in_the_ranges_of_the_extra() -> None:
 @pytest.mark.thorough
 @pytest.mark.extended
 def test_importing_solvent_imports_none_of_the_libraries() -> None:
-    code = "import sys, solvent; solvent.train; import solvent.ml.capture.task_file; print(*sys.modules)"
+    code = "import sys, solvent; solvent.train; import solvent.ml.capture.frontends.task_file; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert not LIBRARIES & set(loaded)

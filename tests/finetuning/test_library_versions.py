@@ -13,10 +13,10 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
 import solvent
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.frontends.library_versions import TESTED, naming_untested_versions, parse_version
+from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
-from solvent.ml.capture.task_file import from_task_file
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.test_parts import make

@@ -19,8 +19,8 @@ from transformers import EarlyStoppingCallback, Trainer
 
 import solvent
 from solvent.bench.market.harness.accounts import account
-from solvent.ml.capture import garbage
 from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.host import garbage
 from solvent.ml.submitter.engine import collector, pay_once
 from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.engine.task_names import read_notes

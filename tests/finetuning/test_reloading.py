@@ -20,10 +20,10 @@ from torch import nn
 from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification
 
 from solvent.formats.model_format import ALTERED_MODEL
-from solvent.ml.capture import reloading
+from solvent.ml.capture.init.lazy_weights import find_stored
+from solvent.ml.capture.model_folder import reloading
+from solvent.ml.capture.model_folder.reloading import check_reloading
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.reloading import check_reloading
-from solvent.ml.capture.user_step.lazy_weights import find_stored
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from tests.finetuning import tiny
 from tests.finetuning.test_complete_folders import fix

@@ -14,10 +14,10 @@ from transformers import Trainer
 from transformers.utils import import_utils
 
 import solvent
+from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries import hugging_face
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import OF_TRAINERS
-from solvent.ml.capture.task_file import from_task_file
 from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.test_parts import make
 from tests.support.notebook import Notebook

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
 
@@ -63,7 +63,7 @@ def test_a_task_file_compiles_without_a_warning(text: str, options: dict[str, An
 
 def test_a_trainer_that_only_build_imports_is_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     # This process has imported the library already.
-    monkeypatch.setattr("solvent.ml.capture.task_file.may_build_trainer", lambda path: False)
+    monkeypatch.setattr("solvent.ml.capture.frontends.task_file.may_build_trainer", lambda path: False)
     with pytest.raises(TaskFileError, match=r"returned a Trainer .* import it at the top of the file"):
         capture(TRAINER + "build, DATA, BATCH_SIZE = make, ROWS, 4")
 

@@ -27,7 +27,7 @@ from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
 from solvent.formats.model_format import ALTERED_MODEL
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.certificates.formats import UNALTERED_MODEL
 from solvent.ml.submitter import Start

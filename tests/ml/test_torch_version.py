@@ -15,7 +15,7 @@ import torch
 from torch import nn
 
 import solvent
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.torch_version import NEWEST_TESTED, warn_if_torch_is_untested
 from solvent.runtime.vm.job import Field

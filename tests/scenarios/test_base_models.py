@@ -21,7 +21,7 @@ from solvent.certificates.verifying import verify_folder
 from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.capture.model_folder.base_models import find_repository
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
 from solvent.ml.submitter.inputs import base_models
 from solvent.ml.submitter.inputs.start_state import Start

@@ -13,7 +13,7 @@ from safetensors.torch import load_file
 from torch import nn
 
 from solvent.client import Client
-from solvent.ml.capture.file import capture_names
+from solvent.ml.capture.compile_file import capture_names
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.outputs.results import fetch_result
 from solvent.ml.training.bundle import Bundle, Terms

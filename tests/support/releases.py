@@ -18,5 +18,5 @@ class LaterRequest(Request):
 
 def change_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make other programs that compute the same bits: element-wise operations are no longer fused."""
-    monkeypatch.setattr("solvent.ml.capture.builder.fuse", lambda draft: None)
-    monkeypatch.setattr("solvent.ml.submitter.train_call.fingerprint.COMPILER", ("ml/capture/builder.py",))
+    monkeypatch.setattr("solvent.ml.capture.graph.builder.fuse", lambda draft: None)
+    monkeypatch.setattr("solvent.ml.submitter.train_call.fingerprint.COMPILER", ("ml/capture/graph/builder.py",))

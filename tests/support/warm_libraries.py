@@ -8,7 +8,7 @@ os.environ["OMP_NUM_THREADS"] = "1"
 
 import torch._dynamo  # noqa: F401 (what tracing imports, two seconds' work)
 
-import solvent.ml.capture.file  # noqa: F401
+import solvent.ml.capture.compile_file  # noqa: F401
 import tests.support.seeds  # noqa: F401
 from solvent.cli.root import COMMANDS, module_of
 

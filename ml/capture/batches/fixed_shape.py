@@ -33,7 +33,7 @@ from solvent.ml.capture.batches.padding_plan import PaddingPlan, list_steps, pla
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
 from solvent.ml.capture.batches.trials import Finding, build_trials, run_trial
-from solvent.ml.capture.builder import Shape
+from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording

@@ -17,8 +17,8 @@ import numpy as np
 from torch import Tensor, nn
 
 from solvent.ml.capture.batches.arrangement import PACKING, Fields, Step, Trial, count_elements, take_rows
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, add_outcomes, agree
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.samples.recording import MicroBatch, Update
 from solvent.ml.samples.sample_fields import Array
 from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS

@@ -12,11 +12,10 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.batches.arrangement import PADDING, Fields, Trial, count_elements, count_rows, take_rows
 from solvent.ml.capture.batches.probe import Probe, agree
-from solvent.ml.capture.builder import Shape
+from solvent.ml.capture.graph.builder import Shape
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.samples.sample_fields import Array
 
-IGNORED = -100
-"""The label that PyTorch's and Hugging Face's losses ignore."""
 OBSERVED = 64
 """How many batches show how the user pads."""
 PROBED_PADDING = 2

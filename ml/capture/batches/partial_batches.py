@@ -14,10 +14,11 @@ import numpy as np
 
 from solvent.ml.capture.batches.arrangement import FILLING, Fields, Step, Trial, count_rows, take_rows
 from solvent.ml.capture.batches.packing import MASK
-from solvent.ml.capture.batches.padding import IGNORED, is_labels
+from solvent.ml.capture.batches.padding import is_labels
 from solvent.ml.capture.batches.probe import Outcome, Probe, add_outcomes, agree
+from solvent.ml.capture.batches.short_batches import LARGE_MODEL
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.validate.short_batches import LARGE_MODEL
+from solvent.ml.capture.user_step.objective import IGNORED
 
 PROBED_ROWS = 4
 """The batch size at which a large model's loss is checked."""

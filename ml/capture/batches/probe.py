@@ -25,13 +25,13 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.batches.thresholds import CLIPS, COMPARISONS, MirroredThresholds
-from solvent.ml.capture.devices import on_cpu
+from solvent.ml.capture.init.lazy_weights import ROUNDING
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import suppressing_output
 from solvent.ml.capture.user_step.float32_models import as_float32
-from solvent.ml.capture.user_step.lazy_weights import ROUNDING
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import Objective
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.samples.recording import Recording, seeded

@@ -21,9 +21,9 @@ from torch.nn.utils import clip_grad
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.batches.probe import ConstantRandomFloats, agree, sample_outcome
-from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.user_step.eager import Batch, Training, as_tensors, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop, answering_steps, suppressing_output
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.training.datasets.data import Dataset

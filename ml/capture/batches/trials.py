@@ -14,7 +14,7 @@ import numpy as np
 from solvent.ml.capture.batches.arrangement import PACKING, Change, Fields, Step, Trial, count_elements, count_rows
 from solvent.ml.capture.batches.packing import MASK, TOKENS, without_cache
 from solvent.ml.capture.batches.probe import MIRRORED, Outcome, Probe, add_outcomes, agree, measure_gap
-from solvent.ml.capture.validate.short_batches import LARGE_MODEL
+from solvent.ml.capture.batches.short_batches import LARGE_MODEL
 from solvent.ml.samples.recording import Recording
 
 CHEAP = 1e9

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_flatten, tree_map_only, tree_unflatten
 
-from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 MAX_FLIPS = 4

@@ -24,10 +24,10 @@ from torch.fx import GraphModule, Node
 from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 
-from solvent.ml.capture.builder import Refused, UnsupportedOperator
-from solvent.ml.capture.trace.source_lines import is_users
+from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
+from solvent.ml.capture.host.python_state import LEAVES, Place, PythonState
+from solvent.ml.capture.host.source_lines import is_users
 from solvent.ml.capture.user_step.objective import ObjectiveError
-from solvent.ml.capture.user_step.python_state import LEAVES, Place, PythonState
 
 OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
 """The exceptions that PyTorch raises for data-dependent control flow or shapes."""

@@ -9,7 +9,6 @@ import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.selections import (
     INSTEAD,
     ONE_BY_ONE,
@@ -19,6 +18,7 @@ from solvent.ml.capture.data_dependent.selections import (
     first_for_others,
     refuse,
 )
+from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.side_effects import as_traced
 
 Index = tuple[Any, ...]

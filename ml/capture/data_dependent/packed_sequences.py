@@ -16,10 +16,10 @@ import torch
 from torch import _VF, Tensor
 from torch.nn import functional
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection, broadcast_mask
-from solvent.ml.capture.decompose.unrolling import RECURRENT, SequenceLoop, count_unrolled, extend_outputs
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.user_step.unrolling import RECURRENT, SequenceLoop, count_unrolled, extend_outputs
 
 Hidden = tuple[Tensor, ...]
 """What a layer carries from step to step: of an LSTM, its output and its cell."""

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 from torch.nn._reduction import legacy_get_string
 
-from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 INSTEAD = "use torch.where, or multiply by the mask"

@@ -16,11 +16,11 @@ from torch import Tensor
 from torch.distributions import Distribution
 from torch.nn import functional
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.selections import Selection
 from solvent.ml.capture.decompose.gamma import draw_dirichlet, draw_gamma
 from solvent.ml.capture.decompose.quantiles import Float32Quantiles
-from solvent.ml.capture.decompose.unrolling import SequenceLoop, count_unrolled
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.user_step.unrolling import SequenceLoop, count_unrolled
 
 POOLS = "max_pool", "avg_pool", "adaptive_avg_pool", "adaptive_max_pool"
 NEVER = -1e30

@@ -17,8 +17,8 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 
-from solvent.ml.capture.batches.padding import IGNORED
-from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.user_step.objective import IGNORED
 
 
 @contextmanager

@@ -8,13 +8,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.user_step.gamma_sampling import TRIES, gamma_of, shares_of
 
 SHIFT, FAR = 5, 8.0
 """Arguments below the second are moved up by the first, where Stirling's series has eight digits."""
-TRIES = 8
-"""One draw in twenty is rejected. After this many tries, one in 10^10 is accepted anyway."""
-TINY = 1e-30
 
 
 def log_gamma(source: Tensor) -> Tensor:
@@ -53,21 +51,6 @@ def _moved(source: Tensor) -> tuple[Tensor, Tensor]:
     return torch.where(own < FAR, own + SHIFT, own), own
 
 
-def gamma_of(shape: Tensor, normals: Tensor, uniforms: Tensor) -> Tensor:
-    """Sample gamma distributions from the first of `TRIES` pairs that is accepted (Marsaglia and Tsang 2000).
-
-    ``normals`` has shape [TRIES, ...], and ``uniforms`` [TRIES + 1, ...].
-    """
-    *_, last = uniforms
-    size = torch.where(shape < 1, shape + 1, shape) - 1 / 3
-    cubes = (1 + normals / (9 * size).sqrt()) ** 3
-    bound = normals**2 / 2 + size * (1 - cubes + cubes.clamp(min=TINY).log())
-    fits = (cubes > 0) & (uniforms[:-1].log() < bound)
-    cube = cubes.gather(0, fits.int().argmax(0, keepdim=True)).squeeze(0)
-    drawn = size * cube * torch.where(shape < 1, (last.clamp(min=TINY).log() / shape).exp(), 1)
-    return drawn.clamp(min=TINY)
-
-
 def draw_gamma(shape: Tensor, generator: Any = None) -> Tensor:
     """Replace ``torch._standard_gamma``."""
     if shape.requires_grad and torch.is_grad_enabled():
@@ -78,7 +61,3 @@ def draw_gamma(shape: Tensor, generator: Any = None) -> Tensor:
 def draw_dirichlet(shape: Tensor, generator: Any = None) -> Tensor:
     """Replace ``torch._sample_dirichlet``."""
     return shares_of(draw_gamma(shape.detach()))
-
-
-def shares_of(gammas: Tensor) -> Tensor:
-    return gammas / gammas.sum(-1, keepdim=True)

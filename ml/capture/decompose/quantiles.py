@@ -12,8 +12,8 @@ import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.selections import Selection
+from solvent.ml.capture.graph.builder import Refused
 
 IGNORES_NAN = {torch.quantile: False, Tensor.quantile: False, torch.nanquantile: True, Tensor.nanquantile: True}
 ROUNDING = {"lower": torch.floor, "higher": torch.ceil, "nearest": torch.round}

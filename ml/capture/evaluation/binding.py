@@ -12,11 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS, Rows
 from solvent.ml.capture.user_step.eager import as_tensors
+from solvent.ml.capture.user_step.objective import IGNORED, Argument, Objective, Preprocess, find_logits, find_objective
 from solvent.ml.capture.user_step.objective import LABELS as LABEL_PARAMETERS
-from solvent.ml.capture.user_step.objective import Argument, Objective, Preprocess, find_logits, find_objective
 from solvent.ml.capture.validate.coercion import types_of
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.errors import SolventError

@@ -14,11 +14,11 @@ from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
 from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
-from solvent.ml.capture.half_weights import build_start, choose_halves, formats_of
-from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.capture.model_folder.base_models import find_repository
 from solvent.ml.capture.stages.hash import build_record
 from solvent.ml.capture.stages.write import write_model_files
-from solvent.ml.capture.task import CapturedTask, _as_kept, no_evaluation
+from solvent.ml.capture.trace.half_weights import build_start, choose_halves, formats_of
+from solvent.ml.capture.trace.standard_step import CapturedTask, _as_kept, no_evaluation
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     Bundle,

@@ -15,9 +15,8 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION, TOKENS
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.user_step.eager import as_tensors
-from solvent.ml.capture.user_step.objective import Loss, ObjectiveError, Preprocess, find_objective
+from solvent.ml.capture.user_step.objective import IGNORED, Loss, ObjectiveError, Preprocess, find_objective
 from solvent.ml.capture.validate.coercion import types_of
 from solvent.ml.training.datasets.data import Dataset
 

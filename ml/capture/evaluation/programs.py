@@ -21,15 +21,15 @@ from solvent.formats.evaluation_format import (
     TRACE,
     count_steps,
 )
-from solvent.ml.capture.batches.padding import IGNORED
-from solvent.ml.capture.builder import Builder, Ref, Shape
 from solvent.ml.capture.evaluation.binding import predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.passes.unpadding import unpad_program
-from solvent.ml.capture.task import batch_input, state_inputs
 from solvent.ml.capture.trace.functional_call import with_tensors
+from solvent.ml.capture.trace.standard_step import batch_input, state_inputs
 from solvent.ml.capture.trace.tracer import lower_function
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.training.job import epoch_order
 from solvent.runtime.vm.job import DataSource
 from solvent.runtime.vm.program import Input, Program

@@ -14,11 +14,11 @@ import torch
 from torch import Tensor
 
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.evaluation.binding import predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import as_logits
 from solvent.ml.capture.user_step.eager import as_tensors
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.samples.sample_fields import Array
 
 TOLERANCE = 1e-4

@@ -21,11 +21,11 @@ from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
 from solvent.ml.capture.evaluation.config import EvaluationConfig, describe_evaluation, is_trainer, split_trainer
 from solvent.ml.capture.evaluation.rows import Rows, read_names, read_training_rows
 from solvent.ml.capture.frontends.settings import TaskFile, refuse_script
+from solvent.ml.capture.frontends.task_file import split_objects
+from solvent.ml.capture.host.child_process import warn
+from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.process import warn
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.task_file import split_objects
-from solvent.ml.capture.trace.source_lines import describe_error
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, split_source
 from solvent.ml.training.datasets.data import ColumnNames

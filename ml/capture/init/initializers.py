@@ -19,13 +19,13 @@ import torch
 from torch import Tensor, nn
 from torch.nn.modules.conv import _ConvNd
 
-from solvent.ml.capture.builder import Builder, Ref, join
+from solvent.ml.capture.graph.builder import Builder, Ref, join
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
-from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
-from solvent.ml.capture.init.rng_replay import DrawnTensor, find_replayed
-from solvent.ml.capture.user_step.lazy_weights import (
+from solvent.ml.capture.init.lazy_weights import (
     is_unknown,
 )
+from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
+from solvent.ml.capture.init.rng_replay import DrawnTensor, find_replayed
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, lowers
 from solvent.ml.capture.lowering.elementwise import choose, operands
 from solvent.ml.capture.lowering.powers import log_of_one_plus

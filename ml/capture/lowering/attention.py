@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from solvent.ml.capture.builder import Builder, Ref, float_bits
+from solvent.ml.capture.graph.builder import Builder, Ref, float_bits
 from solvent.ml.capture.lowering.base import Application, lowers, require
 from solvent.ml.capture.lowering.losses import masked_softmax
 from solvent.ml.capture.lowering.sums import sum_over

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.indexing import MAX_COMPARED, take_rows

@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref, Refused, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Refused, Shape
 
 
 @dataclass(frozen=True, slots=True)

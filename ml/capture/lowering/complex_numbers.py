@@ -12,7 +12,7 @@ from typing import Any
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref, join
+from solvent.ml.capture.graph.builder import Builder, Ref, join
 from solvent.ml.capture.lowering.base import RULES, Application, first, integer, require, spread, tensor
 from solvent.ml.capture.lowering.elementwise import choose, divide_integers, product
 from solvent.ml.capture.lowering.sums import product_along

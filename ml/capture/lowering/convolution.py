@@ -6,7 +6,7 @@ import itertools
 from dataclasses import dataclass
 from typing import Any
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.base import Application, lowers, require
 from solvent.ml.capture.lowering.sums import sum_over
 from solvent.ml.capture.lowering.views import pad

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import prod
 
-from solvent.ml.capture.builder import Builder, Ref, join
+from solvent.ml.capture.graph.builder import Builder, Ref, join
 from solvent.ml.capture.lowering.base import Application, lowers
 from solvent.ml.exact.views import View
 from solvent.runtime.vm.operators_layout import DTYPE_CODES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import RULES, Application, first, integer, lowers, require, tensor
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import CODES

@@ -13,7 +13,7 @@ from contextvars import ContextVar
 
 import numpy as np
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import standalone_job

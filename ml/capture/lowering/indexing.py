@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require, tensor
 from solvent.ml.capture.lowering.sums import matrix, sum_over
 from solvent.ml.exact.views import contiguous_strides

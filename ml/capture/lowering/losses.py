@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose, product
 from solvent.ml.capture.lowering.empty_batches import may_ignore_all

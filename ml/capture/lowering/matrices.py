@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.sums import multiply_all, sum_over

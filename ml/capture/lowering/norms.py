@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.capture.builder import Builder, Ref, float_bits
+from solvent.ml.capture.graph.builder import Builder, Ref, float_bits
 from solvent.ml.capture.lowering.base import Application, lowers
 from solvent.ml.capture.lowering.sums import sum_over
 from solvent.runtime.commitments import element_count

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.ml.capture.builder import Builder, Ref, join
+from solvent.ml.capture.graph.builder import Builder, Ref, join
 from solvent.ml.capture.lowering.base import Application, first, lowers, require
 from solvent.ml.capture.lowering.indexing import MAX_SELECTED, along, places_of, take_rows
 from solvent.ml.capture.lowering.sums import matrix, sum_over

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, lowers
 from solvent.ml.capture.lowering.orders import sort
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require
 from solvent.ml.capture.lowering.convolution import Geometry, pair
 from solvent.ml.capture.lowering.views import pad

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, lowers, require, tensor
 from solvent.ml.capture.lowering.elementwise import choose, operands, rounded
 from solvent.runtime.vm.opcodes import Opcode

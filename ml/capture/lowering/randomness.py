@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.init.distributions import Normal, Uniform
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require, tensor
 from solvent.ml.capture.lowering.sums import running_sum

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import reduce
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.base import Application, integer, lowers, tensor
 from solvent.ml.capture.lowering.elementwise import choose, float_remainder, nearest_whole, product, rounded
 from solvent.ml.capture.lowering.sums import matrix, sum_over

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.indexing import MAX_COMPARED, places_of, take_rows

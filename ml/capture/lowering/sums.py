@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, lowers, require
 from solvent.ml.capture.lowering.elementwise import negation, truth
 from solvent.ml.capture.lowering.views import pad

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.base import Application, first, lowers, tensor
 from solvent.ml.capture.lowering.views import pad
 from solvent.ml.exact.views import View

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, lowers
 from solvent.ml.capture.lowering.elementwise import choose, rounded
 from solvent.ml.capture.lowering.sums import product_along, sum_over

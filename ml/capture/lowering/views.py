@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, float_bits, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, float_bits, join
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require, tensor
 from solvent.ml.exact.views import View, covers
 from solvent.runtime.commitments import element_count

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import divide_integers
 from solvent.ml.capture.lowering.indexing import places_of, take_rows

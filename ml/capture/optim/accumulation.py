@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.optim.optimizers import Optimizer
 from solvent.ml.capture.optim.updates import ADD, MUL, Columns
 from solvent.ml.training.updates import ACCUMULATED, ENDS, RECORDED, SCALE, WEIGHT

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.sums import sum_over, total
 from solvent.runtime.commitments import element_count
 from solvent.runtime.vm.opcodes import Opcode

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.optim.adafactor import DECAY, RATE, mix
 
 ROOT, SLOW_RATE, SLOW_WEIGHT = "root", "lr_slow", "weight_slow"

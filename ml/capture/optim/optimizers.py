@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.sums import total
 from solvent.ml.capture.optim.initial_state import get_parameter_state
 from solvent.ml.capture.optim.kinds import Kind, LibraryKind, find_kind, find_unsupported_setting, name_kind

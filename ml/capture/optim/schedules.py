@@ -17,10 +17,10 @@ import torch
 from torch.optim.lr_scheduler import CosineAnnealingLR, LRScheduler, ReduceLROnPlateau
 from torch.utils.data import DataLoader
 
+from solvent.ml.capture.host.python_state import PythonState
 from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.updates import momentum_of
 from solvent.ml.capture.release_0_5 import Fault
-from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.samples.sources import TaskFileError
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'

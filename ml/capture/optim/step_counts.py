@@ -17,7 +17,7 @@ from functools import partial
 import numpy as np
 import torch
 
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.optim.adafactor import WEIGHT
 from solvent.ml.capture.optim.ademamix import SLOW_RATE, SLOW_WEIGHT
 from solvent.ml.capture.optim.initial_state import ParameterState

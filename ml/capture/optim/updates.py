@@ -14,7 +14,8 @@ from typing import Any
 import numpy as np
 import torch
 
-from solvent.ml.capture.builder import Builder, LineWriter, Ref, Shape, float_bits
+from solvent.ml.capture.graph.builder import Builder, LineWriter, Ref, Shape, float_bits
+from solvent.ml.capture.graph.fusion import Operand
 from solvent.ml.capture.optim.adafactor import (
     adafactor_columns,
     apply_adafactor,
@@ -26,7 +27,6 @@ from solvent.ml.capture.optim.adafactor import (
 from solvent.ml.capture.optim.ademamix import ademamix_columns, apply_ademamix, kept_by_ademamix
 from solvent.ml.capture.optim.kinds import Kind, LibraryKind
 from solvent.ml.capture.optim.muon import apply_muon
-from solvent.ml.capture.passes.fusion import Operand
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import MAX_INPUTS
 

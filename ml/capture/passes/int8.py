@@ -19,10 +19,10 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
-from solvent.ml.capture.half_weights import Halves
+from solvent.ml.capture.graph.fusion import Draft
 from solvent.ml.capture.optim.accumulation import without_accumulation
-from solvent.ml.capture.passes.fusion import Draft
-from solvent.ml.capture.task import CapturedTask
+from solvent.ml.capture.trace.half_weights import Halves
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Batch, Trainable
 from solvent.ml.capture.validate.comparison import State, run_program
 from solvent.ml.progress import stage

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from solvent.ml.capture.passes.fusion import Draft
+from solvent.ml.capture.graph.fusion import Draft
 from solvent.ml.capture.passes.padding_facts import KEPT, Cell, Facts, Padded, Tokens, Unproven, combine, list_kinds
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import contiguous_strides

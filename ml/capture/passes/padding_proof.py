@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from solvent.ml.capture.builder import float_bits
-from solvent.ml.capture.passes.fusion import line_of
+from solvent.ml.capture.graph.builder import float_bits
+from solvent.ml.capture.graph.fusion import line_of
 from solvent.ml.capture.passes.padding_facts import (
     ALL_KEPT,
     CHANGED,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from solvent.ml.capture.task import CapturedTask
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.runtime import codec
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.opcodes import Opcode

@@ -37,8 +37,8 @@ from solvent.ml.capture.passes.local_layers import (
     send_through,
     take_rows,
 )
-from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.functional_call import with_tensors
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import Loss, Objective, find_objective
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError

@@ -16,7 +16,7 @@ from contextlib import suppress
 from itertools import islice
 
 from solvent.ml.capture.batches.packing import MASK, TOKENS
-from solvent.ml.capture.builder import Builder, Ref, Shape
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import integer
 from solvent.ml.capture.passes.padding_facts import CHANGED, Cell, Unproven
 from solvent.ml.capture.passes.padding_masks import LARGEST_EXACT, Batch, Measured, list_outputs, measure_batches

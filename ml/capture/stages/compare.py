@@ -7,21 +7,21 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.batches.short_batches import describe_shorter, list_shorter
 from solvent.ml.capture.config import CustomStep
-from solvent.ml.capture.half_weights import formats_of
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.optim.accumulation import without_accumulation
 from solvent.ml.capture.passes.int8 import check_int8
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.stages.passes import FOR_BUNDLE_ONLY, list_passes
 from solvent.ml.capture.stages.trace import trace_whole_step
-from solvent.ml.capture.task import NO_EVALUATION
+from solvent.ml.capture.trace.half_weights import formats_of
+from solvent.ml.capture.trace.standard_step import NO_EVALUATION
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep
-from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     BundleRecord,

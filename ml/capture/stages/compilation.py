@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.half_weights import Halves
 from solvent.ml.capture.passes.local_layers import RemoteTraining
-from solvent.ml.capture.task import CapturedTask
+from solvent.ml.capture.trace.half_weights import Halves
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Trainable
 from solvent.ml.capture.user_step.wrappers import FoundWrappers
 from solvent.ml.capture.validate.comparison import Compared

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from solvent.ml.capture.batches.fixed_shape import describe_batches
-from solvent.ml.capture.guesses import list_guesses
 from solvent.ml.capture.passes.int8 import describe_saving
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.validate.checkpointing import describe_checkpointing
+from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.capture.validate.known_differences import describe_difference, describe_replaced_step
 from solvent.ml.capture.validate.model_checks import find_suspicious_settings
 

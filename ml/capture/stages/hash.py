@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from solvent.ml.capture.half_weights import build_start
 from solvent.ml.capture.stages.compilation import Compilation
-from solvent.ml.capture.task import CapturedTask
+from solvent.ml.capture.trace.half_weights import build_start
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     BundleRecord,

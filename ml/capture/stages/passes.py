@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from solvent.ml.capture.config import CustomStep
-from solvent.ml.capture.half_weights import choose_halves
 from solvent.ml.capture.passes.early_loss import with_early_loss
 from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
@@ -16,6 +15,7 @@ from solvent.ml.capture.passes.secret_map import require_fresh
 from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.compilation import Compilation
+from solvent.ml.capture.trace.half_weights import choose_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     list_held_out_rows,

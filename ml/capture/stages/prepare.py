@@ -13,15 +13,15 @@ import torch
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.fixed_shape import describe_batches, describe_shards
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
-from solvent.ml.capture.devices import on_cpu
+from solvent.ml.capture.host.source_lines import describe_error
+from solvent.ml.capture.host.threads import using_idle_cores
 from solvent.ml.capture.optim.schedules import SchedulerClock, learning_rates, read_schedule
 from solvent.ml.capture.passes.features import extract_features_locally
 from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.secret_map import map_samples
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.compilation import Compilation
-from solvent.ml.capture.threads import using_idle_cores
-from solvent.ml.capture.trace.source_lines import describe_error
+from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop
 from solvent.ml.capture.user_step.float32_models import as_float32

@@ -16,14 +16,14 @@ from torch import nn
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
-from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.graph.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.lowering.empty_batches import lowering_for
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.release_0_5 import note_fault, withholding_faults
 from solvent.ml.capture.stages.compilation import Compilation
-from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
 from solvent.ml.capture.trace.program_size import ProgramTooLarge
+from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop, as_loop
 from solvent.ml.capture.validate.checkpointing import Blocks

@@ -9,12 +9,12 @@ from typing import Any
 from torch import nn
 
 from solvent.formats.model_format import ModelFormat
-from solvent.ml.capture.companions import fix_companions
-from solvent.ml.capture.hyperparameters import describe_hyperparameters
-from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.init.initializers import find_scalar_bounds
-from solvent.ml.capture.reloading import check_reloading
-from solvent.ml.capture.saving import describe_format, describe_unsaved_training
+from solvent.ml.capture.model_folder.base_models import find_repository
+from solvent.ml.capture.model_folder.companions import fix_companions
+from solvent.ml.capture.model_folder.hyperparameters import describe_hyperparameters
+from solvent.ml.capture.model_folder.reloading import check_reloading
+from solvent.ml.capture.model_folder.saving import describe_format, describe_unsaved_training
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.stages.prepare import get_objects
 from solvent.ml.progress import stage

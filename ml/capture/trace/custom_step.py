@@ -15,13 +15,14 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.builder import Builder, Ref, UnsupportedOperator
 from solvent.ml.capture.data_dependent.masks import find_use
+from solvent.ml.capture.graph.builder import Builder, Ref, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw
 from solvent.ml.capture.lowering.base import Application, lowers
 from solvent.ml.capture.optim.optimizers import Optimizer, join_optimizers, read_groups
 from solvent.ml.capture.optim.updates import Columns, Group
-from solvent.ml.capture.task import (
+from solvent.ml.capture.trace.functional_call import substituting_tensors
+from solvent.ml.capture.trace.standard_step import (
     KEY,
     NO_EVALUATION,
     CapturedTask,
@@ -29,14 +30,12 @@ from solvent.ml.capture.task import (
     batch_input,
     computes_on_switch,
     init_program,
-    keeping_modes,
     no_evaluation,
     state_inputs,
-    training_mode,
 )
-from solvent.ml.capture.trace.functional_call import substituting_tensors
 from solvent.ml.capture.trace.tracer import lower_function
 from solvent.ml.capture.user_step.eager_step import Loop, Stepped, answering_steps, shown_loss, suppressing_output
+from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_logits, find_objective
 from solvent.ml.capture.user_step.side_effects import TraceableAssignments, TraceableSideEffects, UnreadItem
 from solvent.runtime.codec import replace

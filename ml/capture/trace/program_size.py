@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from solvent.ml.capture.decompose.unrolling import SequenceLoop, unrolling
+from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES, Program

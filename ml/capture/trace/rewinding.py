@@ -16,9 +16,9 @@ import torch
 from torch import nn
 from torch.fx import Graph, Node
 
-from solvent.ml.capture.builder import Refused, UnsupportedOperator
+from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
+from solvent.ml.capture.host.source_lines import locate
 from solvent.ml.capture.release_0_5 import Fault
-from solvent.ml.capture.trace.source_lines import locate
 
 WATCHED_SEED = 5_182_736_450_917
 """The seed during a trace. No step is likely to set it, so any seeding shows."""

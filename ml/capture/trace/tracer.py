@@ -27,7 +27,6 @@ from torch.fx import traceback as fx_traceback
 from torch.fx._lazy_graph_module import _use_lazy_graph_module
 from torch.fx.experimental.proxy_tensor import make_fx
 
-from solvent.ml.capture.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.data_dependent.branches import without_branches
 from solvent.ml.capture.data_dependent.coin_flips import DrawDetector, flipping_coins
 from solvent.ml.capture.data_dependent.conditions import AssumeNonEmptyMasks
@@ -37,7 +36,10 @@ from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.packed_sequences import packing
 from solvent.ml.capture.decompose.composites import by_definition
 from solvent.ml.capture.decompose.decompositions import find_decompositions
-from solvent.ml.capture.garbage import pausing_collection
+from solvent.ml.capture.graph.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.host.garbage import pausing_collection
+from solvent.ml.capture.host.python_state import PythonState
+from solvent.ml.capture.host.source_lines import explain_error, keeping_whole_stacks, locate, locate_error
 from solvent.ml.capture.init.initializers import list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
@@ -45,9 +47,7 @@ from solvent.ml.capture.lowering.views import OF_DTYPE
 from solvent.ml.capture.trace.program_size import LongLoops, stopping_at_long_loops, validate_loops
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.rewinding import refusing_rewinds
-from solvent.ml.capture.trace.source_lines import explain_error, keeping_whole_stacks, locate, locate_error
 from solvent.ml.capture.user_step.objective import ObjectiveError
-from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input, Program
 

@@ -18,20 +18,20 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.decompose.gamma import gamma_of, shares_of
+from solvent.ml.capture.host.python_state import PythonState
+from solvent.ml.capture.host.tensor_copies import copy_tensor
 from solvent.ml.capture.init.distributions import normal_of
+from solvent.ml.capture.init.lazy_weights import (
+    ROUNDING,
+    perturb_reads,
+)
 from solvent.ml.capture.optim.kinds import STATE_PREFIXES, find_kind
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
 from solvent.ml.capture.optim.schedules import SchedulerClock
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.tensor_copies import copy_tensor
-from solvent.ml.capture.user_step.lazy_weights import (
-    ROUNDING,
-    perturb_reads,
-)
+from solvent.ml.capture.user_step.gamma_sampling import gamma_of, shares_of
 from solvent.ml.capture.user_step.objective import Objective
-from solvent.ml.capture.user_step.python_state import PythonState
 
 Batch = Mapping[str, np.ndarray]
 Draws = Sequence[np.ndarray]

@@ -18,6 +18,7 @@ import torch
 from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
+from solvent.ml.capture.host.python_state import PythonState
 from solvent.ml.capture.optim.optimizers import Rates
 from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval, RecordedSchedule, SchedulerClock, run_schedules
 from solvent.ml.capture.optim.updates import momentum_of
@@ -33,7 +34,6 @@ from solvent.ml.capture.user_step.eager import (
     restoring_state,
 )
 from solvent.ml.capture.user_step.objective import ObjectiveError
-from solvent.ml.capture.user_step.python_state import PythonState
 from solvent.ml.capture.user_step.side_effects import OutsideTensorFinder
 from solvent.ml.capture.user_step.step_arguments import ALL_FIELDS, BuiltObjects, Step
 

@@ -10,8 +10,8 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from solvent.ml.capture.init.lazy_weights import SUFFIXES, LazyWeight
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-from solvent.ml.capture.user_step.lazy_weights import SUFFIXES, LazyWeight
 from solvent.ml.capture.user_step.step_arguments import find_all
 from solvent.ml.capture.user_step.wrappers import FoundWrappers
 

@@ -19,8 +19,8 @@ import torch
 from torch import Tensor, nn
 
 from solvent.formats.four_bit import Quantization
-from solvent.ml.capture.builder import UnsupportedOperator
-from solvent.ml.capture.user_step.lazy_weights import SUFFIXES
+from solvent.ml.capture.graph.builder import UnsupportedOperator
+from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization, validate_quantization
 from solvent.ml.capture.user_step.step_arguments import find_all
 

@@ -27,6 +27,8 @@ TARGETS = ("labels", "label", "targets", "target", "y", "class")
 """Field names that are never model inputs, even if ``forward`` accepts them."""
 LABELS = TARGETS[:4]
 """Arguments of ``forward`` that take a field of any of those names."""
+IGNORED = -100
+"""The label that PyTorch's and Hugging Face's losses ignore."""
 OF_FRACTIONS = (nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss, nn.BCELoss, nn.BCEWithLogitsLoss)
 """Losses whose targets are float32, even if the data has integers."""
 KINDS = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_ONLY)

@@ -15,11 +15,11 @@ from torch import Tensor
 from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.task import training_mode
-from solvent.ml.capture.user_step.eager import Batch, Training, as_tensors, restoring_state
-from solvent.ml.capture.user_step.lazy_weights import (
+from solvent.ml.capture.init.lazy_weights import (
     LazyWeight,
 )
+from solvent.ml.capture.user_step.eager import Batch, Training, as_tensors, restoring_state
+from solvent.ml.capture.user_step.modes import training_mode
 
 PLAIN = (bool, int, float, complex, str, type(None), torch.dtype, torch.device, torch.layout, torch.memory_format)
 """Arguments that their ``repr`` describes."""

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.init.initializers import MAX_EMBEDDED
 from solvent.ml.capture.release_0_5 import Fault
 

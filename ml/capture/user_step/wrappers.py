@@ -2,7 +2,7 @@
 
 They do not change what is learned. `disabling_wrappers` makes ``torch.compile``, activation checkpointing and loss
 scaling no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32. Weights that are loaded in
-half precision only act as float32 (`solvent.ml.capture.user_step.lazy_weights`).
+half precision only act as float32 (`solvent.ml.capture.init.lazy_weights`).
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from torch.nn import functional
 from torch.overrides import TorchFunctionMode, handle_torch_function
 from torch.utils import checkpoint
 
-from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.release_0_5 import Fault
-from solvent.ml.capture.user_step.lazy_weights import (
+from solvent.ml.capture.init.lazy_weights import (
     LazyWeight,
 )
+from solvent.ml.capture.init.provenance import noting_origins
+from solvent.ml.capture.release_0_5 import Fault
 
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}

@@ -14,12 +14,12 @@ import numpy as np
 import torch
 from torch import nn
 
+from solvent.ml.capture.batches.short_batches import (
+    count_trial_rows,
+)
 from solvent.ml.capture.user_step.eager import Training
 from solvent.ml.capture.user_step.objective import OF_FRACTIONS, TARGETS, is_of_classes
 from solvent.ml.capture.validate.samples import accepts_batch
-from solvent.ml.capture.validate.short_batches import (
-    count_trial_rows,
-)
 from solvent.ml.capture.validate.unread_fields import find_unread
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.datasets.dtypes import narrow

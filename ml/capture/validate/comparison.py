@@ -36,14 +36,15 @@ from torch import Tensor
 
 from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
-from solvent.ml.capture.half_weights import Halves, formats_of
-from solvent.ml.capture.task import KEY, CapturedTask, keeping_modes, training_mode
-from solvent.ml.capture.trace.tracer import TORCH_DTYPES
-from solvent.ml.capture.user_step.eager import Batch, Draws, Trainable, restoring_state
-from solvent.ml.capture.user_step.lazy_weights import (
+from solvent.ml.capture.init.lazy_weights import (
     as_state_array,
     find_stored,
 )
+from solvent.ml.capture.trace.half_weights import Halves, formats_of
+from solvent.ml.capture.trace.standard_step import KEY, CapturedTask
+from solvent.ml.capture.trace.tracer import TORCH_DTYPES
+from solvent.ml.capture.user_step.eager import Batch, Draws, Trainable, restoring_state
+from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep

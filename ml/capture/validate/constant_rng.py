@@ -11,9 +11,9 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.builder import float_bits
-from solvent.ml.capture.decompose.gamma import TRIES
+from solvent.ml.capture.graph.builder import float_bits
 from solvent.ml.capture.user_step.eager import SuppliedRandomNumbers
+from solvent.ml.capture.user_step.gamma_sampling import TRIES
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.program import Node, Program
 

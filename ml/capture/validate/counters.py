@@ -19,7 +19,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.user_step.python_state import Place, PythonState
+from solvent.ml.capture.host.python_state import Place, PythonState
 
 NEXT_STEPS = 256
 PATIENCE = 1.0

@@ -26,10 +26,8 @@ from solvent.ml.capture.data_dependent.branches import without_branches
 from solvent.ml.capture.data_dependent.conditions import MaskBranchMode
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection
-from solvent.ml.capture.evaluation.modes import find_changed_in_train
+from solvent.ml.capture.host.python_state import PythonState, seed_generator
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
-from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.user_step.eager import (
     REPLACED_STEP,
     Batch,
@@ -39,9 +37,11 @@ from solvent.ml.capture.user_step.eager import (
     has_replaced_step,
     restoring_state,
 )
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import ObjectiveError, describe_spreading
-from solvent.ml.capture.user_step.python_state import PythonState, seed_generator
 from solvent.ml.capture.validate.counters import PYTHON_STATE, LaterSteps, Snapshot, Variables
+from solvent.ml.capture.validate.mode_switches import find_changed_in_train
+from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.runtime.errors import SolventError
 
 CLOSE = 1e-3

@@ -22,11 +22,12 @@ from torch.utils.data import BatchSampler, DataLoader
 from solvent.ml.capture.batches.arrangement import FILLING, Arrangement, count_rows, describe_changes
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.half_weights import Halves
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.task import CapturedTask, training_mode
+from solvent.ml.capture.trace.half_weights import Halves
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Trainable, Training, nudge
 from solvent.ml.capture.user_step.eager_step import suppressing_output
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.validate.comparison import (
     FIRST_STEPS,
     LONG_STEP,

@@ -9,11 +9,11 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
+from solvent.ml.capture.batches.short_batches import find_length
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.user_step.eager import Batch, Draws, SuppliedRandomNumbers, Trainable, Training
 from solvent.ml.capture.user_step.objective import Objective
 from solvent.ml.capture.validate.plain_call import PlainCall, read_rows
-from solvent.ml.capture.validate.short_batches import find_length
 from solvent.ml.training.datasets.data import Dataset
 
 

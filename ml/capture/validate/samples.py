@@ -15,9 +15,9 @@ from contextlib import contextmanager
 import numpy as np
 import torch
 
-from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.batches.short_batches import FEWEST_TOKENS, count_trial_rows, cut_rows, find_length
 from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_state
-from solvent.ml.capture.validate.short_batches import FEWEST_TOKENS, count_trial_rows, cut_rows, find_length
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.ml.training.datasets.dtypes import describe
 

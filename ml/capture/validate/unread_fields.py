@@ -10,9 +10,9 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_leaves
 
-from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.init.lazy_weights import is_unknown
 from solvent.ml.capture.user_step.eager import Training, as_tensors, restoring_state
-from solvent.ml.capture.user_step.lazy_weights import is_unknown
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.training.datasets.data import Dataset
 
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml import training
-from solvent.ml.capture.process import warn
+from solvent.ml.capture.host.child_process import warn
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import has_same_steps, resumes

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from solvent.client import Client
 from solvent.ml import training
-from solvent.ml.capture.process import MAY_COMPARE
+from solvent.ml.capture.host.child_process import MAY_COMPARE
 from solvent.ml.submitter.engine.builder import Builder
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.inputs.start_state import Start

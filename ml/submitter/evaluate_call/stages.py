@@ -23,9 +23,9 @@ from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
-from solvent.ml.capture.evaluation.modes import has_own_modes
-from solvent.ml.capture.process import may_compare
+from solvent.ml.capture.host.child_process import may_compare
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.capture.validate.mode_switches import has_own_modes
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.engine.retry import Waiting, patiently
 from solvent.ml.submitter.engine.snapshots import take_snapshot

@@ -15,7 +15,7 @@ from solvent.certificates.findings import show_some
 from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
 from solvent.client import Client
 from solvent.formats.model_format import PLAIN, ModelFormat, with_outdated_mark
-from solvent.ml.capture.process import warn
+from solvent.ml.capture.host.child_process import warn
 from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.outputs.results import fetch_format
 from solvent.runtime.codec import replace

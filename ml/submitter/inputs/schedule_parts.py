@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
-from solvent.ml.capture.process import warn
+from solvent.ml.capture.host.child_process import warn
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start, require_settled
 from solvent.ml.submitter.inputs.task_files import kept_bundle

@@ -18,7 +18,7 @@ from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import FetchFailed
 from solvent.machine.directories import data_path
 from solvent.ml import training
-from solvent.ml.capture.process import may_compare, run_capture
+from solvent.ml.capture.host.child_process import may_compare, run_capture
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, InvalidRequest
 from solvent.ml.torch_version import warn_if_torch_is_untested

@@ -17,7 +17,7 @@ from solvent.certificates.records import verify_evidence
 from solvent.client import Client
 from solvent.formats.model_format import ModelFormat
 from solvent.machine.directories import expand_home
-from solvent.ml.capture.companions import find_processor
+from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.engine.journal import find_run, record_result
 from solvent.ml.submitter.engine.retry import patiently

@@ -80,8 +80,8 @@ class Trained:
 
         :raises IncompatibleStart: if names or shapes differ.
         """
-        from solvent.ml.capture.evaluation.modes import with_training_weights
         from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
+        from solvent.ml.capture.validate.mode_switches import with_training_weights
 
         with exposing_scales(module), with_training_weights(module):
             load_weights(self, module)
@@ -171,7 +171,7 @@ def load_weights(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
     """Do as `Trained.load_into`. Return the cached roots of what was copied unconverted, by its target's identity."""
     import torch
 
-    from solvent.ml.capture.tensor_copies import copy_to_tensor
+    from solvent.ml.capture.host.tensor_copies import copy_to_tensor
 
     targets = {**dict(module.named_parameters()), **dict(module.named_buffers())}
     sources = trained._collect_tensors()

@@ -17,10 +17,10 @@ from torch import nn
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.formats.model_format import ALTERED_MODEL, PLAIN, ModelFormat
-from solvent.ml.capture.companions import fix_companions
-from solvent.ml.capture.garbage import collecting_only_new_objects
-from solvent.ml.capture.reloading import check_reloading
-from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.host.garbage import collecting_only_new_objects
+from solvent.ml.capture.model_folder.companions import fix_companions
+from solvent.ml.capture.model_folder.reloading import check_reloading
+from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.submitter.inputs.continued_format import compare_formats
 from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.outputs.results import MODEL, fetch_format

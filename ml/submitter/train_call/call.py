@@ -18,9 +18,9 @@ from torch.optim.lr_scheduler import LRScheduler
 from solvent.client import Client
 from solvent.development import describe_interruption
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.evaluation.modes import with_training_weights
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.engine.cost_cap import Cap

@@ -9,8 +9,8 @@ from torch import nn
 
 from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
-from solvent.ml.capture.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start

@@ -15,12 +15,12 @@ from typing import Any
 
 import torch
 
+from solvent.ml.capture.batches.short_batches import list_shorter
 from solvent.ml.capture.init.initializers import list_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.operation_digest import digest_operations
-from solvent.ml.capture.validate.short_batches import list_shorter
 from solvent.ml.progress import stage
 from solvent.ml.submitter.compat.request_text import describe_terms
 from solvent.ml.submitter.engine.task_names import read_record

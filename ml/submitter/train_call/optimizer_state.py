@@ -15,11 +15,11 @@ from torch import Tensor, nn
 from torch.optim import Adagrad, Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
+from solvent.ml.capture.host.tensor_copies import copy_to_tensor
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.kinds import STATE_PREFIXES, LibraryKind, find_kind
 from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.optim.step_counts import ETA, STEP
-from solvent.ml.capture.tensor_copies import copy_to_tensor
 from solvent.ml.capture.user_step.eager import KEPT, set_step_counts
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.submitter.outputs.results import MODEL, Trained

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any
 
-from solvent.ml.capture.evaluation.modes import find_changed_in_eval, with_training_weights
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
+from solvent.ml.capture.validate.mode_switches import find_changed_in_eval, with_training_weights
 from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.errors import NothingTrained
 from solvent.ml.submitter.outputs.results import Trained, describe_loss_rows

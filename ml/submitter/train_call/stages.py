@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from solvent.ml.capture.frame_stack import with_large_frame_stack
+from solvent.ml.capture.host.frame_stack import with_large_frame_stack
 from solvent.ml.submitter.compat.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget

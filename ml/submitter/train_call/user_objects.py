@@ -19,18 +19,18 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.batches.final_probe import describe_final_difference
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.devices import on_cpu
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
-from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.float32_models import as_float32
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import Objective, find_logits, find_objective
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.progress import interrupting, stage
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.bundle import Bundle, BundleRecord

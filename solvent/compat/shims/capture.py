@@ -13,7 +13,7 @@ from typing import Any
 from torch import nn, optim
 
 from solvent.formats.model_format import ModelFormat
-from solvent.ml.capture.companions import save_wrapper
+from solvent.ml.capture.model_folder.companions import save_wrapper
 from solvent.ml.capture.optim.schedules import Row, read_schedule
 from solvent.ml.progress import TERMINAL, stage
 

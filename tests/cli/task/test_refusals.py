@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task.main import command
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.runtime.errors import SolventError
 
 SOURCE = """

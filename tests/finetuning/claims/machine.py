@@ -22,7 +22,7 @@ from unittest import mock
 from click.testing import CliRunner
 
 from solvent.cli.verify import command
-from solvent.ml.capture import file
+from solvent.ml.capture import compile_file as file
 from solvent.runtime.errors import SolventError
 from tests.solvent.test_light import Node
 

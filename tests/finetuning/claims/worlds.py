@@ -24,7 +24,8 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.chain.ledger import open_ledger
 from solvent.ml import progress
-from solvent.ml.capture import process, reloading
+from solvent.ml.capture.host import child_process as process
+from solvent.ml.capture.model_folder import reloading
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.training.bundle import Bundle

@@ -14,7 +14,7 @@ from torch.utils.data import DataLoader, TensorDataset
 from torchmetrics.classification import MulticlassAccuracy
 
 import solvent
-from solvent.ml.capture.devices import on_cpu
+from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.runtime.errors import SolventError
 from tests.finetuning.simulated_gpu.device import GPU
 from tests.finetuning.simulated_gpu.placement import read_state, require_on_gpu

@@ -17,7 +17,7 @@ from transformers import Trainer, TrainingArguments
 
 import solvent
 from solvent.cli.verify import command as verify
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.harness import SolventLM
 from solvent.ml.training.bundle import Bundle
 from tests.finetuning import tiny

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.task import CapturedTask, capture_task
+from solvent.ml.capture.trace.standard_step import CapturedTask, capture_task
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import JobInputs

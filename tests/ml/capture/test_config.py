@@ -15,7 +15,7 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import CustomStep, TrainingConfig
 from solvent.ml.capture.frontends.archives import Settings, from_archive
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.task_file import from_task_file
+from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import load_mnist
 from tests.compat.surface import DATA

@@ -14,10 +14,10 @@ from torch.nn import functional
 from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX, TRACE
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
 from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import DataMalformed

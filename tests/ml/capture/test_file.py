@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.ml.capture import file as program
-from solvent.ml.capture.process import find_reason
+from solvent.ml.capture import compile_file as program
+from solvent.ml.capture.host.child_process import find_reason
 from solvent.ml.training.bundle import Bundle
 
 DATA = """
@@ -170,7 +170,7 @@ def test_a_traceback_starts_at_the_task_file(
     message = capture_error(tmp_path, monkeypatch, DATA + broken + BUILD)
     assert words in message
     assert 'mine.py", line' in message
-    assert "ml/capture/file.py" not in message
+    assert "ml/capture/compile_file.py" not in message
 
 
 @pytest.mark.extended

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from solvent.ml.capture.frame_stack import with_large_frame_stack
+from solvent.ml.capture.host.frame_stack import with_large_frame_stack
 
 CALLS = 200
 

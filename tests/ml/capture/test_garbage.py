@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from solvent.ml.capture import garbage
+from solvent.ml.capture.host import garbage
 
 
 @pytest.mark.parametrize(("frozen", "calls"), [(0, ["freeze", "unfreeze"]), (garbage.IMMORTALS + 1, [])])

@@ -14,8 +14,8 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.sources import TaskFileError

@@ -13,14 +13,14 @@ import torch
 from safetensors.torch import load_file, save_file
 from torch import Tensor, nn, optim
 
+from solvent.ml.capture.batches import short_batches
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.init.lazy_weights import LazyStorage, LazyWeight, find_stored
 from solvent.ml.capture.user_step.float32_models import as_float32
-from solvent.ml.capture.user_step.lazy_weights import LazyStorage, LazyWeight, find_stored
 from solvent.ml.capture.user_step.wrappers import FoundWrappers
-from solvent.ml.capture.validate import short_batches
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import DataMalformed, Dataset

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import torch
 
-from solvent.ml.capture.model_comparison import have_same_values
+from solvent.ml.capture.model_folder.model_comparison import have_same_values
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import torch
 
-from solvent.ml.capture.shared_memory import find_shared_memory
+from solvent.ml.capture.validate.shared_memory import find_shared_memory
 
 MATRIX = torch.zeros(4, 6)
 

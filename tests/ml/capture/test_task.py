@@ -10,10 +10,10 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
+from solvent.ml.capture.host.source_lines import recording_layer_lines
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
-from solvent.ml.capture.task import CapturedTask, capture_task
-from solvent.ml.capture.trace.source_lines import recording_layer_lines
+from solvent.ml.capture.trace.standard_step import CapturedTask, capture_task
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset, load_mnist
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment

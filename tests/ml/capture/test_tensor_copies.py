@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 import torch
 
-from solvent.ml.capture.tensor_copies import HUGE_PAGES_FROM, copy_tensor, copy_to_tensor
-from solvent.ml.capture.user_step.lazy_weights import LazyWeight, find_stored
+from solvent.ml.capture.host.tensor_copies import HUGE_PAGES_FROM, copy_tensor, copy_to_tensor
+from solvent.ml.capture.init.lazy_weights import LazyWeight, find_stored
 
 
 def make_large():

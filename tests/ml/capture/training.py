@@ -14,7 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.task import STATE_DTYPES, CapturedTask, capture_task
+from solvent.ml.capture.trace.standard_step import STATE_DTYPES, CapturedTask, capture_task
 from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset

@@ -12,7 +12,7 @@ import torch
 from torch import nn
 
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import Executor, ExecutorError

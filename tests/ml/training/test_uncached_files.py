@@ -9,7 +9,7 @@ from unittest import mock
 import numpy as np
 import pytest
 
-from solvent.ml.capture.tensor_copies import copy_to_tensor
+from solvent.ml.capture.host.tensor_copies import copy_to_tensor
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.uncached_files import BLOCK_BYTES, map_uncached, read_uncached

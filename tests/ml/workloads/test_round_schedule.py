@@ -8,7 +8,7 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest

@@ -14,7 +14,7 @@ from torch.nn import functional
 
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.quick_gelu import QUICK, with_quick_gelu
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, faulty_trace
 from solvent.ml.dispute.reference import Inputs as Nothing

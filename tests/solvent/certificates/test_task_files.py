@@ -14,7 +14,7 @@ from solvent import Run, Shards
 from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
 from solvent.compat.shims.certified_shards import rebuild_shards
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.inputs import OTHER_CPU, open_source
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value

@@ -10,9 +10,9 @@ from torch import Tensor, nn
 from solvent.ml.capture.batches.arrangement import BatchObjective, count_elements
 from solvent.ml.capture.batches.fixed_shape import arrange_unchecked
 from solvent.ml.capture.batches.probe import BatchLoss, probing
-from solvent.ml.capture.builder import Builder, Ref
-from solvent.ml.capture.task import KEY, batch_input, state_inputs
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.trace.functional_call import substituting_tensors
+from solvent.ml.capture.trace.standard_step import KEY, batch_input, state_inputs
 from solvent.ml.capture.trace.tracer import Lowering
 from solvent.ml.samples.recording import Recording, Update
 

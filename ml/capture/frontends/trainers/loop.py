@@ -31,8 +31,6 @@ from torch._subclasses.fake_tensor import is_fake
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.data_dependent.idle_branches import refuse_idle_branches
-from solvent.ml.capture.decompose.unrolling import SequenceLoop, unrolling
-from solvent.ml.capture.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
@@ -63,11 +61,13 @@ from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.recorded_draws import recording_draws, repeating_draws
 from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, MetricTables, StopHistory
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
-from solvent.ml.capture.garbage import collecting_only_new_objects
+from solvent.ml.capture.host.garbage import collecting_only_new_objects
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.trace.program_size import may_be_too_long
+from solvent.ml.capture.user_step.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
+from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
 from solvent.ml.progress import stage
 from solvent.ml.samples.forecast import Expected
 from solvent.ml.samples.recording import Recorder, Recording, seeded

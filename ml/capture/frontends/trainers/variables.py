@@ -16,7 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unknown
-from solvent.ml.capture.user_step.python_state import LEAVES, PythonState
+from solvent.ml.capture.host.python_state import LEAVES, PythonState
 
 MAX_COPIED_BYTES = 64 * 2**20
 """The most that a `Snapshot` copies of tensors and arrays, the smallest first."""

@@ -19,7 +19,7 @@ from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
-from solvent.ml.capture.garbage import collect_earlier_trainings, collecting_only_new_objects
+from solvent.ml.capture.host.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release
 from solvent.ml.submitter.engine.evidence import read_saved_losses

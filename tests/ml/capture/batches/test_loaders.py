@@ -11,7 +11,7 @@ from torch.utils.data import DataLoader, Dataset, IterableDataset, TensorDataset
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.task_file import from_settings
+from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import DataMalformed

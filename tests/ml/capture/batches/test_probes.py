@@ -15,15 +15,15 @@ from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.ml.capture import compiler
-from solvent.ml.capture.batches.final_probe import describe_final_difference
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
+from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.stages import trace as trace_stage
-from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.capture.validate.known_differences import describe_difference
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from tests.ml.capture.batches.recorded import record

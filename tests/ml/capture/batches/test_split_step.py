@@ -7,7 +7,7 @@ from torch import nn
 from torch.nn.utils import clip_grad_norm_
 
 from solvent.ml.capture.batches.split_step import split_step
-from solvent.ml.capture.task_file import from_settings
+from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.user_step.eager_step import Loop
 from solvent.ml.capture.user_step.step_arguments import find_built_objects
 from solvent.ml.training.datasets.data import Dataset

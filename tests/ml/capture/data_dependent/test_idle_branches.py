@@ -16,10 +16,10 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
-from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.samples.recording import seeded
 from solvent.ml.training.bundle import Bundle
 

@@ -9,10 +9,10 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.data_dependent.known_values import KnownValues
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.lowering import scattering
 
 pytestmark = pytest.mark.extended

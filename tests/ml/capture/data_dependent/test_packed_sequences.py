@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, LENGTH, LETTERS, STEPS, WIDTH
 from tests.ml.capture.lowering.test_gathering import sentences

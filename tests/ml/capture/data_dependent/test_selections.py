@@ -10,8 +10,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.data_dependent.masks import Selecting
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, STEPS, WIDTH, Apply, Loss, between, vectors
 

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from torch.distributions import Categorical, Normal, kl_divergence
 from torch.nn import functional
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.training.bundle import Bundle
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import (

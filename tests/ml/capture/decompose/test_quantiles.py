@@ -9,9 +9,9 @@ import pytest
 import torch
 from torch import Tensor, nn, quantile
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.decompose.quantiles import INTERPOLATIONS, Float32Quantiles
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.runtime.vm.job import Field
 
 

@@ -15,10 +15,10 @@ from onnx import TensorProto, helper, numpy_helper
 from torch import Tensor, nn
 
 from solvent.cli.task.main import command
-from solvent.ml.capture.builder import UnsupportedOperator
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.frontends.archive_errors import ArchiveError
 from solvent.ml.capture.frontends.archives import Settings, infer_draws, open_archive
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.initial import Normal, Uniform
 from solvent.ml.training.bundle import Bundle
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from torch import nn, optim
 
-from solvent.ml.capture import task_file
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
+from solvent.ml.capture.frontends import task_file
 from solvent.ml.capture.frontends.settings import PREFIX, RESERVED, SHARED, TaskFile
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.task_files import capture

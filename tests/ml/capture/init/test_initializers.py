@@ -17,7 +17,7 @@ from solvent.ml.capture.init.distributions import Draw
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, choose_init
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.initial import Normal, Uniform
-from solvent.ml.capture.task import CapturedTask, capture_task
+from solvent.ml.capture.trace.standard_step import CapturedTask, capture_task
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.weights.start_weights import describe_weights

@@ -10,7 +10,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.trace.test_rewinding import compile_with
 
 pytestmark = pytest.mark.extended

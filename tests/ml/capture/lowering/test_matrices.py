@@ -8,7 +8,7 @@ import pytest
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.test_coverage import BOUND, STEPS, WIDTH, Apply, between, vectors
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.training.bundle import Bundle
 

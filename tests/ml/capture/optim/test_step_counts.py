@@ -14,16 +14,16 @@ import torch
 from torch import Tensor, nn, optim
 from torch.utils.data import DataLoader, TensorDataset
 
-from solvent.ml.capture.builder import Builder, Ref
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
-from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.optim import step_counts
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.capture.optim.updates import DEFINITIONS
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
+from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.outputs.results import Trained

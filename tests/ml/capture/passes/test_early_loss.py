@@ -5,8 +5,8 @@ import torch
 from torch import nn
 from torch.nn import functional
 
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
-from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.passes.early_loss import with_early_loss
 from solvent.ml.capture.release_0_5 import compiling_as_0_5

@@ -11,7 +11,7 @@ import torch
 from torch import nn
 
 from solvent.client import Client
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest

@@ -7,8 +7,8 @@ import pytest
 import torch
 from torch import nn, optim
 
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
-from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.passes.int8 import NO_GAIN, Int8Harms
 from solvent.ml.exact.executor import Executor

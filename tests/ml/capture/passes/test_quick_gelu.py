@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from solvent.runtime.releases.v1.vm import check as released
 
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs

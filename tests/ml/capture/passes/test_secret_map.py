@@ -12,7 +12,7 @@ from torch import nn
 
 from solvent.cli.task.compile import compile_file
 from solvent.downloads.url_policy import Reach
-from solvent.ml.capture.file import capture_names
+from solvent.ml.capture.compile_file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import require_same_map

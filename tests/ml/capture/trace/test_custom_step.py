@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.capture.builder import UnsupportedOperator
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.sources import TaskFileError

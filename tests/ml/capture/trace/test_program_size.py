@@ -10,9 +10,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 
-from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.trace import program_size
 from solvent.ml.capture.trace.program_size import ProgramTooLarge
+from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.runtime.codec import encode
 from solvent.runtime.vm.job import Field
 

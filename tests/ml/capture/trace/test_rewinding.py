@@ -11,9 +11,9 @@ from torch import Tensor, nn
 from torch.nn import functional
 from torch.utils.checkpoint import checkpoint
 
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.training.bundle import Bundle
 

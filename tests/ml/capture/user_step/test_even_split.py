@@ -6,7 +6,7 @@ from torch import nn
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.task_file import from_settings
+from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.samples.sources import TaskFileError
 

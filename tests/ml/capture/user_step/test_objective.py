@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import as_dataset

@@ -6,7 +6,7 @@ import torch
 from torch import nn
 
 from solvent.ml.capture.frontends.trainers.variables import Snapshot
-from solvent.ml.capture.user_step.python_state import PythonState
+from solvent.ml.capture.host.python_state import PythonState
 
 
 def test_what_is_added_to_empty_dictionaries_is_named_and_removed() -> None:

@@ -11,9 +11,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn.utils import prune
 
-from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset

@@ -11,8 +11,8 @@ import pytest
 import torch
 from torch import nn, optim
 
-from solvent.ml.capture.file import capture_names
-from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.compile_file import capture_names
+from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.errors import SolventError
 

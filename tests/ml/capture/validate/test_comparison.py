@@ -9,8 +9,8 @@ import pytest
 import torch
 from torch import nn
 
-from solvent.ml.capture.builder import UnsupportedOperator
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective

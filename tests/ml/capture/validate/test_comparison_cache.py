@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from solvent.ml.capture import file
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture import compile_file as file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.stages import compare as compare_stage
 from solvent.ml.training.bundle import Bundle
 

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from solvent.ml.capture.builder import UnsupportedOperator
+from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.user_step.objective import ObjectiveError, own_loss
 from solvent.ml.training.local import run_locally

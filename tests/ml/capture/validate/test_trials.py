@@ -5,10 +5,10 @@ import pytest
 import torch
 from torch import nn
 
+from solvent.ml.capture.batches.short_batches import FEWEST_TOKENS
 from solvent.ml.capture.user_step.eager import Training
 from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate.comparison import DifferentTraining, validate_static_on_trial
-from solvent.ml.capture.validate.short_batches import FEWEST_TOKENS
 from solvent.ml.samples.sources import as_dataset
 
 ROWS, TOKENS = 6, 40

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from solvent.client import Client
-from solvent.ml.capture.file import capture_file
+from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.submitter.outputs import results
 from solvent.ml.training.bundle import Bundle
 

@@ -168,7 +168,7 @@ def test_every_change_of_the_user_is_another_task(submit: Submit, monkeypatch: p
     """Each call has a compiler of its own, so that only the fingerprint can tell them apart."""
     tasks = []
     for number, (notebook, keywords) in enumerate(CHANGES):
-        monkeypatch.setattr(fingerprint, "COMPILER", ("ml/capture/file.py",) * number)
+        monkeypatch.setattr(fingerprint, "COMPILER", ("ml/capture/compile_file.py",) * number)
         tasks.append(submit(notebook, **keywords))
     assert len(set(tasks)) == len(CHANGES)
     change_compiler(monkeypatch)

@@ -11,7 +11,7 @@ import torch
 from torch import nn, optim
 
 import solvent
-from solvent.ml.capture.user_step.lazy_weights import as_state_array
+from solvent.ml.capture.init.lazy_weights import as_state_array
 from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs.results import Trained, load_weights
 from solvent.ml.submitter.train_call.user_objects import digest_weight_roots

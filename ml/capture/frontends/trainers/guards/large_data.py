@@ -16,8 +16,8 @@ from torch import Tensor
 from torch.utils.data import Dataset
 
 from solvent.ml.capture.frontends.trainers.variables import MAX_COPIED_BYTES, copy_array, is_writable
+from solvent.ml.capture.host.python_state import LEAVES, is_users_module
 from solvent.ml.capture.user_step.operation_digest import bytes_of
-from solvent.ml.capture.user_step.python_state import LEAVES, is_users_module
 
 
 class LargeData:

@@ -22,7 +22,6 @@ from torch import Tensor, nn
 from torch.autograd.function import BackwardCFunction
 from torch.autograd.graph import Node
 
-from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.data_dependent.branches import without_branches
 from solvent.ml.capture.data_dependent.coin_flips import flipping_coins
 from solvent.ml.capture.data_dependent.conditions import AssumeNonEmptyMasks
@@ -49,7 +48,8 @@ from solvent.ml.capture.frontends.trainers.guards.hook_source import may_change_
 from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
-from solvent.ml.capture.trace.source_lines import explain_error, locate_error
+from solvent.ml.capture.graph.builder import Refused
+from solvent.ml.capture.host.source_lines import explain_error, locate_error
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, TraceableSideEffects
 from solvent.ml.capture.user_step.wrappers import NARROW, disabling_wrappers
 from solvent.runtime.errors import SolventError

@@ -25,10 +25,8 @@ from transformers import (
 )
 from transformers.trainer_utils import align_special_tokens, get_last_checkpoint
 
-from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.decompose.fused_heads import with_plain_heads
-from solvent.ml.capture.devices import moving_model
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
@@ -85,7 +83,9 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
-from solvent.ml.capture.saving import UNSAVED
+from solvent.ml.capture.model_folder.companions import find_processor
+from solvent.ml.capture.model_folder.saving import UNSAVED
+from solvent.ml.capture.user_step.devices import moving_model
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.samples.forecast import Expected, has_reliable_length

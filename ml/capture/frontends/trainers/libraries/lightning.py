@@ -21,7 +21,6 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map
 
-from solvent.ml.capture.devices import moving_model, on_cpu
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
@@ -64,7 +63,8 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
-from solvent.ml.capture.user_step.python_state import PythonState
+from solvent.ml.capture.host.python_state import PythonState
+from solvent.ml.capture.user_step.devices import moving_model, on_cpu
 from solvent.ml.samples.forecast import Expected
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line

@@ -18,9 +18,9 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.capture.user_step.objective import IGNORED
 
 ROW_LABELS = "row_labels"
 """A field that is 0 for each real row. By its name, it is `IGNORED` for the rows that fill a short batch."""

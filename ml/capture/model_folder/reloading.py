@@ -30,8 +30,8 @@ from torch import Tensor, nn
 from solvent.certificates.redirects import ADAPTER_CONFIG, BASE_KEY, TOKENIZER_CONFIG
 from solvent.formats.model_format import ADAPTER_FILE, ADAPTER_NAME, ALTERED_MODEL, ModelFormat, is_storable
 from solvent.machine.resources import available_memory
-from solvent.ml.capture.model_comparison import compare_layers, compare_tokenizers, have_same_values
-from solvent.ml.capture.saving import FIRST_MARKER, MODULE_COPY, find_saver, list_modules
+from solvent.ml.capture.model_folder.model_comparison import compare_layers, compare_tokenizers, have_same_values
+from solvent.ml.capture.model_folder.saving import FIRST_MARKER, MODULE_COPY, find_saver, list_modules
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
 from solvent.ml.capture.user_step.wrappers import loading_lazily
 

@@ -27,7 +27,7 @@ from solvent.formats.model_format import (
     is_companion_path,
     is_storable,
 )
-from solvent.ml.capture.saving import find_saver, list_modules, list_own_code
+from solvent.ml.capture.model_folder.saving import find_saver, list_modules, list_own_code
 from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.runtime.commitments import tensor_root
 

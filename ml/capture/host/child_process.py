@@ -50,11 +50,11 @@ def may_compare(record: BundleRecord) -> bool:
 
 
 def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
-    """Run `solvent.ml.capture.file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
-    command = [sys.executable, "-m", "solvent.ml.capture.file", str(file), *arguments, "--report-progress"]
+    """Run `solvent.ml.capture.compile_file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
+    command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
     if is_compiling_as_0_5():
         command.append("--as-0-5")
-    paths = [str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH", "")]
+    paths = [str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths)), "OMP_NUM_THREADS": "1"}
     ours, theirs = Pipe()
     if MAY_COMPARE.get() is not None:

@@ -19,9 +19,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn.utils.parametrize import type_before_parametrizations
 
+from solvent.ml.capture.init.lazy_weights import find_stored
+from solvent.ml.capture.model_folder.saving import UNSAVED
 from solvent.ml.capture.release_0_5 import Quirk
-from solvent.ml.capture.saving import UNSAVED
-from solvent.ml.capture.user_step.lazy_weights import find_stored
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")

@@ -20,7 +20,7 @@ from torch import nn
 from torch.fx.proxy import TracerBase
 from torch.nn.modules.module import register_module_module_registration_hook
 
-CAPTURE = ("/ml/capture/task.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
+CAPTURE = ("/ml/capture/trace/standard_step.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
 INSIDE = (
     "/torch/",
     "/unittest/",

@@ -57,7 +57,7 @@ FIRST_MARKER = 2**20
 def describe_format(model: nn.Module, names: Collection[str], updated: Collection[str] = ()) -> ModelFormat | None:
     """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names.
 
-    The format may be too large for a task: `solvent.ml.capture.companions.fix_companions` makes it fit.
+    The format may be too large for a task: `solvent.ml.capture.model_folder.companions.fix_companions` makes it fit.
 
     :param updated: the names of the tensors that a training step changes.
     """

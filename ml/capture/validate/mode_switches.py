@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.task import keeping_modes, training_mode
+from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
 
 KEEP_WEIGHTS = ("torch", "transformers")
 """Libraries whose ``train()`` changes no tensor."""

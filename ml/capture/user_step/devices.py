@@ -18,7 +18,7 @@ from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 from torch.utils._pytree import tree_map_only
 from torch.utils.data.dataloader import _BaseDataLoaderIter
 
-from solvent.ml.capture.moved_tensors import CPU, MovedTensors, TensorOwners, is_gpu, list_held_tensors
+from solvent.ml.capture.user_step.moved_tensors import CPU, MovedTensors, TensorOwners, is_gpu, list_held_tensors
 from solvent.ml.capture.user_step.step_arguments import find_all
 
 

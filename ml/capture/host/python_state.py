@@ -22,7 +22,7 @@ import numpy as np
 from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.garbage import pausing_collection
+from solvent.ml.capture.host.garbage import pausing_collection
 
 LONGEST = 1000
 """Lists and dictionaries with more entries are data, and are not looked into."""

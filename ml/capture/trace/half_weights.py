@@ -8,8 +8,8 @@ import torch
 from torch import Tensor, nn
 
 from solvent.formats.half_precision import join_name
-from solvent.ml.capture.task import CapturedTask
-from solvent.ml.capture.user_step.lazy_weights import SUFFIXES, as_state_array, find_stored
+from solvent.ml.capture.init.lazy_weights import SUFFIXES, as_state_array, find_stored
+from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_drawn, find_untouched

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import reduce
 
 from solvent.formats.four_bit import find_codes
-from solvent.ml.capture.passes.fusion import BROADCASTING, Draft, FusedKernel, Operand, fuse
+from solvent.ml.capture.graph.fusion import BROADCASTING, Draft, FusedKernel, Operand, fuse
 from solvent.ml.exact.views import View, covers
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import ProgramError, SolventError

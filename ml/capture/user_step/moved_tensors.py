@@ -12,8 +12,8 @@ from torch import Tensor, UntypedStorage, nn
 from torch.optim import Optimizer
 from torch.utils.weak import WeakIdKeyDictionary
 
+from solvent.ml.capture.init.lazy_weights import LazyWeight
 from solvent.ml.capture.init.provenance import copy_origin
-from solvent.ml.capture.user_step.lazy_weights import LazyWeight
 from solvent.ml.capture.user_step.step_arguments import find_all
 
 CPU = torch.device("cpu")

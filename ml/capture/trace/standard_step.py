@@ -14,8 +14,7 @@ an update's gradients so far, ``step.<name>`` for the number of updates of a par
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -24,10 +23,14 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.data_dependent.masks import find_use
+from solvent.ml.capture.graph.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, choose_init
+from solvent.ml.capture.init.lazy_weights import (
+    as_state_array,
+    find_stored,
+)
 from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
 from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
@@ -40,10 +43,7 @@ from solvent.ml.capture.trace.tracer import (
     TORCH_DTYPES,
     lower_function,
 )
-from solvent.ml.capture.user_step.lazy_weights import (
-    as_state_array,
-    find_stored,
-)
+from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
 from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits, find_objective, own_loss
 from solvent.ml.capture.user_step.side_effects import TraceableAssignments
 from solvent.ml.torch_version import warn_if_torch_is_untested
@@ -69,7 +69,7 @@ class CapturedTask:
     model_tensors: dict[str, str]
     brought: dict[str, np.ndarray] = field(default_factory=dict)
     """The uploaded weights that ``init`` reads, by state name. Some share memory with the model, and a lazy
-    weight in half precision is given as its bytes (`solvent.ml.capture.half_weights.build_start`)."""
+    weight in half precision is given as its bytes (`solvent.ml.capture.trace.half_weights.build_start`)."""
     groups: tuple[Group, ...] = ()
     """The parameter groups that read the step scalars."""
 
@@ -170,30 +170,6 @@ def as_draws(initial: Mapping[str, tuple[float, float] | Draw] | None) -> dict[s
     """Convert ``initial`` to distributions. A pair of bounds means a uniform one."""
     distributions = (initial or {}).items()
     return {name: draw if isinstance(draw, Uniform | Normal) else Uniform(*draw) for name, draw in distributions}
-
-
-@contextmanager
-def keeping_modes(model: nn.Module) -> Iterator[None]:
-    """Restore every layer's training or evaluation mode after this block."""
-    before, modes = model.training, [(layer, layer.training) for layer in model.modules()]
-    try:
-        yield
-    finally:
-        model.train(before)  # models from archives do more here than to set a flag
-        for layer, mode in modes:
-            layer.training = mode
-
-
-@contextmanager
-def training_mode(model: nn.Module) -> Iterator[None]:
-    """Keep layers in `eval()` frozen, unless the whole model is in `eval()`, as pretrained ones are."""
-    with keeping_modes(model):
-        layers = list(model.modules())
-        frozen = [layer for layer in layers if not layer.training]
-        model.train()  # a model's own may freeze some layers
-        for layer in frozen if len(frozen) < len(layers) else ():
-            layer.training = False
-        yield
 
 
 # -- Programs ---------------------------------------------------------------------------------------------------------

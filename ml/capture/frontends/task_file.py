@@ -31,10 +31,10 @@ from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.frontends.overrides import run_with
 from solvent.ml.capture.frontends.settings import TaskFile, refuse_script
 from solvent.ml.capture.frontends.trainers.task_files import find_built_loop, from_loop, is_trainer, may_build_trainer
+from solvent.ml.capture.host.source_lines import recording_layer_lines
+from solvent.ml.capture.host.threads import using_idle_cores
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.optim.schedules import Interval, choose_interval, count_epoch_steps
-from solvent.ml.capture.threads import using_idle_cores
-from solvent.ml.capture.trace.source_lines import recording_layer_lines
 from solvent.ml.capture.user_step.step_arguments import find_all
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built

@@ -1,6 +1,6 @@
-"""Compile a task file or an archive (.pt2, .onnx) into a bundle: ``python -m solvent.ml.capture.file FILE FOLDER``.
+"""Compile a task file or an archive (.pt2, .onnx) into a bundle: ``python -m solvent.ml.capture.compile_file FILE FOLDER``.
 
-This runs the user's code, so the command line starts it as a subprocess (`solvent.ml.capture.process`).
+This runs the user's code, so the command line starts it as a subprocess (`solvent.ml.capture.host.child_process`).
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from typing import Any
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides
-from solvent.ml.capture.init.provenance import forget_origins
-from solvent.ml.capture.process import (
+from solvent.ml.capture.frontends.task_file import from_settings, from_task_file
+from solvent.ml.capture.host.child_process import (
     MAY_COMPARE,
     ask_parent,
     fail,
@@ -28,9 +28,9 @@ from solvent.ml.capture.process import (
     warn,
     warn_parent,
 )
+from solvent.ml.capture.host.source_lines import describe_error
+from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.capture.task_file import from_settings, from_task_file
-from solvent.ml.capture.trace.source_lines import describe_error
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
@@ -100,7 +100,7 @@ def capture_names(
 
 def main() -> None:
     """Capture the file on the command line. On failure, print the reason to stderr and exit with code 1."""
-    parser = argparse.ArgumentParser(prog="python -m solvent.ml.capture.file")
+    parser = argparse.ArgumentParser(prog="python -m solvent.ml.capture.compile_file")
     parser.add_argument("file", type=Path)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--steps", type=int)
