@@ -54,7 +54,7 @@ ON_DEMAND = {
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
     "msgspec": {
-        "ml/submitter/engine/journal.py",
+        "ml/submitter/accounting/journal.py",
         "ml/submitter/train_call/trainers/kept_states.py",
         "runtime/codec.py",
         "rpc/encoding.py",
@@ -294,7 +294,7 @@ def test_the_runtime_never_iterates_over_a_set() -> None:
 def test_commands_and_workers_send_calls_only_after_a_dry_run() -> None:
     wrong, exempt = (
         [],
-        ("cli/demo/", "ml/submitter/engine/budget.py"),
+        ("cli/demo/", "ml/submitter/accounting/budget.py"),
     )  # a budget is itself a line that calls are sent by
     for path, tree in (*sources("cli"), *sources("ml")):
         for node in ast.walk(tree):

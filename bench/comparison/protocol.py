@@ -32,7 +32,7 @@ from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import find_architecture
 from solvent.bench.training.exact_sides import open_side
 from solvent.cli.demo.default_scenario import make_terms
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.vm.gas import GAS_UNIT
 

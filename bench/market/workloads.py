@@ -22,7 +22,7 @@ from solvent.bench.market.shard_faults import FAULTS, HONEST, MALLORY, SOURCE, S
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.state import State

@@ -19,7 +19,7 @@ from solvent.cli.node.workers import WORKERS
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import NODE, ChildProcesses, die_with_parent, solvent_command
 from solvent.client import Client
-from solvent.ml.submitter.pricing.market import market_price
+from solvent.ml.submitter.matching.market import market_price
 from solvent.runtime.errors import SolventError
 
 PYTORCH, SUBMITTER = "PyTorch", "submitter"

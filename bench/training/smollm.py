@@ -57,8 +57,8 @@ def train_with_solvent(trainer: Any) -> None:
     """Train on the chain at SOLVENT_URL, with the URL policy that its workers have."""
     import solvent
     from solvent.downloads.url_policy import Reach
-    from solvent.ml.submitter.inputs.task_files import Hosting
     from solvent.ml.submitter.request import Request
+    from solvent.ml.submitter.tasks.task_files import Hosting
 
     reach = Reach(allowed=tuple(os.environ.get("SOLVENT_ALLOW_URLS", "").split()))
     solvent.train(trainer, budget=100_000, request=Request(hosting=Hosting(reach=reach)))

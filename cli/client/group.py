@@ -88,8 +88,8 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
 
     If a task's rotation fails for good, rotate the others and then exit with 1.
     """
-    from solvent.ml.submitter.engine.retry import is_transient
-    from solvent.ml.submitter.inputs.key_rotation import change_keys, find_deserted, find_exposed, is_audited_by
+    from solvent.ml.submitter.retry import is_transient
+    from solvent.ml.submitter.tasks.key_rotation import change_keys, find_deserted, find_exposed, is_audited_by
 
     failures: list[str] = []
     with Client(url, patience=2.0) as client:

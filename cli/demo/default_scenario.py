@@ -22,13 +22,13 @@ from solvent.cli.demo.environment import (
 )
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
-from solvent.ml.submitter.engine.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.outputs.results import fetch_result
 from solvent.ml.submitter.pricing.costs import price
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL, TRAINING_BLOCKS, allow_time
 from solvent.ml.submitter.request import DEFAULT_TOLERANCE
+from solvent.ml.submitter.tasks.results import fetch_result
+from solvent.ml.submitter.tasks.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import derive_seed

@@ -180,8 +180,8 @@ def run_scenario(
 
 def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
     """Write a task's model with its certificate."""
-    from solvent.ml.submitter.inputs.task_files import open_compiled
-    from solvent.ml.submitter.outputs.results import fetch_trained
+    from solvent.ml.submitter.tasks.results import fetch_trained
+    from solvent.ml.submitter.tasks.task_files import open_compiled
     from solvent.ml.training.saved_models.model_folder import write_model_folder
 
     with Client(demo.url) as client:
@@ -280,7 +280,7 @@ def prepare(
     demo: DemoEnvironment, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()
 ) -> tuple[Client, Any]:
     """Start the chain with ``options`` and the initial workers, while the model is compiled."""
-    from solvent.ml.submitter.inputs.task_files import capture
+    from solvent.ml.submitter.tasks.task_files import capture
 
     status = demo.printer.spinner("Starting a chain and its workers, compiling the model ...")
     with status, ThreadPoolExecutor(1) as pool:

@@ -28,7 +28,7 @@ from solvent.cli.demo.environment import (
 from solvent.cli.output import Styled, show_amount
 from solvent.client import Client
 from solvent.following import timeline
-from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 from solvent.ml.training.bundle import Bundle
 from solvent.node.config import development_genesis
 from solvent.runtime.crypto import derive_seed, to_ss58

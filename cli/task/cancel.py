@@ -10,8 +10,8 @@ from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import task_command
 from solvent.cli.task.report import task_document
 from solvent.client import Client
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.engine.submission import cancel_task
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 
 
 @click.command(cls=Command)

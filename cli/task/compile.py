@@ -16,9 +16,9 @@ from solvent.cli.task.local import capture_options, describe_seconds
 from solvent.cli.task.options import JSON, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.ml import training
-from solvent.ml.submitter.inputs.private_tasks import keeps_samples_local
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.block_space import ADVICE, describe_refusals, load_of
+from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit

@@ -8,7 +8,7 @@ from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_dis
 from solvent.cli.output import STDOUT, Styled, print_json, say, show_amount
 from solvent.cli.task.options import task_command
 from solvent.client import Client
-from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.crypto import to_ss58
 
 

@@ -13,10 +13,10 @@ from solvent.cli.task.local import opened
 from solvent.cli.task.options import SECTIONS, take_request, task_options
 from solvent.cli.task.report import offer_document, show_estimate, show_maximum
 from solvent.client import Client
-from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
-from solvent.ml.submitter.engine.budget import estimate_fees
-from solvent.ml.submitter.inputs.private_tasks import explain_allowlist_shortage, resolve_allowlist
+from solvent.ml.submitter.accounting.budget import estimate_fees
+from solvent.ml.submitter.inputs.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 
 
 @click.command(cls=Command, sections=SECTIONS)

@@ -11,8 +11,8 @@ from solvent.cli.output import ACCOUNT, say
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import TASK_ARGUMENT, in_options
 from solvent.client import Client
-from solvent.ml.submitter.inputs.key_rotation import change_keys, rescue_task
-from solvent.ml.submitter.inputs.private_tasks import keys_folder, restore_keys
+from solvent.ml.submitter.tasks.key_rotation import change_keys, rescue_task
+from solvent.ml.submitter.tasks.private_tasks import keys_folder, restore_keys
 
 
 @click.command(name="keys", cls=Command)

@@ -8,7 +8,7 @@ from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task.options import task_command
 from solvent.cli.task.report import task_document
 from solvent.client import Client
-from solvent.ml.submitter.engine.task_names import list_names
+from solvent.ml.submitter.accounting.task_names import list_names
 from solvent.ml.submitter.inputs.start_state import trace_lineage
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs

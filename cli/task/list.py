@@ -14,10 +14,10 @@ from solvent.cli.task.fees import list_task_fees
 from solvent.cli.task.options import JSON, in_options
 from solvent.cli.task.report import name_kind, task_document
 from solvent.client import Client
-from solvent.ml.submitter.engine.journal import EntryState, Journal, list_runs
-from solvent.ml.submitter.engine.snapshots import find_tasks
-from solvent.ml.submitter.engine.task_names import list_names
+from solvent.ml.submitter.accounting.journal import EntryState, Journal, list_runs
+from solvent.ml.submitter.accounting.task_names import list_names
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.tasks.snapshots import find_tasks
 from solvent.runtime.pallets.tasks import Task
 
 

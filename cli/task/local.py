@@ -14,7 +14,7 @@ from click import option
 from solvent.cli.options import Devices, combine
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import BATCH_SIZE, STEPS
-from solvent.ml.submitter.inputs.task_files import open_task
+from solvent.ml.submitter.tasks.task_files import open_task
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle

@@ -13,7 +13,7 @@ from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.options import task_command
 from solvent.client import Client
 from solvent.following import fetch_losses
-from solvent.ml.submitter.engine.snapshots import fetch_update_ends, take_snapshot
+from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, take_snapshot
 
 
 @click.command()

@@ -28,7 +28,7 @@ from solvent.errors import ClientError
 from solvent.machine.directories import expand_home
 from solvent.ml.progress import reporting
 from solvent.ml.submitter import Hosting, Request, Start, option_declarations
-from solvent.ml.submitter.engine.task_names import TASK_ID, find_task
+from solvent.ml.submitter.accounting.task_names import TASK_ID, find_task
 from solvent.ml.submitter.errors import (
     AlreadyCompiled,
     BudgetExceeded,

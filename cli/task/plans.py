@@ -15,17 +15,17 @@ from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
-from solvent.ml.submitter.inputs.private_tasks import (
+from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
+from solvent.ml.submitter.plan import Parts, Rule, Single
+from solvent.ml.submitter.pricing.costs import maximum_cost
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.private_tasks import (
     Allowlist,
     describe_readers,
     explain_allowlist_shortage,
     keeps_samples_local,
     resolve_allowlist,
 )
-from solvent.ml.submitter.plan import Parts, Rule, Single
-from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantees
-from solvent.ml.submitter.run import Run
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError

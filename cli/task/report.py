@@ -9,13 +9,13 @@ from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import STDOUT, Line, Printer, Styled, print_table, say, show_amount
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml import training
-from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.inputs.start_state import list_random_weights
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
 from solvent.ml.submitter.pricing.costs import paid_for
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS

@@ -20,10 +20,10 @@ from solvent.cli.task.options import OUTPUT_FILE, model_command
 from solvent.cli.task.report import task_label
 from solvent.client import Client
 from solvent.ml.submitter.compat.submitter import Submitter
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.inputs.task_files import kept_bundle, open_compiled
-from solvent.ml.submitter.outputs.results import describe_loss_rows, fetch_result, is_audited
+from solvent.ml.submitter.tasks.results import describe_loss_rows, fetch_result, is_audited
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import kept_bundle, open_compiled
 from solvent.runtime.pallets.tasks import OVER
 
 

@@ -14,7 +14,7 @@ from solvent.cli.output import AMOUNT
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options
 from solvent.cli.task.run_steps import follow_run, require_writable, show_resumed
-from solvent.ml.submitter.engine.cost_cap import Cap
+from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.run import Run
 
 

@@ -21,8 +21,8 @@ from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
-from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.inputs.local_start import choose_local_start
+from solvent.ml.submitter.inputs.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.inputs.start_state import Start
 
 if TYPE_CHECKING:

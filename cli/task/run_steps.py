@@ -18,9 +18,9 @@ from solvent.cli.prompts import confirm
 from solvent.cli.task.options import name_options
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
-from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
-from solvent.ml.submitter.engine.retry import Waiting, log
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
+from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
 from solvent.runtime.errors import SolventError
 

@@ -18,12 +18,12 @@ from solvent.cli.task.report import offer_document, show_estimate
 from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command, read_cap
 from solvent.client import Client
 from solvent.keys import account_of
-from solvent.ml.submitter.engine.cost_cap import quote_maximum
-from solvent.ml.submitter.engine.task_names import require_public_name
+from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.inputs.private_tasks import explain_allowlist_shortage, resolve_allowlist
-from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.launch.cost_cap import quote_maximum
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
+from solvent.ml.submitter.tasks.task_files import tasks_folder
 
 
 @click.command(cls=Command, sections=SECTIONS)

@@ -16,7 +16,7 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, SECTIONS, take, take_request
 from solvent.cli.task.run_steps import follow_run, read_cap, require_writable, show_resumed, start_run
 from solvent.client import Client
-from solvent.ml.submitter.engine.continued_parts import create_in_parts
+from solvent.ml.submitter.launch.continued_parts import create_in_parts
 from solvent.ml.submitter.plan import Parts, Rule, Single
 
 

@@ -15,9 +15,9 @@ from solvent.cli.task.options import task_command
 from solvent.cli.task.report import relative_error, show_payments, task_document, task_label
 from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
-from solvent.ml.submitter.engine.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.proofs.storage import REPLACED, WINDOW

@@ -26,8 +26,8 @@ from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, initialise, scalars_differ
 from solvent.ml.submitter.inputs.start_state import with_init
-from solvent.ml.submitter.inputs.task_files import capture, open_task
-from solvent.ml.submitter.outputs.results import SCORED
+from solvent.ml.submitter.tasks.results import SCORED
+from solvent.ml.submitter.tasks.task_files import capture, open_task
 from solvent.ml.training.bundle import Bundle, describe_local_layers
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root, hash_tensors

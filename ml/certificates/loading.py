@@ -21,7 +21,7 @@ from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.certificates.inputs import _map_model
-from solvent.ml.submitter.outputs.results import MODEL, Trained
+from solvent.ml.submitter.tasks.results import MODEL, Trained
 from solvent.runtime.errors import SolventError
 
 HEADS = ("classifier.weight", "classifier.out_proj.weight", "score.weight")

@@ -13,7 +13,7 @@ from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.certificates.scalar_draws import read_scalars, with_scalars
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import with_init
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Layout
 from solvent.ml.workloads.merging import Mix, merge_program, read_by_merge

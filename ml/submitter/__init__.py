@@ -4,14 +4,14 @@ Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``s
 """
 
 from solvent.ml.submitter.compat.submitter import SubmittedTask, Submitter, TrainedPart
-from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.errors import SubmitterError
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import Hosting
-from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Rule, Score
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.snapshots import Snapshot
+from solvent.ml.submitter.tasks.task_files import Hosting
 
 __all__ = [
     "Hosting",

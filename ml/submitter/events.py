@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import IO, Any, NamedTuple
 
 from solvent.amounts import show_amount
-from solvent.ml.submitter.engine.retry import Waiting
-from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.plan import UNSCORED, Round
 from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
+from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 from solvent.terminal import print_line, printable
 
 BAR_WIDTH = 20

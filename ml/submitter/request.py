@@ -11,7 +11,8 @@ from decimal import Decimal
 
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import FRESH, Start
-from solvent.ml.submitter.inputs.task_files import UPLOADED, Hosting
+from solvent.ml.submitter.matching.market import DEFAULT_PRICE_LIMIT
+from solvent.ml.submitter.matching.min_speed import MAXIMUM_GFLOPS
 from solvent.ml.submitter.option_declarations import (
     Amount,
     Between,
@@ -23,8 +24,7 @@ from solvent.ml.submitter.option_declarations import (
     find_options,
     task_option,
 )
-from solvent.ml.submitter.pricing.market import DEFAULT_PRICE_LIMIT
-from solvent.ml.submitter.pricing.min_speed import MAXIMUM_GFLOPS
+from solvent.ml.submitter.tasks.task_files import UPLOADED, Hosting
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT

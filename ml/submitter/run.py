@@ -31,14 +31,7 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
-from solvent.ml.submitter.engine import collector
-from solvent.ml.submitter.engine.adoption import adopt_task
-from solvent.ml.submitter.engine.builder import Compile, make_builder
-from solvent.ml.submitter.engine.compilation import make_compiler
-from solvent.ml.submitter.engine.context import RunContext
-from solvent.ml.submitter.engine.dev_admission import wait_for_own_workers
-from solvent.ml.submitter.engine.early_refusal import compile_within_budget
-from solvent.ml.submitter.engine.journal import (
+from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
     JOURNAL_FILE,
     Entry,
@@ -51,30 +44,37 @@ from solvent.ml.submitter.engine.journal import (
     read_plan,
     read_request,
 )
+from solvent.ml.submitter.accounting.payment_record import may_be_pruned
+from solvent.ml.submitter.accounting.task_names import claim_name, suggest_name
+from solvent.ml.submitter.engine import collector
+from solvent.ml.submitter.engine.adoption import adopt_task
+from solvent.ml.submitter.engine.builder import Compile, make_builder
+from solvent.ml.submitter.engine.compilation import make_compiler
+from solvent.ml.submitter.engine.context import RunContext
+from solvent.ml.submitter.engine.dev_admission import wait_for_own_workers
+from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.engine.node_space import RoundSizes, has_room_for_round, measure_run, require_node_space
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
-from solvent.ml.submitter.engine.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
-from solvent.ml.submitter.engine.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
-from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.engine.task_names import claim_name, suggest_name
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskReplaced
-from solvent.ml.submitter.inputs.task_files import is_url, keep_bundle, kept_bundle, open_compiled
-from solvent.ml.submitter.outputs.results import PROVEN, Trained
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_warnings
+from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, log_warnings
 from solvent.ml.submitter.pricing.task_terms import with_price_limit
-from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
+from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
+from solvent.ml.submitter.tasks.results import PROVEN, Trained
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
-    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.submitter.tasks.task_files import Source
     from solvent.ml.training.tensors import Tensors
 
 URL_VARIABLE = "SOLVENT_URL"

@@ -15,8 +15,8 @@ from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
-from solvent.ml.submitter.engine.cost_cap import Cap
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
+from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import connect
 from solvent.ml.torch_version import warn_if_torch_is_untested
@@ -151,8 +151,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
     from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+    from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
     from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
     from solvent.ml.submitter.train_call.stages import run_stages
     from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter

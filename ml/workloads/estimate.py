@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from solvent.ml.submitter.matching.market import find_solvers
 from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.market import find_solvers
 from solvent.ml.training.local import programs, time_step
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Estimate

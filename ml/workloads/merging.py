@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from solvent.ml.capture.graph.builder import Builder, Ref
-from solvent.ml.submitter.outputs.results import MODEL, Base
+from solvent.ml.submitter.tasks.results import MODEL, Base
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs

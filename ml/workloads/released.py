@@ -12,16 +12,16 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import plan
-from solvent.ml.submitter.compat.max_fee import start_with_max_fee
+from solvent.ml.submitter.accounting.journal import Entry, Journal, describe_plan, describe_request, find_run, read_plan
+from solvent.ml.submitter.accounting.task_names import free_name, read_note
 from solvent.ml.submitter.compat.submitter import Submitter
-from solvent.ml.submitter.engine.journal import Entry, Journal, describe_plan, describe_request, find_run, read_plan
-from solvent.ml.submitter.engine.task_names import free_name, read_note
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
 from solvent.ml.submitter.inputs.start_state import FRESH
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.launch.max_fee import start_with_max_fee
 from solvent.ml.submitter.plan import NEVER, Rule, Score
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.runtime.pallets import tasks

@@ -14,7 +14,7 @@ from solvent.cli.cache import command
 from solvent.cli.chain.purge_chain import command as purge_chain
 from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_size
-from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.workers.resources.task_folders import DOWNLOADS, TaskDownloads, close_task_folder, open_task_folder
 from solvent.ml.workers.service.session import claim_folder

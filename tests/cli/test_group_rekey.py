@@ -31,7 +31,7 @@ def test_an_open_task_whose_workers_have_all_left_is_reported(
 
 def test_a_task_with_eight_keys_does_not_stop_later_rotations(monkeypatch: pytest.MonkeyPatch) -> None:
     full, later = b"1" * 32, b"2" * 32
-    rotation = "solvent.ml.submitter.inputs.key_rotation"
+    rotation = "solvent.ml.submitter.tasks.key_rotation"
     readers = Mock(
         submitter=account("//Alice"), keys=[Mock(account=account(who)) for who in ("//Alice", "//Bob", "//Dave")]
     )

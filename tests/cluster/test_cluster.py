@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from solvent.bench.market.harness.tasks import TinyTask
-from solvent.ml.submitter.inputs.private_tasks import kept_keys
+from solvent.ml.submitter.tasks.private_tasks import kept_keys
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage

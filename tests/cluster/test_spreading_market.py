@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from solvent.cli.worker.main import command as worker_command
 from solvent.client import Client
 from solvent.ml.adversaries.cheats import solver_strategy
-from solvent.ml.submitter.inputs.private_tasks import kept_keys
+from solvent.ml.submitter.tasks.private_tasks import kept_keys
 from solvent.ml.workers.cluster import gradient_host, split_costs
 from solvent.ml.workers.cluster.spreading import SpreadingCluster
 from solvent.ml.workers.cluster.storage import Storage

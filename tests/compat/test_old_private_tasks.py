@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from solvent.client import Client
-from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, system, tasks, workers
 from tests.support.chain import account, secret_key_of

@@ -20,8 +20,8 @@ from solvent.cli.processes import Child, ChildProcesses, solvent_command
 from solvent.cli.verify import command as verify
 from solvent.client import Client
 from solvent.keys import account_of, seed_of
-from solvent.ml.submitter.inputs import task_files
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.tasks import task_files
 from solvent.runtime.pallets import system, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.test_verified_folders import capture_here

@@ -14,7 +14,7 @@ import transformers
 from solvent.formats.four_bit import find_codes
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter.outputs.results import fetch_trained
+from solvent.ml.submitter.tasks.results import fetch_trained
 from tests.scenarios.market import Market
 from tests.scenarios.test_base_models import INDEX, ask, list_uploaded, submit
 from tests.support.hub import REPOSITORY, running_hub

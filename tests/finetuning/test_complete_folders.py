@@ -42,11 +42,11 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.model_folder.companions import fix_companions
 from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.capture.stages import write as write_stage
+from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import pay_once
-from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.task_files import fetch_bundle, kept_bundle
-from solvent.ml.submitter.outputs import unsaved_changes
+from solvent.ml.submitter.tasks.task_files import fetch_bundle, kept_bundle
+from solvent.ml.submitter.train_call import unsaved_changes
 from solvent.ml.training.saved_models.companions import read_companions
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58

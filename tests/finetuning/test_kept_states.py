@@ -24,7 +24,8 @@ import solvent
 from solvent.client import BlobFailed
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import BudgetExceeded, NoResult
-from solvent.ml.submitter.outputs import checkpoints, results
+from solvent.ml.submitter.outputs import checkpoints
+from solvent.ml.submitter.tasks import results
 from solvent.ml.submitter.train_call import disk_space
 from solvent.ml.submitter.train_call.model_origin import is_state_deleted
 from solvent.ml.submitter.train_call.trainers import division

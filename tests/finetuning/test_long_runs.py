@@ -22,8 +22,8 @@ import solvent
 from solvent.certificates import verify_folder
 from solvent.certificates.saved_evidence import evidence_folder
 from solvent.cli.verify import command
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.engine import pay_once
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call.trainers import division, trainer_adapter
 from solvent.runtime.pallets import proofs, workers

@@ -21,11 +21,11 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.host import garbage
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import collector, pay_once
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.engine.task_names import read_notes
 from solvent.ml.submitter.outputs import checkpoints
-from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.submitter.train_call import call, open_run, user_objects
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.training import transfers

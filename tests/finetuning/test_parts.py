@@ -25,10 +25,10 @@ import solvent
 from solvent.cli.ports import reserve_port
 from solvent.cli.task.result import result
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.engine.task_names import find_task
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny

@@ -38,7 +38,7 @@ from solvent.ml.capture.lowering.dequantizing import LEVELS
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram

@@ -23,7 +23,8 @@ from solvent.ml.capture import compiler
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.inputs import continued_format, task_files
+from solvent.ml.submitter.inputs import continued_format
+from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.pallets.tasks.programs import check_bytes

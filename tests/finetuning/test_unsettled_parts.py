@@ -20,12 +20,12 @@ from solvent.amounts import TOKEN
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.certificates import verify_folder
+from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.engine import interim_parts, pay_once
-from solvent.ml.submitter.engine.journal import list_runs
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import fetch_trained
-from solvent.ml.submitter.pricing import market
+from solvent.ml.submitter.matching import market
+from solvent.ml.submitter.tasks.results import fetch_trained
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers

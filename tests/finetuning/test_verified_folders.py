@@ -32,7 +32,7 @@ from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.certificates.formats import UNALTERED_MODEL
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.engine import interim_parts
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.runtime.codec import replace
 from tests.finetuning import tiny

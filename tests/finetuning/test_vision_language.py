@@ -17,7 +17,7 @@ from trl import SFTConfig, SFTTrainer
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.tasks import task_files
 from tests.finetuning import tiny, tiny_vision
 from tests.finetuning.test_verified_folders import capture_here
 from tests.finetuning.tiny_vision import list_chats

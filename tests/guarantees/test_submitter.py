@@ -13,8 +13,8 @@ from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.client import Client
-from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.submitter.outputs.verification import Outcome
+from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import ArtifactError

@@ -25,13 +25,13 @@ from solvent.ml.capture.model_folder.base_models import find_repository
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
 from solvent.ml.submitter.inputs import base_models
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import Hosting, keep_bundle
 from solvent.ml.submitter.outputs.delivery import Delivery
-from solvent.ml.submitter.outputs.results import fetch_trained
 from solvent.ml.submitter.pricing import costs
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import fetch_trained
+from solvent.ml.submitter.tasks.task_files import Hosting, keep_bundle
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.training.weights.base_files import Search
 from solvent.ml.workers.resources.limits import BLOBS

@@ -17,11 +17,11 @@ from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
-from solvent.ml.submitter.inputs.key_rotation import change_keys
-from solvent.ml.submitter.inputs.private_tasks import readable_blobs, resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import capture, keep_bundle
-from solvent.ml.submitter.outputs.results import fetch_final_state
+from solvent.ml.submitter.tasks.key_rotation import change_keys
+from solvent.ml.submitter.tasks.private_tasks import readable_blobs, resolve_allowlist
+from solvent.ml.submitter.tasks.results import fetch_final_state
+from solvent.ml.submitter.tasks.task_files import capture, keep_bundle
 from solvent.ml.training import hashing
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle

@@ -22,10 +22,10 @@ from solvent.client import Client
 from solvent.machine.directories import data_path
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
-from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.submitter.train_call import fingerprint, plain_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError

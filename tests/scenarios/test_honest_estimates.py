@@ -15,9 +15,9 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order, TaskTerms
 from solvent.client import Client
-from solvent.ml.submitter.engine.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
+from solvent.ml.submitter.tasks.snapshots import FIRST_DIAGNOSIS, Watcher, take_snapshot
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers

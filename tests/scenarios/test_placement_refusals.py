@@ -7,7 +7,7 @@ import pytest
 from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import ChainRefused
-from solvent.ml.submitter.inputs.private_tasks import Allowlist
+from solvent.ml.submitter.tasks.private_tasks import Allowlist
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import balances, blobs
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market

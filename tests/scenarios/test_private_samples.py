@@ -15,7 +15,7 @@ from torch import nn
 from solvent.client import Client
 from solvent.ml.capture.compile_file import capture_names
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.outputs.results import fetch_result
+from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import EMPTY_STATE_ROOT

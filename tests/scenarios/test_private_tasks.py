@@ -16,13 +16,13 @@ from solvent.client import Client
 from solvent.errors import InsufficientBalance
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import find_holders_secret, open_keys, public_keys
-from solvent.ml.submitter.engine.snapshots import follow
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch, change_keys, rescue_task
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, keep_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.outputs.delivery import Delivery
-from solvent.ml.submitter.outputs.results import fetch_final_state
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch, change_keys, rescue_task
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, keep_keys, kept_keys, keys_folder, restore_keys
+from solvent.ml.submitter.tasks.results import fetch_final_state
+from solvent.ml.submitter.tasks.snapshots import follow
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root

@@ -23,11 +23,11 @@ from solvent.formats.state_files import StoredState
 from solvent.ml.exact import backend, selftest
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
-from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.outputs import results
-from solvent.ml.submitter.outputs.results import Base, End, fetch_end, kept_folder, locate_end
+from solvent.ml.submitter.tasks import results
+from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
+from solvent.ml.submitter.tasks.results import Base, End, fetch_end, kept_folder, locate_end
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training import atomic_files
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.bundle import Bundle

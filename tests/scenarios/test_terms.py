@@ -11,7 +11,7 @@ import pytest
 from solvent.amounts import format_amount
 from solvent.cli.worker.status import read_eligibilities
 from solvent.client import Client
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.service.session import HasLeft
 from solvent.ml.workers.solver import Solver

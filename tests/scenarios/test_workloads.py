@@ -24,8 +24,8 @@ from solvent.bench.market.shard_faults import (
 )
 from solvent.client import BlobFailed, Client
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver

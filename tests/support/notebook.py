@@ -13,9 +13,8 @@ from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.harness.market import BOND
 from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.client import Client
-from solvent.ml.submitter import Request, Submitter
-from solvent.ml.submitter.engine import retry
-from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter import Request, Submitter, retry
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.runtime.pallets import balances, tasks
 from tests.solvent.certificates.chains import SOLVER, start_development
 

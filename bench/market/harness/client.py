@@ -9,9 +9,9 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import Order, TaskTerms
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import build_call
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee
+from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.pricing.offer import offer_with_options
-from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.runtime.codec import replace

@@ -12,7 +12,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TinyTask, build_order
 from solvent.client import Client
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
-from solvent.ml.submitter.outputs.results import fetch_final_state
+from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.pallets import system
 from solvent.runtime.state import State

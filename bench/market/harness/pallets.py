@@ -25,7 +25,7 @@ from solvent.client import Client
 from solvent.keys import ProxySeed
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.outputs.results import find_end
+from solvent.ml.submitter.tasks.results import find_end
 from solvent.ml.training.proof import fetch_hashed
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnesses import Witness

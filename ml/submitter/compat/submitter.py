@@ -14,30 +14,30 @@ from solvent.errors import WaitTimedOut
 from solvent.extrinsics.arguments import require_seed
 from solvent.keys import account_of, seed_of
 from solvent.ml import training
-from solvent.ml.submitter.compat.max_fee import (
+from solvent.ml.submitter.accounting.task_names import find_task, require_public_name
+from solvent.ml.submitter.engine.builder import Compile
+from solvent.ml.submitter.engine.secure_model import secure_model
+from solvent.ml.submitter.engine.submission import cancel_task
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.inputs.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.launch.continued_parts import create_in_parts
+from solvent.ml.submitter.launch.max_fee import (
     start_with_max_fee,
 )
-from solvent.ml.submitter.compat.shuffled_loaders import match_base, plan_recompile
-from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.continued_parts import create_in_parts
-from solvent.ml.submitter.engine.secure_model import secure_model
-from solvent.ml.submitter.engine.snapshots import Snapshot, find_tasks, follow, take_snapshot
-from solvent.ml.submitter.engine.submission import cancel_task
-from solvent.ml.submitter.engine.task_names import find_task, require_public_name
-from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch
-from solvent.ml.submitter.inputs.task_files import as_compiled, kept_bundle, open_task
-from solvent.ml.submitter.outputs.results import Trained, fetch_trained
+from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.plan import Parts, Rule, Score
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import DEFAULT_URL, SINGLE, Run
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.snapshots import Snapshot, find_tasks, follow, take_snapshot
+from solvent.ml.submitter.tasks.task_files import as_compiled, kept_bundle, open_task
 from solvent.runtime.pallets.tasks.storage import SETTLED
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.compat.shuffled_loaders import Recompile
-    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.submitter.inputs.shuffled_loaders import Recompile
+    from solvent.ml.submitter.tasks.task_files import Source
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
 

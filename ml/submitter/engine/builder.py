@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.engine.budget import estimate_fees
+from solvent.ml.submitter.accounting.budget import estimate_fees
 from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part, choose_steps
 from solvent.ml.submitter.inputs.start_state import Start, choose_start, with_init
-from solvent.ml.submitter.outputs.results import Base, End, fetch_end, find_end
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, read_worker_snapshot, take_worker_snapshot
 from solvent.ml.submitter.plan import (
     ONLY_JOB,
     UNSCORED,
@@ -31,8 +31,8 @@ from solvent.ml.submitter.plan import (
 )
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, offer_for
 from solvent.ml.submitter.pricing.task_terms import spec_of
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, read_worker_snapshot, take_worker_snapshot
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.results import Base, End, fetch_end, find_end
 from solvent.runtime.codec import Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 

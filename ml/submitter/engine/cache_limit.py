@@ -16,7 +16,7 @@ from solvent.errors import ClientError
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, Journal, locked
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, locked
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NoResult, RunBusy
 from solvent.ml.submitter.plan import Single
 from solvent.runtime.errors import SolventError

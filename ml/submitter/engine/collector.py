@@ -11,16 +11,16 @@ from typing import NamedTuple
 
 from solvent.amounts import show_amount
 from solvent.ml.progress import stage
+from solvent.ml.submitter.accounting.journal import CHOSEN_TASK, Entry
 from solvent.ml.submitter.engine.context import RunContext
-from solvent.ml.submitter.engine.journal import CHOSEN_TASK, Entry
-from solvent.ml.submitter.engine.retry import Waiting, is_transient
 from solvent.ml.submitter.engine.settlement import record_costs
-from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.errors import NoResult, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.outputs.results import PROVEN, End, find_end, forget_end
 from solvent.ml.submitter.plan import Finished, Job, Round
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.retry import Waiting, is_transient
+from solvent.ml.submitter.tasks.results import PROVEN, End, find_end, forget_end
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 from solvent.ml.training.updates import ENDS
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.storage import TRAINING

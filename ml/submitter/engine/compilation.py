@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml import training
-from solvent.ml.submitter.compat import shuffled_loaders
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
-from solvent.ml.submitter.engine.retry import patiently
+from solvent.ml.submitter.inputs import shuffled_loaders
 from solvent.ml.submitter.inputs.start_state import without_configuration
-from solvent.ml.submitter.inputs.task_files import compile_into, settle_folder
 from solvent.ml.submitter.pricing.offer import widen_if_needed
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import patiently
+from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
-    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.submitter.tasks.task_files import Source
     from solvent.ml.training.bundle import Bundle
 
 

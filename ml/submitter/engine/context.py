@@ -7,13 +7,13 @@ from pathlib import Path
 
 from solvent.client import Client
 from solvent.extrinsics.sending import send_and_wait
-from solvent.ml.submitter.engine.budget import Budget
+from solvent.ml.submitter.accounting.budget import Budget
+from solvent.ml.submitter.accounting.journal import Journal
 from solvent.ml.submitter.engine.builder import Builder
-from solvent.ml.submitter.engine.dev_failures import WorkerWatch
-from solvent.ml.submitter.engine.journal import Journal
-from solvent.ml.submitter.engine.snapshots import Watcher
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch
 from solvent.ml.submitter.plan import Job
+from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.snapshots import Watcher
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 from solvent.client import Client
 from solvent.development import OwnWorker, list_own_workers
 from solvent.extrinsics.balance_checks import require_balance
-from solvent.ml.submitter.engine.dev_failures import WorkerWatch, is_alone, require_running
-from solvent.ml.submitter.engine.retry import log, patiently, wait_until
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.ml.submitter.matching.market import find_obstacle, measure_footprint, reserves_for
 from solvent.ml.submitter.pricing.costs import price
-from solvent.ml.submitter.pricing.market import find_obstacle, measure_footprint, reserves_for
+from solvent.ml.submitter.retry import log, patiently, wait_until
+from solvent.ml.submitter.tasks.dev_failures import WorkerWatch, is_alone, require_running
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.storage import LIVE

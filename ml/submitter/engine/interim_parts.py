@@ -8,17 +8,17 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import Client
-from solvent.ml.submitter.engine.budget import estimate_fees, measure_submission
+from solvent.ml.submitter.accounting.budget import estimate_fees, measure_submission
 from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
-from solvent.ml.submitter.engine.retry import log
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.inputs.cut_parts import cut_part, trace_part
 from solvent.ml.submitter.inputs.start_state import FRESH
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Round, Schedules, Stops
 from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES, Load
 from solvent.ml.submitter.pricing.offer import Offer, make_offer, widen_if_needed
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import log
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks

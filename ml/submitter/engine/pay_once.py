@@ -32,11 +32,11 @@ from typing import TYPE_CHECKING
 
 from solvent.amounts import show_amount
 from solvent.extrinsics.sending import send_all, send_and_wait
+from solvent.ml.submitter.accounting.journal import Entry, EntryState
+from solvent.ml.submitter.accounting.payment_record import TaskSender, forget_failed_payment, may_be_pruned
+from solvent.ml.submitter.accounting.task_names import Note, write_note
 from solvent.ml.submitter.engine.context import RunContext
-from solvent.ml.submitter.engine.journal import Entry, EntryState
-from solvent.ml.submitter.engine.payment_record import TaskSender, forget_failed_payment, may_be_pruned
 from solvent.ml.submitter.engine.quote import Quote
-from solvent.ml.submitter.engine.retry import log
 from solvent.ml.submitter.engine.submission import (
     Submission,
     require_accepted,
@@ -44,15 +44,15 @@ from solvent.ml.submitter.engine.submission import (
     seal_samples,
     submit_bundle,
 )
-from solvent.ml.submitter.engine.task_names import Note, write_note
 from solvent.ml.submitter.errors import PartFailed
 from solvent.ml.submitter.events import TaskSubmitted
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, kept_keys, resolve_allowlist
-from solvent.ml.submitter.inputs.task_files import keep_bundle
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee, describe_guarantees
+from solvent.ml.submitter.matching.market import find_value
 from solvent.ml.submitter.plan import Job
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, describe_guarantees
-from solvent.ml.submitter.pricing.market import find_value
 from solvent.ml.submitter.pricing.offer import offer_as_is
+from solvent.ml.submitter.retry import log
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, kept_keys, resolve_allowlist
+from solvent.ml.submitter.tasks.task_files import keep_bundle
 from solvent.ml.training.updates import choose_order
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks

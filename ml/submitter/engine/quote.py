@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee
 from solvent.ml.submitter.plan import Job
 from solvent.ml.submitter.pricing.costs import maximum_cost
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
 from solvent.ml.submitter.pricing.offer import Offer
 
 

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.keys import account_of
-from solvent.ml.submitter.engine.retry import Waiting
-from solvent.ml.submitter.engine.task_names import read_note
-from solvent.ml.submitter.outputs.results import fetch_end
+from solvent.ml.submitter.accounting.task_names import read_note
+from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.results import fetch_end
 from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:

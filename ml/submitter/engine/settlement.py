@@ -10,15 +10,15 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from solvent.extrinsics.sending import send_and_wait
+from solvent.ml.submitter.accounting.journal import Entry, EntryState
+from solvent.ml.submitter.accounting.payment_record import may_be_pruned
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.evidence import save_evidence, save_losses
-from solvent.ml.submitter.engine.journal import Entry, EntryState
-from solvent.ml.submitter.engine.payment_record import may_be_pruned
-from solvent.ml.submitter.engine.retry import log
-from solvent.ml.submitter.engine.snapshots import poll_task, take_snapshot
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.retry import log
+from solvent.ml.submitter.tasks.results import find_end
+from solvent.ml.submitter.tasks.snapshots import poll_task, take_snapshot
 from solvent.runtime.pallets import tasks
 
 UNSAVED = (

@@ -15,24 +15,24 @@ from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.dev_admission import wait_for_admission
 from solvent.ml.submitter.engine.placement import require_placeable
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch, rescue_task
-from solvent.ml.submitter.inputs.private_tasks import (
+from solvent.ml.submitter.inputs.start_state import fetch_start
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
+from solvent.ml.submitter.pricing.costs import market_of, price
+from solvent.ml.submitter.pricing.offer import Offer, make_offer
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch, rescue_task
+from solvent.ml.submitter.tasks.private_tasks import (
     Allowlist,
     find_proxies,
     keep_keys,
     list_remaining_workers,
     require_public,
 )
-from solvent.ml.submitter.inputs.start_state import fetch_start
-from solvent.ml.submitter.inputs.task_files import locate
-from solvent.ml.submitter.outputs.results import locate_end
-from solvent.ml.submitter.pricing.costs import market_of, price
-from solvent.ml.submitter.pricing.offer import Offer, make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot
-from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.tasks.results import locate_end
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import locate
 from solvent.proxies import batch_all
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key

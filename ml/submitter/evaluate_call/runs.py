@@ -16,14 +16,14 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
-from solvent.ml.submitter.engine.cost_cap import describe_excess, quote_maximum
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, EntryState, list_runs, locked
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.inputs.private_tasks import describe_readers, resolve_allowlist
-from solvent.ml.submitter.inputs.task_files import as_compiled
-from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantees
+from solvent.ml.submitter.launch.cost_cap import describe_excess, quote_maximum
+from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
+from solvent.ml.submitter.tasks.task_files import as_compiled
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.codec import encode

@@ -15,11 +15,11 @@ from solvent.certificates.texts import Text
 from solvent.certificates.weights import Leaf
 from solvent.client import Client
 from solvent.formats.half_precision import find_halves
-from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import patiently
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.evaluations import add_evaluation, list_evaluations, read_leaves
 from solvent.ml.training.saved_models.folder_update import EarlierResult

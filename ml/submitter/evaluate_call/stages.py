@@ -27,8 +27,6 @@ from solvent.ml.capture.host.child_process import may_compare
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import has_own_modes
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
-from solvent.ml.submitter.engine.retry import Waiting, patiently
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
@@ -44,11 +42,13 @@ from solvent.ml.submitter.evaluate_call.runs import (
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
 from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
-from solvent.ml.submitter.outputs.results import Trained, fetch_trained
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import kept_bundle
+from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.training.bundle import Bundle, BundleRecord

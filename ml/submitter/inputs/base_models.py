@@ -22,8 +22,8 @@ from solvent.errors import FetchFailed, UrlRefused
 from solvent.formats.four_bit import find_codes
 from solvent.ml import training
 from solvent.ml.progress import stage
-from solvent.ml.submitter.inputs.task_files import Hosting
-from solvent.ml.submitter.pricing.market import Needs, find_supporting
+from solvent.ml.submitter.matching.market import Needs, find_supporting
+from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -16,8 +16,8 @@ from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
 from solvent.client import Client
 from solvent.formats.model_format import PLAIN, ModelFormat, with_outdated_mark
 from solvent.ml.capture.host.child_process import warn
-from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.outputs.results import fetch_format
+from solvent.ml.submitter.tasks.results import fetch_format
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.submitter.inputs.task_files import copy_bundle
-from solvent.ml.submitter.outputs.results import Base
+from solvent.ml.submitter.tasks.results import Base
+from solvent.ml.submitter.tasks.task_files import copy_bundle
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.datasets.data import data_root_of

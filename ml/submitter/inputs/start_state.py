@@ -14,10 +14,10 @@ from solvent.client import BlobFailed, Client
 from solvent.formats.half_precision import find_halves
 from solvent.formats.model_format import read_format, with_format
 from solvent.ml import training
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, StartMissing
-from solvent.ml.submitter.inputs.task_files import UPLOADED, Hosting, kept_bundle
-from solvent.ml.submitter.outputs.results import MODEL, fetch_final_state
+from solvent.ml.submitter.tasks.results import MODEL, fetch_final_state
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import UPLOADED, Hosting, kept_bundle
 from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import proofs, tasks

@@ -17,12 +17,12 @@ from solvent.machine.resources import count_cores
 from solvent.ml.exact.executor import Executor
 from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.progress import stage, transferring
-from solvent.ml.submitter.engine.retry import is_transient, log
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.inputs.private_tasks import readable_blobs
 from solvent.ml.submitter.inputs.start_state import fetch_start
-from solvent.ml.submitter.outputs.results import kept_folder
+from solvent.ml.submitter.retry import is_transient, log
+from solvent.ml.submitter.tasks.private_tasks import readable_blobs
+from solvent.ml.submitter.tasks.results import kept_folder
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.training.atomic_files import delete_abandoned
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing

@@ -23,14 +23,14 @@ from solvent.connection.blobs import limit_downloads
 from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.formats.half_precision import find_halves
 from solvent.ml.progress import transferring
-from solvent.ml.submitter.engine.budget import price_demand
-from solvent.ml.submitter.engine.retry import Waiting, is_transient
-from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter.accounting.budget import price_demand
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.private_tasks import lacks_newest_key, restore_keys
 from solvent.ml.submitter.inputs.start_state import fetch_start
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import End, fetch_end, keep_end, kept_folder, read_layout
+from solvent.ml.submitter.retry import Waiting, is_transient
+from solvent.ml.submitter.tasks.private_tasks import lacks_newest_key, restore_keys
+from solvent.ml.submitter.tasks.results import End, fetch_end, keep_end, kept_folder, read_layout
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import ArtifactError, Layout

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.submitter.outputs.results import keep_end
+from solvent.ml.submitter.tasks.results import keep_end
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import replay

@@ -13,9 +13,9 @@ from typing import ClassVar
 
 from solvent.client import Client
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.engine.retry import repeat
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
+from solvent.ml.submitter.retry import repeat
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import Session, claim_folder
 from solvent.ml.workers.telemetry.event_log import EventLog, Field

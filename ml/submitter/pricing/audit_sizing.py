@@ -16,8 +16,8 @@ from solvent.amounts import format_amount, show_amount
 from solvent.certificates.pools import show_percent
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.market import check_programs, find_supporting
-from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.ml.submitter.matching.market import check_programs, find_supporting
+from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, workers

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, cast
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.outputs.results import MODEL
-from solvent.ml.submitter.pricing.market import reserves_for
+from solvent.ml.submitter.matching.market import reserves_for
+from solvent.ml.submitter.tasks.results import MODEL
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import MarketParameters

@@ -8,19 +8,19 @@ from solvent.client import Client
 from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml.submitter.inputs.base_models import choose_reference
 from solvent.ml.submitter.inputs.continued_format import mark_if_outdated
-from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
 from solvent.ml.submitter.inputs.start_state import choose_start
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee
+from solvent.ml.submitter.matching.market import Needs, find_int8_saving, find_needs, wants_recomputation
+from solvent.ml.submitter.matching.verifier_pools import Pools
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee
-from solvent.ml.submitter.pricing.market import Needs, find_int8_saving, find_needs, wants_recomputation
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
 from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
-from solvent.ml.submitter.pricing.verifier_pools import Pools
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec

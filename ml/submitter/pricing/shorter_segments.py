@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.pricing.market import measure_footprint
+from solvent.ml.submitter.matching.market import measure_footprint
+from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.pricing.task_terms import MINIMUM_EXACT_INTERVAL, avoid_single_step
-from solvent.ml.submitter.pricing.verifier_pools import Pools
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks import Options, TaskSpec

@@ -12,10 +12,10 @@ from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
+from solvent.ml.submitter.matching.market import default_price_limit
+from solvent.ml.submitter.matching.min_speed import choose_deadline_options, count_training_blocks
 from solvent.ml.submitter.pricing.audit_sizing import divide_audit
 from solvent.ml.submitter.pricing.costs import market_of, price
-from solvent.ml.submitter.pricing.market import default_price_limit
-from solvent.ml.submitter.pricing.min_speed import choose_deadline_options, count_training_blocks
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters

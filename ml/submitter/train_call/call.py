@@ -23,17 +23,17 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
-from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.engine.retry import Waiting, patiently
-from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.start_state import FRESH
-from solvent.ml.submitter.outputs.certified_folder import CertifiedFolder
-from solvent.ml.submitter.outputs.results import Trained, load_weights
+from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import Trained, load_weights
+from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,

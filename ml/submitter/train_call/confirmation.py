@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Literal
 
 from solvent.amounts import format_amount, show_amount
-from solvent.ml.submitter.compat.max_fee import limit_of
-from solvent.ml.submitter.engine.cost_cap import Cap, describe_excess, quote_maximum
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import Allowlist, describe_readers, keeps_samples_local
-from solvent.ml.submitter.pricing.detection_guarantee import summarize_guarantees
+from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.launch.max_fee import limit_of
+from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
 from solvent.ml.training.updates import RECORDED
 from solvent.runtime.parameters import TOKEN
 from solvent.terminal import print_line

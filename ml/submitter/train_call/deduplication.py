@@ -14,7 +14,7 @@ from typing import NamedTuple
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
-from solvent.ml.submitter.engine.task_names import Note, read_notes
+from solvent.ml.submitter.accounting.task_names import Note, read_notes
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict
 from solvent.ml.submitter.plan import Single, Stops

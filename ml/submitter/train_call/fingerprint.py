@@ -22,10 +22,10 @@ from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.operation_digest import digest_operations
 from solvent.ml.progress import stage
-from solvent.ml.submitter.compat.request_text import describe_terms
-from solvent.ml.submitter.engine.task_names import read_record
-from solvent.ml.submitter.inputs.task_files import ROOT, tasks_folder
+from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.task_files import ROOT, tasks_folder
+from solvent.ml.submitter.train_call.earlier_releases.request_text import describe_terms
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
@@ -80,9 +80,9 @@ class Fingerprint:
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
     is_released: bool = False
-    """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.compat.shuffled_calls`)."""
+    """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.train_call.earlier_releases.shuffled_calls`)."""
     is_after_0_5: bool = False
-    """Whether the call was not compiled as releases up to 0.5.0 did (`solvent.ml.submitter.compat.earlier_calls`)."""
+    """Whether the call was not compiled as releases up to 0.5.0 did (`solvent.ml.submitter.train_call.earlier_releases.earlier_calls`)."""
     is_loop: bool = False
     """Whether it is a trainer's loop, which may have more parts than `stops`. Releases up to 0.6.0 did not store it."""
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.ml.submitter.engine.task_names import Note
+from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, starts_alike
-from solvent.ml.submitter.inputs.task_files import kept_bundle
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.fingerprint import (
     FIRST_CALL,
     SINGLE_TASK,

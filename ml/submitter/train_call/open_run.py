@@ -18,19 +18,18 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import NamedTuple
 
-from solvent.ml.submitter.compat.interrupted_calls import keep_first_format
+from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
+from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
+from solvent.ml.submitter.accounting.task_names import is_public
 from solvent.ml.submitter.engine.adoption import adopt_task
-from solvent.ml.submitter.engine.budget import has_calls_in_mempool
-from solvent.ml.submitter.engine.cost_cap import Cap, quote_maximum
-from solvent.ml.submitter.engine.journal import EntryState, Journal, find_run, read_plan
-from solvent.ml.submitter.engine.retry import wait_until
-from solvent.ml.submitter.engine.snapshots import take_snapshot
-from solvent.ml.submitter.engine.task_names import is_public
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import require_public, resolve_allowlist
-from solvent.ml.submitter.inputs.task_files import as_compiled, tasks_folder
+from solvent.ml.submitter.launch.cost_cap import Cap, quote_maximum
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
+from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import as_compiled, tasks_folder
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.confirmation import choose_limit, confirm_price
 from solvent.ml.submitter.train_call.deduplication import (
@@ -41,6 +40,7 @@ from solvent.ml.submitter.train_call.deduplication import (
     read_live_task,
 )
 from solvent.ml.submitter.train_call.disk_space import describe_disk
+from solvent.ml.submitter.train_call.earlier_releases.interrupted_calls import keep_first_format
 from solvent.ml.submitter.train_call.fingerprint import (
     UNKNOWN_WEIGHTS,
     read_fingerprint,

@@ -22,7 +22,7 @@ from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.optim.step_counts import ETA, STEP
 from solvent.ml.capture.user_step.eager import KEPT, set_step_counts
 from solvent.ml.capture.user_step.operation_digest import bytes_of
-from solvent.ml.submitter.outputs.results import MODEL, Trained
+from solvent.ml.submitter.tasks.results import MODEL, Trained
 from solvent.ml.submitter.train_call.user_objects import find_root
 from solvent.ml.training.hashing import get_root
 from solvent.ml.training.weights.start_weights import find_untouched

@@ -9,15 +9,15 @@ from typing import Any
 
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
 from solvent.ml.capture.validate.mode_switches import find_changed_in_eval, with_training_weights
-from solvent.ml.submitter.compat.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.errors import NothingTrained
-from solvent.ml.submitter.outputs.results import Trained, describe_loss_rows
 from solvent.ml.submitter.plan import ONLY_VARIANT
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import Trained, describe_loss_rows
 from solvent.ml.submitter.train_call.adapter import Adapter
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.earlier_releases.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.terminal import print_line

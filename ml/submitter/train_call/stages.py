@@ -11,11 +11,11 @@ from functools import partial
 from typing import Any
 
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
-from solvent.ml.submitter.compat.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
+from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 

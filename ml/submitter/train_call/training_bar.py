@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from typing import IO
 
 from solvent.ml.progress import is_showing_stage
-from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.events import QUIET_SECONDS, Display, Event, TaskProgress
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 
 TICK_SECONDS = 1.0
 """How often the bar checks whether the run has fallen silent."""

@@ -5,7 +5,7 @@ from pathlib import Path
 from solvent.certificates.records import Certified
 from solvent.ml.certificates.shards import rebuild_bundles
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.inputs.task_files import open_task
+from solvent.ml.submitter.tasks.task_files import open_task
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.precision.half_programs import Formats
 

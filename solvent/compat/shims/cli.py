@@ -24,8 +24,8 @@ from solvent.cli.prompts import confirm
 if TYPE_CHECKING:
     from solvent.cli.processes import ChildProcesses
     from solvent.client import Client
-    from solvent.ml.submitter.inputs.private_tasks import Allowlist
     from solvent.ml.submitter.pricing.offer import Offer
+    from solvent.ml.submitter.tasks.private_tasks import Allowlist
     from solvent.runtime.dispute.records import Evidence
     from solvent.runtime.errors import SolventError
     from solvent.runtime.pallets.tasks import Task

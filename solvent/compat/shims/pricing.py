@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from solvent.client import Client
-from solvent.ml.submitter.engine.cost_cap import Cap
-from solvent.ml.submitter.inputs.private_tasks import Allowlist
+from solvent.ml.submitter.launch.cost_cap import Cap
+from solvent.ml.submitter.matching.market import Needs, find_needs
+from solvent.ml.submitter.matching.verifier_pools import Pools
+from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit
-from solvent.ml.submitter.pricing.market import Needs, find_needs
-from solvent.ml.submitter.pricing.verifier_pools import Pools
-from solvent.ml.submitter.pricing.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.private_tasks import Allowlist
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, TaskSpec

@@ -13,7 +13,7 @@ import pytest
 from solvent.cli.node import dev_workers
 from solvent.cli.node.dev_workers import FAILING_SECONDS, PROMISED_GFLOPS, SILENT_SECONDS, DevWorker
 from solvent.cli.node.workers import find_folder
-from solvent.ml.submitter.pricing.min_speed import MAXIMUM_GFLOPS
+from solvent.ml.submitter.matching.min_speed import MAXIMUM_GFLOPS
 from solvent.ml.workers.telemetry.status_file import STATUS_FILE
 from solvent.node.config import development_genesis
 from solvent.runtime.genesis import build_genesis

@@ -17,8 +17,8 @@ from click.testing import CliRunner, Result
 from solvent.cli.task.main import command
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import run
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.pallets import balances
 from solvent.runtime.parameters import TOKEN
 from tests.cli.tree import get_options, walk

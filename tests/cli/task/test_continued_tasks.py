@@ -22,9 +22,9 @@ from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.schedule_parts import choose_part
 from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_start
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import fetch_manifest, fetch_state, state_layout
 from solvent.ml.training.tensor_files import encode_tensors

@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 import solvent
 from solvent.cli.task.main import command
 from solvent.cli.verify import command as verify_command
-from solvent.ml.submitter.engine.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from tests.solvent.certificates.test_command import verify
 from tests.support.notebook import Notebook
 

@@ -9,8 +9,8 @@ import pytest
 
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.task_terms import spec_of
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import compute_task_id

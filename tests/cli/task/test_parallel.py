@@ -17,11 +17,11 @@ from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.engine.snapshots import find_tasks
+from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.tasks.snapshots import find_tasks
 from solvent.ml.workloads.released import Division, Round, train_together
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups

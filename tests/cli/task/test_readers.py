@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 from solvent.cli.client.group import command as group
 from solvent.cli.task.main import command as task
-from solvent.ml.submitter.inputs.private_tasks import keys_folder
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.private_tasks import keys_folder
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
 from tests.cli.task.test_local import SOURCE

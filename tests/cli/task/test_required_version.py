@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 from solvent.cli.task.compile import describe_networks
 from solvent.cli.task.main import command
-from solvent.ml.submitter.engine.snapshots import Watcher, take_snapshot
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.snapshots import Watcher, take_snapshot
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.local import outline
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import system, workers

@@ -19,11 +19,12 @@ from solvent.cli.task.main import command
 from solvent.cli.task.run_steps import explaining_resume
 from solvent.client import Client
 from solvent.ml.submitter import run
-from solvent.ml.submitter.engine import pay_once, snapshots
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks import snapshots
+from solvent.ml.submitter.tasks.snapshots import Snapshot
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import to_ss58

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task import watch
-from solvent.ml.submitter.engine.snapshots import Snapshot
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 
 
 def board(begun: int, end: int, phase: str = "window", replaced: int = 0, attempt: int = 1) -> Any:

@@ -16,8 +16,8 @@ from solvent.client import Client
 from solvent.downloads.url_policy import Reach
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start, choose_start
-from solvent.ml.submitter.inputs.task_files import capture, fetch_bundle
 from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.tasks.task_files import capture, fetch_bundle
 from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs, system, tasks

@@ -27,7 +27,7 @@ from solvent.ml import progress
 from solvent.ml.capture.host import child_process as process
 from solvent.ml.capture.model_folder import reloading
 from solvent.ml.submitter import Request, Start, Submitter
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.replay import Inputs
 from solvent.ml.workers.inputs import task_inputs

@@ -22,8 +22,8 @@ import numpy as np
 
 import solvent
 from solvent.ml.submitter import Submitter
-from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.ml.training.bundle import Bundle

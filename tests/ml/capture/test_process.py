@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.capture.host.child_process import PROGRESS, fail, find_reason, relay, report_to_parent
 from solvent.ml.progress import Progress, reporting
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from tests.compat.surface import DATA
 
 

@@ -29,7 +29,7 @@ from solvent.ml.capture.evaluation.config import describe_evaluation
 from solvent.ml.capture.evaluation.rows import read_training_rows
 from solvent.ml.certificates.overlap import count_overlap
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.evaluate_call.results import Evaluation

@@ -13,7 +13,7 @@ import solvent
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
+from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 from tests.solvent.certificates.chains import SOLVER, VERIFIER

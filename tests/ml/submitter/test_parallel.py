@@ -14,8 +14,8 @@ from click.testing import CliRunner
 from solvent import Run, Shards, Sweep
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
-from solvent.ml.submitter.engine.snapshots import find_tasks
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.tasks.snapshots import find_tasks
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from tests.ml.submitter.compat.test_submitter import SOURCE

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import torch
 
 from solvent.ml.capture.init.initializers import choose_init
-from solvent.ml.submitter.inputs.private_tasks import describe_readers
+from solvent.ml.submitter.tasks.private_tasks import describe_readers
 
 
 def test_the_notice_names_the_starting_tensors_that_the_init_program_embeds() -> None:

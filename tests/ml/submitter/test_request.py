@@ -12,11 +12,11 @@ from solvent.cli.task.main import command
 from solvent.cli.task.options import name_options, take_request
 from solvent.ml.submitter import Request
 from solvent.ml.submitter import option_declarations as declarations
-from solvent.ml.submitter.compat.request_text import describe_terms
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.task_files import capture
+from solvent.ml.submitter.train_call.earlier_releases.request_text import describe_terms
 from tests.cli.task.test_train import SOURCE
 from tests.ml.submitter.test_run import open_market
 from tests.scenarios.market import SUBMITTER

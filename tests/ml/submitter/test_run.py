@@ -26,16 +26,17 @@ from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed, UnknownTask
 from solvent.machine.directories import data_path
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter.engine import collector, retry
-from solvent.ml.submitter.engine.budget import Budget
+from solvent.ml.submitter import retry
+from solvent.ml.submitter.accounting.budget import Budget
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, Journal
+from solvent.ml.submitter.accounting.task_names import find_task, read_note, write_note
+from solvent.ml.submitter.engine import collector
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.journal import JOURNAL_FILE, Journal
-from solvent.ml.submitter.engine.retry import Waiting
-from solvent.ml.submitter.engine.task_names import find_task, read_note, write_note
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, PartFailed, RunBusy
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.plan import Plan
+from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.workloads import shards
@@ -349,7 +350,7 @@ def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: P
 
 CLAIM = """
 import sys, types
-from solvent.ml.submitter.engine.task_names import claim_name
+from solvent.ml.submitter.accounting.task_names import claim_name
 name, lock = claim_name("twin", types.SimpleNamespace(url=sys.argv[1]))
 print(name)
 """

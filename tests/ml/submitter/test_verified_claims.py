@@ -13,7 +13,7 @@ from click.testing import CliRunner
 import solvent
 from solvent.cli.verify import command
 from solvent.ml.submitter import Start
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import RECORD_FILE
 from solvent.runtime import codec
 from tests.solvent.certificates.test_command import list_standings, verify

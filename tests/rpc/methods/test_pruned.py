@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.submitter.outputs.results import is_audited
+from solvent.ml.submitter.tasks.results import is_audited
 from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.tasks import storage

@@ -18,7 +18,7 @@ from solvent.client import Client
 from solvent.errors import ExtrinsicExpired, SubmissionRefused, WaitTimedOut
 from solvent.ml.adversaries.verifiers import erring_runner
 from solvent.ml.dispute import Challenger
-from solvent.ml.submitter.engine.budget import price_demand
+from solvent.ml.submitter.accounting.budget import price_demand
 from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees, compute_worst_cost
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.verifier import Verifier

@@ -12,7 +12,7 @@ import pytest
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.tasks import task_files
 from solvent.runtime.errors import SolventError
 from tests.solvent.certificates.test_command import verify
 from tests.solvent.certificates.test_task_files import capture_here

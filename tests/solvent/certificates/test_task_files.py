@@ -18,7 +18,7 @@ from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.inputs import OTHER_CPU, open_source
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value
-from solvent.ml.submitter.inputs import task_files
+from solvent.ml.submitter.tasks import task_files
 from solvent.runtime import codec
 from tests.solvent.certificates.test_command import verify
 from tests.support.notebook import Notebook

@@ -26,9 +26,9 @@ from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepP
 from solvent.ml.submitter.engine.collector import UNREAD_CHECKPOINTS
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.outputs.checkpoints import forget_checkpoint
-from solvent.ml.submitter.outputs.results import forget_end
 from solvent.ml.submitter.plan import CheckpointStops, Finished
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import forget_end
 from solvent.ml.submitter.train_call.model_origin import remember_deleted
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.terminal import print_line

@@ -16,10 +16,10 @@ from torch import Tensor
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.outputs.checkpoints import TaskCheckpoints
-from solvent.ml.submitter.outputs.results import Trained, load_weights
+from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import Trained, load_weights
 from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, without_state
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.training.tensors import Tensors

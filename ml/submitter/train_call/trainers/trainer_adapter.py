@@ -21,19 +21,19 @@ from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedT
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.host.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.submitter.compat.earlier_calls import continuing_earlier_release
+from solvent.ml.submitter.accounting.journal import EntryState
 from solvent.ml.submitter.engine.evidence import read_saved_losses
-from solvent.ml.submitter.engine.journal import EntryState
-from solvent.ml.submitter.engine.retry import patiently
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.plan import CheckpointStops, Stops
+from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.call import TrainingCall, await_round, follow_round
 from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import continuing_earlier_release
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights

@@ -21,12 +21,12 @@ from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.submitter.compat.earlier_calls import REARRANGED, is_arranged_alike, rearrange
-from solvent.ml.submitter.engine.journal import Journal, list_runs, read_plan
+from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.deduplication import read_live_task
+from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import REARRANGED, is_arranged_alike, rearrange
 from solvent.ml.submitter.train_call.fingerprint import (
     Fingerprint,
     is_from_earlier_release,

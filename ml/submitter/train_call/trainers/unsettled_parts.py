@@ -16,14 +16,14 @@ from pathlib import Path
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.progress import stage
+from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.engine.interim_parts import InterimStops
-from solvent.ml.submitter.engine.retry import Waiting, log, wait_until
-from solvent.ml.submitter.engine.task_names import read_record
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.events import TaskProgress
-from solvent.ml.submitter.outputs.results import find_end
 from solvent.ml.submitter.plan import ONLY_JOB, Finished
+from solvent.ml.submitter.retry import Waiting, log, wait_until
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import find_end
 from solvent.ml.submitter.train_call.call import explaining_interruption
 from solvent.ml.submitter.train_call.model_origin import remember_interim_root
 from solvent.ml.submitter.train_call.training_bar import TrainingBar

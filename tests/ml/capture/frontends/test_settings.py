@@ -15,7 +15,7 @@ from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.frontends import task_file
 from solvent.ml.capture.frontends.settings import PREFIX, RESERVED, SHARED, TaskFile
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from tests.compat.sources import find_settings

@@ -26,7 +26,7 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_optimizer_state, without_state
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset

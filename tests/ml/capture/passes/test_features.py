@@ -15,11 +15,11 @@ from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.engine.builder import make_builder
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import keeps_samples_local
-from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.outputs.results import Trained
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.request import DEFAULT_REQUEST
+from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import LOCAL_TENSORS_FILE
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors

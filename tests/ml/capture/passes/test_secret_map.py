@@ -16,8 +16,8 @@ from solvent.ml.capture.compile_file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import require_same_map
-from solvent.ml.submitter.inputs.task_files import fetch_bundle, keep_bundle
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.task_files import fetch_bundle, keep_bundle
 from solvent.ml.training.bundle import Bundle, Terms, save_local_tensors
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE, local_tensors_folder

@@ -21,7 +21,7 @@ from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import View
-from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.local import local_job, run_locally

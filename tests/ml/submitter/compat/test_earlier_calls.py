@@ -16,8 +16,8 @@ from torch.utils.data import DataLoader, TensorDataset, default_collate
 
 import solvent
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
-from solvent.ml.submitter.compat import earlier_calls
 from solvent.ml.submitter.errors import TrainingDiffers
+from solvent.ml.submitter.train_call.earlier_releases import earlier_calls
 from solvent.runtime.errors import SolventError
 from tests.ml.samples.test_every_row import RareNoise
 from tests.support.notebook import Notebook

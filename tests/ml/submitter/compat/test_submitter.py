@@ -25,9 +25,10 @@ from solvent.ml.submitter.errors import (
     NoResult,
     NotMeasurable,
 )
-from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.pricing import audit_sizing, market
+from solvent.ml.submitter.matching import market
+from solvent.ml.submitter.pricing import audit_sizing
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.submitter.train_call import confirmation
 from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
 from solvent.runtime.codec import replace

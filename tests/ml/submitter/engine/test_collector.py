@@ -6,9 +6,9 @@ from unittest.mock import MagicMock
 import pytest
 
 from solvent.ml.submitter.engine.collector import Collector
-from solvent.ml.submitter.engine.retry import Waiting
-from solvent.ml.submitter.engine.snapshots import Snapshot
 from solvent.ml.submitter.plan import Job
+from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.snapshots import Snapshot
 
 TASK = bytes(32)
 NOTICE = Waiting("The solver did not deliver the model.")

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 import solvent
 from solvent.cli.task.main import command
 from solvent.keys import account_of
-from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.runtime.pallets import balances
 from solvent.runtime.parameters import TOKEN

@@ -20,11 +20,12 @@ from solvent.client import Client
 from solvent.development import LOG_FILE, OwnWorker
 from solvent.errors import DevChainFailed
 from solvent.ml.submitter import Request
-from solvent.ml.submitter.engine import dev_admission, dev_failures
-from solvent.ml.submitter.engine.dev_failures import WorkerWatch
-from solvent.ml.submitter.engine.retry import wait_until
+from solvent.ml.submitter.engine import dev_admission
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter.retry import wait_until
+from solvent.ml.submitter.tasks import dev_failures
+from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.workers.admission import declining
 from solvent.ml.workers.registration import Offer

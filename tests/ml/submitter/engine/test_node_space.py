@@ -21,8 +21,8 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.engine import node_space
 from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.events import TaskSubmitted
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.plan import Plan
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.admission import upload_room
 from solvent.runtime.pallets import system, tasks

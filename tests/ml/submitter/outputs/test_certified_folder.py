@@ -22,10 +22,10 @@ from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.statement import CARD_FILE
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.engine.journal import list_runs
-from solvent.ml.submitter.engine.task_names import find_task
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook

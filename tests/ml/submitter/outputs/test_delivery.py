@@ -21,8 +21,8 @@ from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.outputs import segment_replays
 from solvent.ml.submitter.outputs.delivery import Delivery
-from solvent.ml.submitter.outputs.results import fetch_final_state
 from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
+from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors

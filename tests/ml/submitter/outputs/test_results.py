@@ -9,7 +9,7 @@ import pytest
 
 from solvent.client import Client
 from solvent.ml.capture.compile_file import capture_file
-from solvent.ml.submitter.outputs import results
+from solvent.ml.submitter.tasks import results
 from solvent.ml.training.bundle import Bundle
 
 PRICES = """

@@ -13,8 +13,8 @@ from torch import Tensor, nn
 
 import solvent
 from solvent.certificates import verify_folder
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import fetch_result
+from solvent.ml.submitter.tasks.results import fetch_result
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended

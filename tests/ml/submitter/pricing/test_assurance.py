@@ -13,8 +13,8 @@ from solvent.amounts import show_amount
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.task_files import capture
 from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58

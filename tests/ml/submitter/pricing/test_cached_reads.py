@@ -3,8 +3,8 @@
 from unittest import mock
 
 from solvent.client import Client
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, build_state
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, workers
 

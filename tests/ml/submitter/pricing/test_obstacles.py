@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from solvent.ml.submitter.pricing import market
+from solvent.ml.submitter.matching import market
 from solvent.runtime.pallets import workers
 
 

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from solvent.ml.submitter.pricing.verifier_pools import compute_catch_chance
+from solvent.ml.submitter.matching.verifier_pools import compute_catch_chance
 from solvent.runtime.market_parameters import PARTS
 
 

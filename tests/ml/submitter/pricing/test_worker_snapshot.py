@@ -12,13 +12,13 @@ import pytest
 from solvent import Run
 from solvent.bench.market.shard_faults import REQUEST, SOURCE, TurnTakingClient
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter import Request, Submitter
-from solvent.ml.submitter.engine import pay_once, retry
+from solvent.ml.submitter import Request, Submitter, retry
+from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
-from solvent.ml.submitter.inputs.task_files import capture
-from solvent.ml.submitter.pricing import detection_guarantee
+from solvent.ml.submitter.matching import detection_guarantee
+from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.pricing.worker_snapshot import SNAPSHOT_FILE
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market

@@ -20,10 +20,10 @@ import solvent
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.engine.task_names import read_note, write_note
+from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
-from solvent.ml.submitter.inputs.task_files import tasks_folder
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.model_origin import remember_optimizer_state
 from solvent.ml.submitter.train_call.optimizer_state import (

@@ -16,9 +16,10 @@ from torch import nn
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.progress import reporting
-from solvent.ml.submitter.engine import early_refusal, snapshots
-from solvent.ml.submitter.engine.journal import list_runs
+from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.engine import early_refusal
 from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.tasks import snapshots
 from solvent.ml.submitter.train_call import budget_check
 from solvent.runtime.pallets import workers
 from tests.support.notebook import Notebook

@@ -15,13 +15,13 @@ from torch import Tensor, nn, optim
 import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.submitter import Hosting, Request, Start, Submitter
-from solvent.ml.submitter.compat.request_text import describe_terms
-from solvent.ml.submitter.engine.task_names import NOTE_FILE, read_note
+from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs import equivalence
 from solvent.ml.submitter.inputs.schedule_parts import resumes
-from solvent.ml.submitter.inputs.task_files import kept_bundle, tasks_folder
+from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
 from solvent.ml.submitter.train_call import fingerprint, plain_adapter, user_objects
+from solvent.ml.submitter.train_call.earlier_releases.request_text import describe_terms
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE, read_fingerprint
 from solvent.ml.submitter.train_call.identity import decode_spec
 from tests.support.node import running_node

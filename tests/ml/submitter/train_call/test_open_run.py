@@ -11,7 +11,7 @@ import torch
 from torch import nn, optim
 
 import solvent
-from solvent.ml.submitter.engine.task_names import read_notes
+from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.train_call import open_run
 from solvent.runtime.pallets import tasks
 from tests.support.notebook import Notebook

@@ -20,8 +20,8 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
-from solvent.ml.submitter.inputs.task_files import compile_into, tasks_folder
-from solvent.ml.submitter.outputs.results import Trained
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
 from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
 from solvent.ml.training import atomic_files, hashing
 from solvent.ml.training.bundle import START_FILE

@@ -18,8 +18,8 @@ from solvent.cli.suri import read_secret
 from solvent.cli.task.main import command as task
 from solvent.errors import BadArgument
 from solvent.keys import ProxySeed, account_of, seed_of
-from solvent.ml.submitter.inputs.private_tasks import keys_folder
-from solvent.ml.submitter.inputs.task_files import capture
+from solvent.ml.submitter.tasks.private_tasks import keys_folder
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.node.config import development_genesis
 from solvent.runtime.crypto import KeyFormatError, to_ss58
 from solvent.runtime.pallets import system, workers

@@ -10,9 +10,9 @@ import pytest
 from solvent.ml.exact import speed
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import promise_speed
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.min_speed import choose_deadline_options
+from solvent.ml.submitter.matching.min_speed import choose_deadline_options
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.market_parameters import DEV_MARKET

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from solvent.client import Client, Outcome
-from solvent.ml.submitter.engine.budget import Budget, read_nonce
-from solvent.ml.submitter.engine.journal import UNDATED, Entry, EntryState, Journal, PayingCall
-from solvent.ml.submitter.engine.task_names import read_note
+from solvent.ml.submitter.accounting.budget import Budget, read_nonce
+from solvent.ml.submitter.accounting.journal import UNDATED, Entry, EntryState, Journal, PayingCall
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key

@@ -12,12 +12,12 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.errors import ExtrinsicUsurped
 from solvent.ml import training
-from solvent.ml.submitter.engine.journal import Journal, PendingCall
+from solvent.ml.submitter.accounting.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.inputs.private_tasks import resolve_allowlist
-from solvent.ml.submitter.inputs.task_files import Hosting
 from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
+from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58

@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.pricing.worker_snapshot import WorkerSnapshot, build_state
+from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.compat.max_fee import limit_of
-from solvent.ml.submitter.engine.budget import estimate_naming_fee
+from solvent.ml.submitter.accounting.budget import estimate_naming_fee
+from solvent.ml.submitter.accounting.journal import Journal
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
-from solvent.ml.submitter.engine.journal import Journal
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.launch.max_fee import limit_of
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request, parse_solv
 from solvent.ml.submitter.run import Run

@@ -21,9 +21,9 @@ import msgspec
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import Hosting
 from solvent.ml.submitter.plan import Plan, Round
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks import TaskSpec

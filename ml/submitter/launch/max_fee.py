@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from solvent.ml.submitter.matching.detection_guarantee import log_warnings
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.costs import require_affordable
-from solvent.ml.submitter.pricing.detection_guarantee import log_warnings
 from solvent.ml.submitter.run import Run
 
 

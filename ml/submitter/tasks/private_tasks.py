@@ -1,7 +1,7 @@
 """Private tasks: the allowlist of workers that may read one, and its keys on this machine.
 
 The plain keys are in `keys_folder`, which should be backed up. They are also on chain, encrypted for the submitter and
-the workers, so `restore_keys` can recover them. `solvent.ml.submitter.inputs.key_rotation` replaces them.
+the workers, so `restore_keys` can recover them. `solvent.ml.submitter.tasks.key_rotation` replaces them.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.group_owners import require_known_owner
-from solvent.ml.submitter.inputs.task_files import tasks_folder
+from solvent.ml.submitter.tasks.group_owners import require_known_owner
+from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.proxies import find_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58

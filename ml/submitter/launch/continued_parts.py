@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.inputs.schedule_parts import has_same_steps, resumes
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.pallets.tasks import Task
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.submitter.tasks.task_files import Source
     from solvent.ml.training.bundle import Bundle
 
 

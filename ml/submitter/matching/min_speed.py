@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.market import check_programs, wants_recomputation
+from solvent.ml.submitter.matching.market import check_programs, wants_recomputation
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Options, TaskSpec
 from solvent.runtime.pallets.tasks.speed import speed_in_gas

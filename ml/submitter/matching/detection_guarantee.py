@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from solvent.amounts import show_amount
 from solvent.certificates.pools import describe_pool, is_narrow, show_percent
-from solvent.ml.submitter.engine.retry import log
-from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.ml.submitter.matching.verifier_pools import Pools
+from solvent.ml.submitter.retry import log
 from solvent.runtime import codec
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import tasks

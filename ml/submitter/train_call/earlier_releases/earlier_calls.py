@@ -16,7 +16,7 @@ import numpy as np
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.samples.loaders import find_loader
-from solvent.ml.submitter.engine.task_names import Note, read_notes
+from solvent.ml.submitter.accounting.task_names import Note, read_notes
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, read_live_task
 from solvent.ml.submitter.train_call.fingerprint import is_from_earlier_release, read_fingerprint

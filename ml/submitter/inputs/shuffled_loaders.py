@@ -21,13 +21,13 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import has_same_steps, resumes
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.inputs.task_files import capture, is_url, open_compiled
+from solvent.ml.submitter.tasks.task_files import capture, is_url, open_compiled
 from solvent.ml.training.updates import RECORDED, RECORDED_ORDER
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.inputs.task_files import Source
+    from solvent.ml.submitter.tasks.task_files import Source
     from solvent.ml.training.bundle import Bundle
 
     Recompile = Callable[..., Bundle]

@@ -22,8 +22,8 @@ from solvent.ml.capture.model_folder.companions import fix_companions
 from solvent.ml.capture.model_folder.reloading import check_reloading
 from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.submitter.inputs.continued_format import compare_formats
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import MODEL, fetch_format
+from solvent.ml.submitter.tasks.results import MODEL, fetch_format
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 
 OTHER_MODEL = (
     "Warning: The certified folder has the model as it was trained, and may give other outputs than the one that you "

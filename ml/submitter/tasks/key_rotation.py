@@ -12,9 +12,9 @@ from solvent.client import Client
 from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
 from solvent.keys import account_of
 from solvent.ml import training
-from solvent.ml.submitter.engine.retry import is_transient
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest
-from solvent.ml.submitter.inputs.private_tasks import add_kept_keys, find_proxies, get_group_name, require_readers
+from solvent.ml.submitter.retry import is_transient
+from solvent.ml.submitter.tasks.private_tasks import add_kept_keys, find_proxies, get_group_name, require_readers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, proofs, tasks, workers

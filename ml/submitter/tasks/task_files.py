@@ -138,7 +138,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     :param archive: the `Settings` of an archive.
     :param shards: the number of shards that share the batches.
     :param figures: overrides of the file's hyperparameters, such as ``lr=0.001``.
-    :param is_released: read a loader as release 0.2.0 did (`solvent.ml.submitter.compat.shuffled_loaders`).
+    :param is_released: read a loader as release 0.2.0 did (`solvent.ml.submitter.inputs.shuffled_loaders`).
     :param as_script: keep random initial weights where `solvent.train` keeps them, and let casts round.
     :param for_verification: accept a trainer that may stop early or pick its best checkpoint.
     :param caches_weights: write large weights into this machine's cache of weights, and only list them in the folder.

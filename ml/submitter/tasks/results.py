@@ -18,10 +18,10 @@ from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
-from solvent.ml.submitter.engine.snapshots import take_snapshot
 from solvent.ml.submitter.errors import IncompatibleStart, NoResult
-from solvent.ml.submitter.inputs.private_tasks import readable_blobs
-from solvent.ml.submitter.inputs.task_files import kept_bundle
+from solvent.ml.submitter.tasks.private_tasks import readable_blobs
+from solvent.ml.submitter.tasks.snapshots import take_snapshot
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.pricing.detection_guarantee import Guarantee, compute_guarantee
-from solvent.ml.submitter.pricing.verifier_pools import Pools
+from solvent.ml.submitter.matching.detection_guarantee import Guarantee, compute_guarantee
+from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.training.precision.int8_programs import estimate_saving
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item

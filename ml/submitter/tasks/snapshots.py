@@ -13,11 +13,11 @@ from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.formats.evaluation_format import is_evaluation
-from solvent.ml.submitter.engine.dev_failures import WorkerWatch
-from solvent.ml.submitter.engine.missing_workers import describe_shortage, do_all_workers_support, find_shortage
-from solvent.ml.submitter.engine.retry import Waiting, log, repeat
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.key_rotation import KeyWatch
+from solvent.ml.submitter.matching.missing_workers import describe_shortage, do_all_workers_support, find_shortage
+from solvent.ml.submitter.retry import Waiting, log, repeat
+from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding

@@ -19,14 +19,14 @@ from solvent.formats.model_format import ModelFormat
 from solvent.machine.directories import expand_home
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.submitter.engine.journal import find_run, record_result
-from solvent.ml.submitter.engine.retry import patiently
-from solvent.ml.submitter.engine.task_names import find_task, read_note
+from solvent.ml.submitter.accounting.journal import find_run, record_result
+from solvent.ml.submitter.accounting.task_names import find_task, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.task_files import kept_bundle
-from solvent.ml.submitter.outputs.results import Trained, fetch_trained
-from solvent.ml.submitter.outputs.unsaved_changes import describe_unsaved_changes
+from solvent.ml.submitter.retry import patiently
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.ml.submitter.train_call.unsaved_changes import describe_unsaved_changes
 from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files, write_model_folder

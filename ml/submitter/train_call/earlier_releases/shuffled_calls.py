@@ -13,8 +13,8 @@ from typing import Any
 from solvent.client import Client
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.released_loaders import count_released
-from solvent.ml.submitter.compat.shuffled_loaders import find_released_base, resumes_released
-from solvent.ml.submitter.engine.task_names import read_notes
+from solvent.ml.submitter.accounting.task_names import read_notes
+from solvent.ml.submitter.inputs.shuffled_loaders import find_released_base, resumes_released
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training, read_live_task

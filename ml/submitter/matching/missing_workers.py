@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from solvent.amounts import show_amount
 from solvent.client import Client
-from solvent.ml.submitter.pricing.market import find_supporting
-from solvent.ml.submitter.pricing.worker_snapshot import build_state, take_worker_snapshot
+from solvent.ml.submitter.matching.market import find_supporting
+from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import groups, tasks, workers
