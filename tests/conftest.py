@@ -14,7 +14,7 @@ from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml import progress
-from solvent.ml.capture.host import child_process as process
+from solvent.ml.capture.host import child_process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
@@ -79,7 +79,7 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any]) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     # Not for each fixture: two tests on one chain would then draw the same salt, and so the same task id.
     seeds.seed_secrets(item.name)
-    process.warn.cache_clear()  # it logs each warning once in a process, and an earlier test may have had the same
+    child_process.warn.cache_clear()  # it logs each warning once, and an earlier test may have had the same
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -125,7 +125,7 @@ def _temporary_data_home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
 def _warm_captures() -> Iterator[None]:
     """A capture that a test asks for has its own process, but imports nothing again."""
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr(process, "subprocess", warm)
+        patches.setattr(child_process, "subprocess", warm)
         # A process has one fork server. If a benchmark chose its modules, each later capture would import PyTorch.
         patches.setattr("multiprocessing.forkserver.set_forkserver_preload", lambda modules: None)
         patches.setattr(progress, "PATIENCE", float("inf"))  # what is printed must not depend on the machine's speed

@@ -114,13 +114,60 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "generation",
         "adversaries",
     ),
+    "ml/capture": (
+        "release_0_5.py",
+        "host",
+        "graph",
+        "init",
+        "initial.py",
+        "lowering",
+        "optim",
+        "user_step",
+        "data_dependent",
+        "decompose",
+        "trace",
+        "batches",
+        "config.py",
+        "validate",
+        "passes",
+        "model_folder",
+        "stages",
+        "frontends",
+        "compiler.py",
+        "evaluation",
+        "compile_file.py",
+    ),
+    "ml/submitter": (
+        "errors.py",
+        "plan.py",
+        "retry.py",
+        "matching",
+        "tasks",
+        "inputs",
+        "option_declarations.py",
+        "request.py",
+        "pricing",
+        "accounting",
+        "outputs",
+        "events.py",
+        "engine",
+        "run.py",
+        "launch",
+        "compat",
+        "train_call",
+        "train.py",
+        "evaluate_call",
+        "evaluate.py",
+    ),
     "ml/workers": ("telemetry", "resources", "service", "inputs", "admission", "solving", "audit", "cluster"),
     "rpc": ("answers", "index", "views", "methods", "transport"),
     "node": ("blobs", "simulation"),
     "cli": ("node", "chain", "client", "task", "worker", "demo"),
     "bench": ("training", "tolerance", "kernels", "market", "network", "weights", "comparison", "privacy"),
 }
-"""Package -> its rooms; a room imports only those before it, and what lies beside them."""
+"""Package -> its rooms; a room imports only those before it, and what lies beside them.
+
+An order that names a file names all, so that no cycle can pass through a file beside the rooms."""
 
 RUNTIME_MODULES = {
     "__future__",
@@ -205,13 +252,16 @@ def test_only_the_sdk_formats_amounts_with_the_runtime() -> None:
 @pytest.mark.parametrize("package", ROOMS)
 def test_a_subpackage_imports_only_subpackages_before_it(package: str) -> None:
     order = ROOMS[package]
-    assert set(order) == {path.parent.name for path in (ROOT / package).glob("*/__init__.py")}
+    rooms = {path.parent.name for path in (ROOT / package).glob("*/__init__.py")}
+    files = {path.name for path in (ROOT / package).glob("*.py")} - {"__init__.py"}
+    assert set(order) in (rooms, rooms | files)
+    prefixes = tuple(f"{package.replace('/', '.')}.{room.removesuffix('.py')}." for room in order)
     wrong = []
     for path, tree in sources(package):
-        folders = Path(path).relative_to(package).parent.parts
-        later = order[order.index(folders[0]) + 1 :] if folders else ()
+        room = Path(path).relative_to(package).parts[0]
+        later = prefixes[order.index(room) + 1 :] if room in order else ()
         for line, module in imported_names(tree):
-            if f"{module}.".startswith(tuple(f"{package.replace('/', '.')}.{room}." for room in later)):
+            if f"{module}.".startswith(later):
                 wrong.append(f"{path}:{line} imports {module}")
     assert not wrong, "\n".join(wrong)
 

@@ -1,4 +1,6 @@
-"""Compile a task file or an archive (.pt2, .onnx) into a bundle: ``python -m solvent.ml.capture.compile_file FILE FOLDER``.
+"""Compile a task file or an archive (.pt2, .onnx) into a bundle.
+
+    python -m solvent.ml.capture.compile_file FILE FOLDER
 
 This runs the user's code, so the command line starts it as a subprocess (`solvent.ml.capture.host.child_process`).
 """

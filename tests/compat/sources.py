@@ -24,7 +24,7 @@ def find_settings(folder: Path) -> set[str]:
             case ast.Call(ast.Attribute(table, "get"), [key, *_]) | ast.Call(_, [table, key, *_]):
                 yield table, key
 
-    sources = (path.read_text("utf-8") for path in folder.glob("*.py"))
+    sources = (path.read_text("utf-8") for path in folder.rglob("*.py"))
     nodes = (node for source in sources if DECLARED in source for node in ast.walk(ast.parse(source)))
     keys = (key for node in nodes for table, key in looked_up(node) if ast.unparse(table) in NAMESPACES)
     texts = {key.value for key in keys if isinstance(key, ast.Constant) and isinstance(key.value, str)}

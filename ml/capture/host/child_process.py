@@ -50,7 +50,7 @@ def may_compare(record: BundleRecord) -> bool:
 
 
 def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
-    """Run `solvent.ml.capture.compile_file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
+    """Run `capture.compile_file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
     command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
     if is_compiling_as_0_5():
         command.append("--as-0-5")

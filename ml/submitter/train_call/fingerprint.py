@@ -80,9 +80,9 @@ class Fingerprint:
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
     is_released: bool = False
-    """Whether the call's loader was read as 0.2.0 did (`solvent.ml.submitter.train_call.earlier_releases.shuffled_calls`)."""
+    """Whether the call's loader was read as 0.2.0 did (`earlier_releases.shuffled_calls`)."""
     is_after_0_5: bool = False
-    """Whether the call was not compiled as releases up to 0.5.0 did (`solvent.ml.submitter.train_call.earlier_releases.earlier_calls`)."""
+    """Whether the call was not compiled as releases up to 0.5.0 did (`earlier_releases.earlier_calls`)."""
     is_loop: bool = False
     """Whether it is a trainer's loop, which may have more parts than `stops`. Releases up to 0.6.0 did not store it."""
 

@@ -22,7 +22,7 @@ from unittest import mock
 from click.testing import CliRunner
 
 from solvent.cli.verify import command
-from solvent.ml.capture import compile_file as file
+from solvent.ml.capture import compile_file
 from solvent.runtime.errors import SolventError
 from tests.solvent.test_light import Node
 
@@ -59,7 +59,7 @@ def _compile(arguments: list[str]) -> tuple[int, str]:
     ):
         try:
             with _redirecting_stderr(stderr.fileno()):
-                file.main()
+                compile_file.main()
         except SystemExit as error:
             return 1, str(error.code)
         stderr.seek(0)

@@ -24,7 +24,7 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.chain.ledger import open_ledger
 from solvent.ml import progress
-from solvent.ml.capture.host import child_process as process
+from solvent.ml.capture.host import child_process
 from solvent.ml.capture.model_folder import reloading
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.tasks.task_files import capture
@@ -149,7 +149,7 @@ def open_lab(folder: Path) -> Iterator[Lab]:
         patches.setenv(DRAFT_NAME_VARIABLE, "tests")
         patches.setenv("XDG_CACHE_HOME", str(folder / "cache"))
         patches.setattr(import_runtime(draft_version(), "pallets.tasks.storage"), "RETENTION", RETENTION)
-        patches.setattr(process, "subprocess", Compiler(folder / "compiled"))
+        patches.setattr(child_process, "subprocess", Compiler(folder / "compiled"))
         patches.setattr(progress, "PATIENCE", math.inf)
         yield Lab(folder, patches)
 

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from solvent.ml.capture import compile_file as file
+from solvent.ml.capture import compile_file
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.stages import compare as compare_stage
 from solvent.ml.training.bundle import Bundle
@@ -69,5 +69,5 @@ def test_input_that_no_file_holds_is_compared_every_time(tmp_path: Path, compari
     names: dict[str, Any] = {}
     exec(SOURCE, names)
     for _ in range(2):
-        file.capture_names(names, tmp_path, tmp_path / "out")
+        compile_file.capture_names(names, tmp_path, tmp_path / "out")
     assert (len(comparisons), np.min(comparisons)) == (2, 5)
