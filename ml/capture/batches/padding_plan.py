@@ -19,7 +19,7 @@ from solvent.ml.capture.batches.arrangement import (
 from solvent.ml.capture.batches.padding import Padding, choose_padding, observe_padding
 from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling, should_ignore_borrowed
 from solvent.ml.capture.batches.probe import Probe
-from solvent.ml.capture.builder import Shape
+from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.samples.recording import Recording
 

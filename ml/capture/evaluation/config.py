@@ -18,13 +18,10 @@ from torch import nn
 
 from solvent.certificates.texts import Text
 from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
-from solvent.ml.capture.builder import Shape
-from solvent.ml.capture.companions import find_processor
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
 from solvent.ml.capture.evaluation.column_order import arrange_like
-from solvent.ml.capture.evaluation.modes import find_changed_in_eval
 from solvent.ml.capture.evaluation.own_evaluation import (
     BoundModel,
     list_doubts,
@@ -33,11 +30,14 @@ from solvent.ml.capture.evaluation.own_evaluation import (
 )
 from solvent.ml.capture.evaluation.rows import Rows, read_rows
 from solvent.ml.capture.evaluation.targets import choose_scorer, fit_targets, has_one_label
+from solvent.ml.capture.graph.builder import Shape
+from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.prepare import as_traceable
-from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, unwrap
+from solvent.ml.capture.validate.mode_switches import find_changed_in_eval
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.misreadings import noting_misreadings

@@ -8,12 +8,12 @@ import numpy as np
 from torch import nn
 
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION, TOKENS
-from solvent.ml.capture.batches.padding import IGNORED
-from solvent.ml.capture.builder import Shape
 from solvent.ml.capture.evaluation.binding import CannotEvaluate
 from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
 from solvent.ml.capture.evaluation.rows import Rows
+from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.release_0_5 import Quirk
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.samples.sample_fields import Array
 
 RAGGED_REGRESSION = (
