@@ -95,3 +95,11 @@ def test_a_worker_restarts_after_a_reboot_but_does_not_rejoin_after_leaving(file
     for name in ("solver", "verifier", *services.keys() & {"solver-gpu"}):
         assert services[name]["restart"] == "unless-stopped"
         assert "--no-rejoin" in services[name]["command"]
+
+
+@pytest.mark.parametrize("mode", ["", "full"])
+def test_a_variable_chooses_the_sync_mode_of_a_joiner(mode: str, tmp_path: Path) -> None:
+    services = load_project(JOINER, tmp_path, SOLVENT_SYNC=mode)["services"]
+    for name in ("node", "validator"):
+        assert services[name]["environment"]["SOLVENT_SYNC"] == mode
+        assert "--sync" not in services[name]["command"]

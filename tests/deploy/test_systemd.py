@@ -37,6 +37,8 @@ def test_systemd_verifies_the_unit_without_a_warning(unit: str, tmp_path: Path) 
 @pytest.mark.parametrize("unit", UNITS)
 def test_the_command_has_the_options_that_the_unit_gives(unit: str) -> None:
     (line,) = re.findall(r"^ExecStart=\S+ (.*)$", read(unit), re.MULTILINE)
+    for name, default in re.findall(r'^Environment="(\w+)=(.*)"$', read(unit), re.MULTILINE):
+        line = line.replace(f"${name}", default)
     role = unit.removesuffix(".service").partition("@")[2]
     shown = solvent(*line.partition(" --")[0].replace("%i", role).split(), "--help").stdout
     assert set(re.findall(r"--[\w-]+", line)) <= set(re.findall(r"--[\w-]+", shown))

@@ -427,6 +427,28 @@ def test_a_checkpoint_that_is_too_old_is_refused(network: PassiveNetwork, monkey
     assert late.chain.is_warping
 
 
+@pytest.mark.thorough(except_cases=["True"])
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_a_warp_that_is_given_up_midway_leaves_nothing_behind(network: PassiveNetwork, is_abandoned: bool) -> None:
+    late = network.add("Late", warp=WarpOptions(least_gap=20, is_invited=True))
+    warp = late.chain.warp
+    assert warp is not None
+    warp.restart(some_block(network, 60))
+    while STATE not in asked(network, "Late"):
+        network.run(0.01)
+    assert late.chain.ledger.store.next_justification(1) is not None
+
+    if is_abandoned:
+        warp.abandon()
+    else:
+        warp.restart(some_block(network, 90))
+    network.carry_out(late, late.chain.on_time(network.now))
+    assert late.chain.ledger.store.next_justification(1) is None
+    network.run(25)
+    assert punished(late) == {}
+    assert_whole(network, late)
+
+
 def test_every_change_of_the_set_is_kept_with_its_proof(network: PassiveNetwork) -> None:
     ledger = network.nodes["Alice"].chain.ledger
     changes = 0

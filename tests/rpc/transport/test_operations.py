@@ -11,6 +11,7 @@ from typing import Any
 import httpx
 import pytest
 
+from solvent.chain.sync.block_sync import SyncState
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.node.service import Node
@@ -97,6 +98,18 @@ def test_health_reports_a_healthy_node_and_why_one_is_stale(running: Running, tm
         view.is_syncing = lambda: True
         assert check_health(view)["status"] == "unhealthy"
         view.indexes.close()
+
+
+@pytest.mark.parametrize(("is_advancing", "status"), [(True, 200), (False, 503)])
+def test_a_container_is_healthy_while_its_sync_advances(
+    running: Running, monkeypatch: pytest.MonkeyPatch, is_advancing: bool, status: int
+) -> None:
+    node, client = running
+    monkeypatch.setattr(node, "is_syncing", lambda: True)
+    monkeypatch.setattr(node, "sync_state", lambda: SyncState(0, 1, 99, True, None, 0, is_advancing=is_advancing))
+    assert httpx.get(f"{client.url}/health").status_code == 503
+    answer = httpx.get(f"{client.url}/health?syncing=ok")
+    assert (answer.status_code, answer.json()["problems"]) == (status, ["the node is syncing"])
 
 
 def test_unsafe_methods_are_for_the_operator(tmp_path: Path) -> None:
