@@ -76,8 +76,8 @@ class InvalidParameter(RpcError):
 
 
 class UnknownBlock(RpcError):
-    def __init__(self, reason: str) -> None:
-        super().__init__(UNKNOWN_BLOCK, reason)
+    def __init__(self, reason: str, data: Any = None) -> None:
+        super().__init__(UNKNOWN_BLOCK, reason, data)
 
 
 class RecordPruned(UnknownBlock):

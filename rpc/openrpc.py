@@ -119,8 +119,9 @@ falls behind it while blocks are congested.
 **Pagination.** Lists return `{"items": [...], "next": cursor, "indexedFrom": height}`, newest first. Pass `next` as
 `cursor` until it is null; new blocks do not move a cursor. `limit` is 1 to 100. Lists and histories need the node's
 index (`--index`, the default except on validators). A warp-synced node has not executed older blocks, so it lacks their
-events: `indexedFrom` is the first indexed block, and a lookup by hash that finds nothing fails with -32001 instead of
-returning null.
+events. It lists the tasks, accounts and disputes in its state, and the blocks that it has downloaded. Wherever
+`indexedFrom` is above 0x0, events before that block are unknown, and missing from lists and totals. A lookup by hash
+that finds nothing then fails with -32001 instead of returning null.
 
 **Subscriptions** return an id, which notifications carry in `params.subscription`. Nothing is queued for a slow client:
 it receives the newest head (and up to 15 before it), and complete timelines in batches. A client that does not read for

@@ -164,8 +164,8 @@ class ExtrinsicJson(ListedExtrinsicJson):
     events: list[EventJson]
 
 
-class BlockSummaryJson(TypedDict):
-    """A block summary. ``extrinsics`` counts the signed ones, and ``failed`` those whose call failed."""
+class BlockFactsJson(TypedDict):
+    """What a block says without being executed."""
 
     number: HeightJson
     hash: HashJson
@@ -174,9 +174,31 @@ class BlockSummaryJson(TypedDict):
     author: AccountJson | None
     slot: AmountJson | None
     extrinsics: int
+    finalized: bool
+
+
+class BlockSummaryJson(BlockFactsJson):
+    """A block summary. ``extrinsics`` counts the signed ones, and ``failed`` those whose call failed."""
+
     failed: int
     events: int
-    finalized: bool
+
+
+class StoredBlockJson(BlockFactsJson):
+    """A block summary. ``failed`` and ``events`` are null if the node downloaded the block without executing it."""
+
+    failed: int | None
+    events: int | None
+
+
+class DownloadedBlockJson(StoredBlockJson):
+    """A block that the node downloaded after a warp sync and did not execute. Its results, fees and events are unknown:
+    the node has those from block ``indexedFrom`` on."""
+
+    header: HeaderJson
+    length: int
+    body: list[WrittenJson]
+    indexedFrom: HeightJson | None
 
 
 class BlockNewsJson(BlockSummaryJson):

@@ -6,7 +6,7 @@ from typing import Annotated, Literal, TypedDict
 
 from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, HeightJson, TimeJson, Word
 from solvent.rpc.answers.chain import EventJson
-from solvent.rpc.answers.node import RoundStateJson
+from solvent.rpc.answers.node import RoundStateJson, SyncStateJson
 from solvent.runtime.pallets.tasks import PaymentRole
 from solvent.runtime.pallets.workers import Role
 
@@ -62,7 +62,10 @@ class CountedJson(TypedDict):
 
 
 class StatisticsJson(CountedJson):
-    """Network statistics. Fields that need the index are null without one. ``paid`` is the total paid to workers."""
+    """Network statistics. Fields that need the index are null without one. ``paid`` is the total paid to workers.
+
+    ``extrinsics``, ``events``, ``paid`` and ``slashed`` cover the ``indexed`` blocks. Accounts, tasks and disputes also
+    include those in the state."""
 
     chain: str
     version: str
@@ -80,6 +83,7 @@ class StatisticsJson(CountedJson):
     pool: int
     workers: dict[str, int]
     validators: int
+    sync: SyncStateJson
 
 
 class MatchJson(TypedDict):
@@ -92,7 +96,9 @@ class MatchJson(TypedDict):
 
 class WorkerJson(TypedDict):
     """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
-    needs the index."""
+    needs the index.
+
+    Earnings before block ``indexedFrom`` are unknown."""
 
     account: AccountJson
     role: RoleJson
@@ -107,6 +113,7 @@ class WorkerJson(TypedDict):
     slashed: AmountJson
     rules: int
     earned: AmountJson | None
+    indexedFrom: HeightJson | None
 
 
 class UnbondingJson(TypedDict):
@@ -160,7 +167,9 @@ class TakingsJson(TypedDict):
 
 class WorkerStandingJson(TypedDict):
     """A worker's eligibility and earnings. ``today`` starts at midnight UTC, and ``week`` six days earlier. Both are
-    null without an index; ``since`` is where the index starts."""
+    null without an index; ``since`` is where the index starts.
+
+    ``indexedFrom`` is 0x0 if the index covers the week. Otherwise earnings before that block are unknown."""
 
     account: AccountJson
     free: AmountJson
@@ -169,6 +178,7 @@ class WorkerStandingJson(TypedDict):
     today: TakingsJson | None
     week: TakingsJson | None
     since: TimeJson
+    indexedFrom: HeightJson | None
 
 
 class EarningJson(TypedDict):

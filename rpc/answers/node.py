@@ -54,11 +54,21 @@ class OwnWorkerJson(TypedDict):
 
 
 class SyncStateJson(TypedDict):
-    """Sync progress, with heights as JSON numbers, as in Substrate."""
+    """Sync progress, with heights as JSON numbers, as in Substrate.
+
+    ``stage`` is ``synced``, ``connecting`` (no peer has reported its height), ``checkpoint``, ``proofs``, ``state`` or
+    ``blocks``, and ``remainingSeconds`` an estimate for that stage.
+    ``stateDownloaded`` goes from 0 to 1 during a warp sync, and ``missingBlocks`` counts the older blocks that are
+    still to be downloaded after it. ``staleSeconds`` is the best block's age if that is over a minute and 30 slots."""
 
     startingBlock: int
     currentBlock: int
     highestBlock: int
+    stage: str
+    remainingSeconds: float | None
+    stateDownloaded: float | None
+    missingBlocks: int
+    staleSeconds: int | None
 
 
 class PeerJson(TypedDict):

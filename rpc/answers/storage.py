@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
-from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, Word
+from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, HeightJson, Word
 from solvent.rpc.answers.chain import EventJson, MomentJson
 from solvent.runtime.pallets.blobs import PlacementStatus
 
@@ -24,7 +24,9 @@ class BlobQuotaJson(TypedDict):
 
 class HolderJson(TypedDict):
     """A storage provider. The ``locked`` part of its bond backs its ``seats`` in committees. A holder that is
-    ``leaving`` is no longer drawn. ``earned`` needs the index."""
+    ``leaving`` is no longer drawn. ``earned`` needs the index.
+
+    Earnings before block ``indexedFrom`` are unknown."""
 
     account: AccountJson
     bond: AmountJson
@@ -35,6 +37,7 @@ class HolderJson(TypedDict):
     faults: int
     slashed: AmountJson
     earned: AmountJson | None
+    indexedFrom: HeightJson | None
 
 
 class SeatJson(TypedDict):
@@ -48,7 +51,9 @@ class PlacementJson(TypedDict):
     """Blobs that a committee stores: the checkpoint that ``segment`` starts from or, if that is null, the task's data.
     ``status`` is ``drawing`` (the committee is being drawn), ``placing`` (it must sign by clock height ``deadline``),
     ``placed`` (``needed`` holders signed), ``failed`` (too few signed), ``lost`` (too few remain) or ``released`` (the
-    task has ended). Each holder that signed receives ``pay`` on release."""
+    task has ended). Each holder that signed receives ``pay`` on release.
+
+    Unless ``indexedFrom`` is 0x0, its events before that block are unknown, and ``opened`` is only an upper bound."""
 
     placement: HashJson
     task: HashJson | None
@@ -64,6 +69,7 @@ class PlacementJson(TypedDict):
     deadline: AmountJson | None
     needed: int
     seats: list[SeatJson]
+    indexedFrom: HeightJson
 
 
 class BlobJson(TypedDict):
@@ -103,7 +109,9 @@ class DemandJson(TypedDict):
     """A demand for the checkpoint that a segment starts from. ``status`` is ``asked`` (the solver must respond by clock
     height ``deadline``), ``placing`` (a committee is fetching it), ``delivered`` (it is available), ``withheld`` (the
     solver lost its proof) or ``void`` (the proof was voided for another reason). If ``byVerifier``, the demander was
-    drawn to audit the segment, and the solver pays the holders."""
+    drawn to audit the segment, and the solver pays the holders.
+
+    Unless ``indexedFrom`` is 0x0, its events before that block are unknown, and ``opened`` is only an upper bound."""
 
     task: HashJson
     segment: int
@@ -114,6 +122,7 @@ class DemandJson(TypedDict):
     ended: MomentJson | None
     deadline: AmountJson
     placement: PlacementJson | None
+    indexedFrom: HeightJson
 
 
 class StorageTermsJson(TypedDict):

@@ -79,7 +79,10 @@ class TaskSummaryJson(TypedDict):
     slashed solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks.
     ``fees`` is what the submitter has paid besides: for its calls about the task, for storage and for demanded states.
     It is null if the node's index lacks them.
-    ``kind`` is what the submitter declares by the names of its step scalars."""
+    ``kind`` is what the submitter declares by the names of its step scalars.
+
+    ``indexedFrom`` is 0x0 if the node has all of the task's events. Otherwise those before that block are missing from
+    its timeline and loss curve, and from its payments and disputes once the chain has pruned them."""
 
     task: HashJson
     name: str | None
@@ -98,6 +101,7 @@ class TaskSummaryJson(TypedDict):
     step: int
     loss: LossJson | None
     finalRoot: HashJson | None
+    indexedFrom: HeightJson | None
 
 
 class TensorJson(TypedDict):

@@ -31,6 +31,7 @@ from solvent.rpc.index.rows import (
     place_of,
     purse_key,
 )
+from solvent.rpc.index.seeding import Seeder, load_progress
 from solvent.rpc.index.task_fees import fees_key
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError
@@ -142,10 +143,20 @@ class Indexes:
         if not self._is_on_chain():
             self._retract()
             return True
+        if self.cursor.number >= self._ledger.finalized_number and not self.is_seeded:
+            self._seed()
+            return True
         if self.cursor.number >= self._ledger.head_number:
             return False
         self._take(self.cursor.number + 1)
-        return self.cursor.number < self._ledger.head_number
+        return self.is_behind or not self.is_seeded
+
+    def _seed(self) -> None:
+        """Seed a slice of the state. Undo records would not know its rows, so return to the finalized block first."""
+        if self.cursor.number > self._ledger.finalized_number:
+            self._retract()
+        else:
+            self._database.write(Seeder(self._database, self._ledger, self.cursor.first).build(), sync=False)
 
     def refresh(self) -> None:
         """Prepare for a read: undo abandoned forks, and index the latest blocks if there are few."""
@@ -208,6 +219,34 @@ class Indexes:
         self.cursor = undo.before
         self._undo_heights.pop()
         self._database.write({**restored, key: None, CURSOR: encode(self.cursor)}, sync=False)
+
+    # --- coverage
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the best chain has blocks that are not indexed yet."""
+        return self.cursor.number < self._ledger.head_number
+
+    @property
+    def is_seeded(self) -> bool:
+        """Whether the index has the state's records that are older than its first block."""
+        return load_progress(self._database, self.cursor.first).is_done
+
+    @property
+    def events_from(self) -> int:
+        """The block from which all events can be read; 0 unless the node has skipped or pruned blocks."""
+        oldest = self._ledger.store.oldest_block()
+        return max(self.cursor.first, oldest if oldest > 1 else 0)
+
+    def events_since(self, height: int) -> int:
+        """Return `events_from` for something that began at ``height``: 0 if none of its events is missing."""
+        first = self.events_from
+        return first if height < first else 0
+
+    def task_events_from(self, task: bytes) -> int:
+        """Return the block before which a task's events are missing, or 0."""
+        row = self.task(task)
+        return self.events_since(0 if row is None else row.height)
 
     # --- reading
 

@@ -10,7 +10,7 @@ of a task, ``C`` open ones of a challenger; ``n`` demands for states, ``N`` the 
 placements of blobs, ``H`` what is known of one, ``h`` its events, ``r`` receipts of a holder; ``w`` what a worker
 earned and lost, ``W`` the sums, ``y`` by day, with fees, from the day ``Y`` on; ``f`` what is held of an account by
 reason; ``I`` what the treasury received and paid, ``i`` after the blocks that changed it; ``c`` counters;
-``E`` the fees that a task's submitter paid.
+``E`` the fees that a task's submitter paid; ``z`` the progress of `solvent.rpc.index.seeding`.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ ACCOUNT_FIELDS = ("AccountId", "tuple[AccountId, ...]")
 """How a field is annotated that holds an account, or several."""
 QUIET = ("treasury",)
 """Pallets whose events come with every block and do not belong into an account's history."""
+SEEDED_POSITION = 2**31
+"""Positions from here on belong to no event. Their rows come from the state, and their height is an upper bound."""
 
 Get = Callable[[bytes], "bytes | None"]
 Rows = dict[bytes, "bytes | None"]
@@ -183,13 +185,69 @@ def build_rows(get: Get, hash_: bytes, block: Block, outcome: Outcome) -> Rows:
     return _Builder(get, block.header.number).build(hash_, block, outcome)
 
 
-class _Builder:
+class RowWriter:
+    """Collects one batch of rows on top of the index that ``get`` reads. Mutable, used once."""
+
+    def __init__(self, get: Get) -> None:
+        self._get = get
+        self._rows: Rows = {}
+        self._counts: dict[str, int] = {}
+
+    def _finish(self) -> Rows:
+        for name, change in self._counts.items():
+            self._rows[counter_key(name)] = encode(self._counter(name) + change)
+        return self._rows
+
+    def _add_task(self, task: bytes, row: TaskRow) -> None:
+        here = place_key(row.height, row.position)
+        self._rows[b"l" + here] = task
+        self._rows[b"S" + row.submitter + here] = task
+        self._count("tasks", 1)
+        self._put_task(task, None, row)
+
+    def _add_placement(self, placement: bytes, row: PlacementRow) -> None:
+        self._rows[b"H" + placement] = encode(row)
+        self._rows[b"o" + place_key(row.height, row.position)] = placement
+
+    def _is_new(self, account: bytes) -> bool:
+        """Return whether nothing before named the account; it is marked as seen."""
+        mark = b"A" + account
+        if self._read(mark) is not None:
+            return False
+        self._rows[mark] = b""
+        return True
+
+    def _task(self, task: bytes) -> TaskRow | None:
+        data = self._read(b"T" + task)
+        return None if data is None else decode(data, TaskRow)
+
+    def _put_task(self, task: bytes, before: TaskRow | None, row: TaskRow) -> None:
+        here = place_key(row.height, row.position)
+        if before is not None:
+            self._rows[status_prefix(before.status) + here] = None
+            self._count("task:" + before.status, -1)
+        self._rows[status_prefix(row.status) + here] = task
+        self._rows[b"T" + task] = encode(row)
+        self._count("task:" + row.status, 1)
+
+    def _count(self, name: str, change: int) -> None:
+        self._counts[name] = self._counts.get(name, 0) + change
+
+    def _counter(self, name: str) -> int:
+        data = self._get(counter_key(name))
+        return 0 if data is None else decode(data, int)
+
+    def _read(self, key: bytes) -> bytes | None:
+        return self._rows[key] if key in self._rows else self._get(key)
+
+
+class _Builder(RowWriter):
     """Collects the rows of one block. Mutable, used once."""
 
     def __init__(self, get: Get, height: int) -> None:
-        self._get, self._height, self._time = get, height, 0
-        self._rows: Rows = {}
-        self._counts: dict[str, int] = {}
+        super().__init__(get)
+        self._height = height
+        self._time = 0
         self._mentions: dict[tuple[bytes, int], Mention] = {}
 
     def build(self, hash_: bytes, block: Block, outcome: Outcome) -> Rows:
@@ -226,17 +284,7 @@ class _Builder:
         for (account, index), mention in self._mentions.items():
             self._count("accounts", self._is_new(account))
             self._rows[b"a" + account + place_key(self._height, index)] = encode(mention)
-        for name, change in self._counts.items():
-            self._rows[counter_key(name)] = encode(self._counter(name) + change)
-        return self._rows
-
-    def _is_new(self, account: bytes) -> bool:
-        """Return whether nothing before named the account; it is marked as seen."""
-        mark = b"A" + account
-        if self._read(mark) is not None:
-            return False
-        self._rows[mark] = b""
-        return True
+        return self._finish()
 
     def _take(self, position: int, event: EventRecord, record: Any) -> None:
         here = place_key(self._height, position)
@@ -274,12 +322,8 @@ class _Builder:
     def _take_task(self, position: int, name: str, record: Any) -> None:
         if name == "Submitted":
             row = TaskRow(self._height, position, self._time, record.submitter, TaskStatus.POOLED, 0)
-            here = place_key(self._height, position)
-            self._rows[b"l" + here] = record.task
-            self._rows[b"S" + record.submitter + here] = record.task
+            self._add_task(record.task, row)
             self._rows[fees_key(record.task)] = encode(0)
-            self._count("tasks", 1)
-            self._put_task(record.task, None, row)
         elif name == "Named":
             self._rows[name_prefix(record.name) + b"\0" + record.task] = b""
         elif name == "Continued":
@@ -293,10 +337,6 @@ class _Builder:
                 attempt = record.attempt if name == "Assigned" else before.attempt
                 self._put_task(record.task, before, replace(before, status=status, attempt=attempt))
 
-    def _task(self, task: bytes) -> TaskRow | None:
-        data = self._read(b"T" + task)
-        return None if data is None else decode(data, TaskRow)
-
     def _add_task_fee(self, fee: Fee) -> None:
         """Add a fee to its task's sum, if the submitter paid it."""
         placement = self._read(b"H" + fee.subject)
@@ -306,15 +346,6 @@ class _Builder:
         if row is not None and row.submitter == fee.account and total is not None:
             self._rows[fees_key(task)] = encode(decode(total, int) + fee.amount)
 
-    def _put_task(self, task: bytes, before: TaskRow | None, row: TaskRow) -> None:
-        here = place_key(row.height, row.position)
-        if before is not None:
-            self._rows[status_prefix(before.status) + here] = None
-            self._count("task:" + before.status, -1)
-        self._rows[status_prefix(row.status) + here] = task
-        self._rows[b"T" + task] = encode(row)
-        self._count("task:" + row.status, 1)
-
     def _put_placement(self, position: int, record: Any, call: Call) -> None:
         """Note what a placement is: the call that opened it names the task and, for a state, the segment."""
         definition = registry.find_call(call.pallet, call.name)
@@ -322,8 +353,7 @@ class _Builder:
         row = PlacementRow(
             self._height, position, getattr(about, "task", record.placement), getattr(about, "segment", 0)
         )
-        self._rows[b"H" + record.placement] = encode(row)
-        self._rows[b"o" + place_key(self._height, position)] = record.placement
+        self._add_placement(record.placement, row)
 
     def _take_placed(self, name: str, record: Any, here: bytes) -> bytes:
         """Add an event to a placement's own, and a receipt to its holder's; the task that it is about, if known."""
@@ -391,16 +421,6 @@ class _Builder:
         self._rows[key] = encode((NOTHING if data is None else decode(data, Takings)) + more)
         if self._read(FIRST) is None:
             self._rows[FIRST] = encode(self._time)
-
-    def _count(self, name: str, change: int) -> None:
-        self._counts[name] = self._counts.get(name, 0) + change
-
-    def _counter(self, name: str) -> int:
-        data = self._get(counter_key(name))
-        return 0 if data is None else decode(data, int)
-
-    def _read(self, key: bytes) -> bytes | None:
-        return self._rows[key] if key in self._rows else self._get(key)
 
 
 def block_time(body: Sequence[bytes]) -> int | None:

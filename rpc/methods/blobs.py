@@ -113,6 +113,7 @@ def get_placement(node: NodeView, placement: bytes) -> PlacementDetailJson | Non
     has the task's id."""
     indexes = require_index(node)
     details = detail(node, indexes, placement)
-    if details is None:
+    is_known_task = indexes.task(placement) is not None and not indexes.task_events_from(placement)
+    if details is None and not is_known_task:
         require_whole_index(indexes, f"placement {hex_of(placement)}")
     return details

@@ -11,6 +11,8 @@ from solvent.rpc.errors import UnknownBlock
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import HASH, MAX_PAGE, NUMBER, one_or_many, optional
 from solvent.rpc.table import MethodTable
+from solvent.rpc.views.blocks import explain_absence
+from solvent.rpc.views.pages import describe_coverage
 from solvent.rpc.views.render import hex_of, render_call, render_header, render_outcome
 from solvent.runtime.block import Block
 
@@ -26,7 +28,7 @@ def get_block(node: NodeView, hash: bytes | None) -> SignedBlockJson | None:
     hash_ = hash or node.ledger.head
     block = node.ledger.block(hash_)
     if block is None and node.ledger.header(hash_) is not None:
-        raise UnknownBlock(_explain_absence(node, hash_))
+        raise UnknownBlock(explain_absence(node.ledger, hash_))
     if block is None:
         return None
     return {
@@ -107,21 +109,9 @@ def get_block_events(node: NodeView, hash: bytes | None) -> BlockEventsJson:
     hash_ = hash or node.ledger.head
     block, outcome = node.ledger.block(hash_), node.ledger.outcome(hash_)
     if block is None or outcome is None:
-        raise UnknownBlock(_explain_absence(node, hash_))
+        raise UnknownBlock(explain_absence(node.ledger, hash_) + describe_coverage(node.indexes))
     return {
         "hash": hex_of(hash_),
         "number": hex(block.header.number),
         **render_outcome(outcome, block.body),
     }
-
-
-def _explain_absence(node: NodeView, hash_: bytes) -> str:
-    header = node.ledger.header(hash_)
-    if header is None:
-        return f"block {hex_of(hash_)} is unknown to this node"
-    if node.ledger.block(hash_) is not None:
-        return (
-            f"block {header.number} was downloaded after a warp sync and not executed, so this node does not have its "
-            "events"
-        )
-    return f"the body of block {header.number} is not stored on this node"

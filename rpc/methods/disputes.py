@@ -13,7 +13,7 @@ from solvent.rpc.param_types import HASH, NUMBER, one_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.disputes import descent
 from solvent.rpc.views.disputes.recall import find_dispute
-from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index, rows_page
+from solvent.rpc.views.pages import CURSOR, LIMIT, mark_complete, page_of, require_index, rows_page
 from solvent.rpc.views.placements import render_demand
 from solvent.runtime.pallets import disputes
 from solvent.runtime.state import State
@@ -39,11 +39,13 @@ def list_disputes(
         is_wanted = dispute is not None and status in (None, dispute.status)
         return descent.summarize(node, state, number, dispute) if dispute and is_wanted else None
 
+    has_pruned = disputes.OLDEST.get(state) > 0  # only the index has those
     if task is None:
-        return page_of(_all_numbers(state, cursor), limit, show)
-    return rows_page(
-        require_index(node), b"D" + task, limit, cursor, lambda key, _: show(int.from_bytes(key[-8:], "big"))
-    )
+        lacks_some = has_pruned and node.indexes is not None and node.indexes.events_from > 0
+        return page_of(_all_numbers(state, cursor), limit, show, node.indexes if lacks_some else None)
+    indexes = require_index(node)
+    page = rows_page(indexes, b"D" + task, limit, cursor, lambda key, _: show(int.from_bytes(key[-8:], "big")))
+    return page if has_pruned and indexes.task_events_from(task) else mark_complete(page, indexes)
 
 
 def _all_numbers(state: State, cursor: bytes | None) -> Iterator[tuple[bytes, int]]:
@@ -69,7 +71,8 @@ def list_demands(node: NodeView, task: bytes | None, limit: int | None, cursor: 
 @TABLE.method("disputes_get", dispute=NUMBER)
 def get_dispute(node: NodeView, dispute: int) -> DisputeDetailJson | None:
     """Return a dispute with every move and bisection level, down to the scalar operation that decided it, or null if it
-    is unknown. Fails with -32001 if the dispute was pruned and is older than the node's index."""
+    is unknown. Fails with -32001 if the node lacks the events of its proof or its moves. The error's ``data`` then has
+    its ``summary`` and ``verdict``, unless the chain has pruned them."""
     indexes = require_index(node)
     state = node.ledger.state()
     record = find_dispute(node, state, dispute)

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from heapq import merge
 from itertools import islice
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.chain import (
     BlockDetailJson,
     BlockSummaryJson,
+    DownloadedBlockJson,
     EventJson,
     ExtrinsicJson,
     ListedExtrinsicJson,
     PendingJson,
+    StoredBlockJson,
 )
 from solvent.rpc.answers.explorer import CountedJson, MatchJson, StatisticsJson
 from solvent.rpc.errors import InvalidParameter
@@ -27,7 +30,7 @@ from solvent.rpc.param_types import HASH, NUMBER_OR_HASH, TEXT, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.addresses import LENGTH, accounts_from
-from solvent.rpc.views.blocks import ExecutedBlock, NoSuchBlock
+from solvent.rpc.views.blocks import NoSuchBlock
 from solvent.rpc.views.pages import (
     CURSOR,
     LIMIT,
@@ -39,12 +42,16 @@ from solvent.rpc.views.pages import (
     rows_page,
 )
 from solvent.rpc.views.render import hex_of
+from solvent.rpc.views.sync_status import render_sync_state
 from solvent.runtime import registry
+from solvent.runtime.block import Block
 from solvent.runtime.crypto import from_ss58, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, blobs, disputes, session, tasks, treasury, workers
 from solvent.runtime.pallets.disputes import DisputeStatus
 from solvent.runtime.pallets.tasks import TaskStatus
+
+T = TypeVar("T")
 
 TABLE = MethodTable()
 MEAN_BLOCKS = 64
@@ -83,6 +90,7 @@ def statistics(node: NodeView) -> StatisticsJson:
         "hasFaucet": node.faucet is not None,
         "peers": node.peer_count(),
         "isSyncing": node.is_syncing(),
+        "sync": render_sync_state(node),
         "clockOffset": round(node.clock_offset(), 1),
         "pool": len(node.pool),
         **figures,
@@ -210,6 +218,10 @@ def _search_hashes(node: NodeView, indexes: Indexes, text: str) -> Iterator[Matc
     if not re.fullmatch(f"[0-9a-f]{{{SHORTEST_PREFIX},64}}", digits):
         return
     even = bytes.fromhex(digits[: len(digits) // 2 * 2])
+    if len(digits) == 64 and indexes.get(b"b" + even) is None:  # the index has only executed blocks
+        header = node.ledger.header(even)
+        if header is not None and node.ledger.hash_at(header.number) == even:
+            yield _match("block", hex_of(even), f"block {header.number} {hex_of(even)}")
     for letter, kind in SEARCHED:
         matches = 0
         for key, value in indexes.rows(letter + even, newest_first=False):
@@ -228,23 +240,45 @@ def _search_hashes(node: NodeView, indexes: Indexes, text: str) -> Iterator[Matc
 
 @TABLE.method("explorer_blocks", limit=LIMIT, cursor=CURSOR)
 def list_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[BlockSummaryJson]:
-    """List the blocks of the best chain, newest first."""
-    first = node.ledger.head_number if cursor is None else int.from_bytes(cursor[:8], "big") - 1
+    """List the blocks of the best chain that this node has executed, newest first."""
+    ledger = node.ledger
+    return _page_of_blocks(node, limit, cursor, lambda hash_, _: blocks.summarize(ledger, blocks.load(ledger, hash_)))
 
-    def chain() -> Iterator[tuple[bytes, ExecutedBlock]]:
-        for number in range(min(first, node.ledger.head_number), -1, -1):
-            with suppress(NoSuchBlock):
-                yield number.to_bytes(8, "big"), blocks.at_height(node.ledger, number)
-                continue
+
+@TABLE.method("explorer_storedBlocks", limit=LIMIT, cursor=CURSOR)
+def list_stored_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[StoredBlockJson]:
+    """List the blocks of the best chain, newest first, including those that were downloaded after a warp sync."""
+    return _page_of_blocks(node, limit, cursor, partial(blocks.summarize_stored, node.ledger))
+
+
+def _page_of_blocks(
+    node: NodeView, limit: int | None, cursor: bytes | None, show: Callable[[bytes, Block], T]
+) -> PageJson[T]:
+    """Return a page of blocks. If the list ends above genesis, ``indexedFrom`` of its last page says where."""
+    ledger = node.ledger
+    newest = ledger.head_number if cursor is None else int.from_bytes(cursor[:8], "big") - 1
+    ends_at = None
+
+    def summaries() -> Iterator[tuple[bytes, T]]:
+        nonlocal ends_at
+        for number in range(min(newest, ledger.head_number), -1, -1):
+            hash_ = ledger.hash_at(number)
+            stored = ledger.block(hash_) if hash_ else None
+            if hash_ is not None and stored is not None:
+                with suppress(NoSuchBlock):
+                    yield number.to_bytes(8, "big"), show(hash_, stored)
+                    continue
+            ends_at = hex(number + 1)
             return
 
-    return page_of(chain(), limit, lambda executed: blocks.summarize(node.ledger, executed))
+    page: PageJson[T] = page_of(summaries(), limit, lambda summary: summary)
+    return {**page, "indexedFrom": ends_at}
 
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
-def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
-    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. Fails if this
-    node knows the block's header or height but not its contents."""
+def block(node: NodeView, block: int | bytes) -> BlockDetailJson | DownloadedBlockJson | None:
+    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. ``events`` is
+    null if this node has only downloaded it. Fails if the block may be one that this node does not store."""
     ledger = node.ledger
     hash_ = block if isinstance(block, bytes) else ledger.hash_at(block)
     if hash_ is None:
@@ -254,7 +288,14 @@ def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
             )
         return None
     if ledger.header(hash_) is None:
+        oldest = ledger.store.oldest_block()
+        if oldest > 1:
+            raise NoSuchBlock(f"block {hex_of(hash_)} is not stored on this node; its oldest block is {oldest}")
         return None
+    stored = ledger.block(hash_)
+    if stored is not None and ledger.outcome(hash_) is None:
+        first = None if node.indexes is None else indexed_from(require_index(node))
+        return blocks.detail_downloaded(ledger, hash_, stored, first)
     return blocks.detail(ledger, blocks.load(ledger, hash_))
 
 

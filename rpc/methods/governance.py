@@ -179,6 +179,8 @@ def income(node: NodeView, limit: int | None) -> list[IncomeSpanJson]:
     equal spans."""
     indexes = require_index(node)
     first, last = max(indexes.cursor.first, 1), indexes.cursor.number
+    if last < first:
+        return []
     size = _round_up(-(-(last - first + 1) // (limit or SPANS)))
     spans, before = list[IncomeSpanJson](), indexes.purse(first - 1)
     for begin in range(first - first % size, last + 1, size):

@@ -11,7 +11,7 @@ from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import status_prefix
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.table import MethodTable
-from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index
+from solvent.rpc.views.pages import CURSOR, LIMIT, mark_complete, page_of, require_index
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
@@ -50,7 +50,8 @@ def terms(node: NodeView) -> JackpotTermsJson:
 def list_open(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[OpenWitnessJson]:
     """List the witnesses that can still be challenged, newest task first."""
     state, indexes = node.ledger.state(), require_index(node)
-    return page_of(_witnesses(indexes, state, cursor or b""), limit, lambda seen: _show(state, *seen), indexes)
+    page = page_of(_witnesses(indexes, state, cursor or b""), limit, lambda seen: _show(state, *seen), indexes)
+    return mark_complete(page, indexes)
 
 
 def _witnesses(indexes: Indexes, state: State, cursor: bytes) -> Iterator[tuple[bytes, Seen]]:

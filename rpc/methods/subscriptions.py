@@ -63,6 +63,7 @@ class Heads(Generic[T]):
         self._head, self._show = head, show
         self._last: bytes | None = None
         self._number = -1
+        self._unshown = 0
 
     def poll(self, node: NodeView) -> Sequence[T]:
         ledger = node.ledger
@@ -81,7 +82,15 @@ class Heads(Generic[T]):
             if header is not None:  # below a block that was downloaded with its state there may be none
                 fresh.append(parent)
         self._last, self._number = head, number
-        return [self._show(ledger, hash_, skipped) for hash_ in reversed(fresh)]
+        shown = []
+        for hash_ in reversed(fresh):
+            try:
+                shown.append(self._show(ledger, hash_, skipped + self._unshown))
+            except NoSuchBlock:  # the target of a warp sync was not executed, and has no summary
+                self._unshown += skipped + 1
+            else:
+                self._unshown = 0
+        return shown
 
 
 @lru_cache(maxsize=64)

@@ -18,6 +18,7 @@ from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
+from solvent.rpc.views.sync_status import render_sync_state
 from solvent.runtime.crypto import SS58_PREFIX
 from solvent.runtime.pallets import system
 from solvent.runtime.releases.versions import is_released, newest_sealed
@@ -83,15 +84,15 @@ def properties(node: NodeView) -> PropertiesJson:
 
 @TABLE.method("system_health")
 def health(node: NodeView) -> HealthJson:
-    """Return the number of peers, whether the node is syncing, and whether it should have peers."""
+    """Return the number of peers, whether the node is syncing, and whether it should have peers. A node without
+    peers counts as syncing while its best block is stale."""
     return {"peers": node.peer_count(), "isSyncing": node.is_syncing(), "shouldHavePeers": not node.is_development}
 
 
 @TABLE.method("system_syncState")
 def sync_state(node: NodeView) -> SyncStateJson:
     """Return the node's starting block, its best block, and the best block that most peers report."""
-    state = node.sync_state()
-    return {"startingBlock": state.starting, "currentBlock": state.current, "highestBlock": state.highest}
+    return render_sync_state(node)
 
 
 @TABLE.method("system_peers", unsafe=True)

@@ -19,16 +19,17 @@ from solvent.rpc.answers.tasks import (
     TimelineEntryJson,
 )
 from solvent.rpc.errors import InvalidParameter, RecordPruned
-from solvent.rpc.index.rows import Heartbeat, status_prefix
+from solvent.rpc.index.rows import Heartbeat, place_key, status_prefix
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, one_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import pruned_tasks
 from solvent.rpc.views import tasks as task_views
 from solvent.rpc.views.assurance import render_assurance
+from solvent.rpc.views.blocks import time_at
 from solvent.rpc.views.disputes.descent import disputes_of_task
 from solvent.rpc.views.origins import origins_of
-from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page
+from solvent.rpc.views.pages import CURSOR, LIMIT, mark_complete, require_index, rows_page
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
 from solvent.rpc.views.timeline import timeline_page
@@ -110,7 +111,8 @@ def list_tasks(
         is_wanted = task is not None and status in (None, task.status)
         return task_views.summarize(node, state, name, task) if task and is_wanted else None
 
-    return rows_page(require_index(node), prefix, limit, cursor, show)
+    indexes = require_index(node)
+    return mark_complete(rows_page(indexes, prefix, limit, cursor, show), indexes)
 
 
 @TABLE.method("tasks_get", task=HASH)
@@ -172,13 +174,27 @@ def timeline(node: NodeView, task: bytes, limit: int | None, cursor: bytes | Non
 
 @TABLE.method("tasks_progress", task=HASH)
 def progress(node: NodeView, task: bytes) -> list[PointJson]:
-    """Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points."""
+    """Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Of the
+    heartbeats before the task's ``indexedFrom``, the node knows at most the last."""
     indexes = require_index(node)
     prefix = b"g" + task
     rows = list(islice(indexes.rows(prefix, newest_first=False), MAX_HEARTBEATS))
+    if not rows and indexes.task_events_from(task):
+        return _read_last_point(node, task)
     stride = -(-len(rows) // MAX_POINTS) or 1
     chosen = rows[::stride] if not rows or (len(rows) - 1) % stride == 0 else [*rows[::stride], rows[-1]][-MAX_POINTS:]
     return [_point(key[len(prefix) :], decode(value, Heartbeat)) for key, value in chosen]
+
+
+def _read_last_point(node: NodeView, task_id: bytes) -> list[PointJson]:
+    """Return the one heartbeat that the state keeps, if there is any."""
+    state = node.ledger.state()
+    task = tasks.TASKS.get(state, task_id)
+    last = tasks.PROGRESS.get(state, task_id)
+    if task is None or last is None or not last.step:
+        return []
+    beat = Heartbeat(task.attempt, last.step, last.loss_bits, time_at(node.ledger, last.block) or 0)
+    return [_point(place_key(last.block, 0), beat)]
 
 
 def _point(place: bytes, beat: Heartbeat) -> PointJson:

@@ -11,8 +11,9 @@ from solvent.rpc.answers.explorer import (
     WorkerRolesJson,
     WorkerStandingJson,
 )
-from solvent.rpc.index.daily_earnings import Takings
+from solvent.rpc.index.daily_earnings import DAY, Takings
 from solvent.rpc.index.earnings import FEE_ROLES, LOOKBACK, STORAGE, find_earnings
+from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import ACCOUNT, one_of, optional
@@ -100,7 +101,15 @@ def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
         "today": _render_takings(today),
         "week": _render_takings(week),
         "since": None if indexes is None else indexes.takings_since(),
+        "indexedFrom": None if indexes is None else hex(_find_start_within_week(node, indexes, now)),
     }
+
+
+def _find_start_within_week(node: NodeView, indexes: Indexes, now: int) -> int:
+    """Return the index's first block, or 0 if the index is older than the seven days that end today."""
+    week_began = (now // DAY - 6) * DAY
+    index_began = blocks.time_at(node.ledger, indexes.cursor.first)
+    return 0 if index_began is not None and index_began <= week_began else indexes.cursor.first
 
 
 def _render_takings(totals: Takings | None) -> TakingsJson | None:

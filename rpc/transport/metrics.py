@@ -106,7 +106,7 @@ class NodeCollector:
         for name, what in (("paid", "Units paid"), ("slashed", "Units slashed"), ("extrinsics", "Extrinsics")):
             # Another fork may have paid less for a while, and counters never fall.
             self._counted[name] = max(self._counted.get(name, 0), int(indexes.counter(name)))
-            yield CounterMetricFamily(f"{PREFIX}chain_{name}", f"{what} since genesis", self._counted[name])
+            yield CounterMetricFamily(f"{PREFIX}chain_{name}", f"{what} in the indexed blocks", self._counted[name])
 
 
 class ProcessMetrics(ProcessCollector):

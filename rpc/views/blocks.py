@@ -10,11 +10,14 @@ from solvent.chain.ledger import Ledger
 from solvent.chain.storage.store import Outcome
 from solvent.rpc.answers.chain import (
     BlockDetailJson,
+    BlockFactsJson,
     BlockSummaryJson,
+    DownloadedBlockJson,
     EventJson,
     ExtrinsicJson,
     ListedExtrinsicJson,
     MomentJson,
+    StoredBlockJson,
     WrittenJson,
 )
 from solvent.rpc.errors import UnknownBlock
@@ -22,7 +25,7 @@ from solvent.rpc.index.rows import block_time
 from solvent.rpc.views.render import hex_of, render_call, render_error, render_event, render_header
 from solvent.runtime.block import Block, Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import session
+from solvent.runtime.pallets import session, timestamp
 
 SHOWN_BYTES = 128
 """How much of each byte string is shown in the arguments of listed extrinsics."""
@@ -51,8 +54,21 @@ def load(ledger: Ledger, hash_: bytes) -> ExecutedBlock:
     """Load a block by its hash. Raises `NoSuchBlock`, which is not cached."""
     block, outcome = ledger.block(hash_), ledger.outcome(hash_)
     if block is None or outcome is None:
-        raise NoSuchBlock(f"block {hex_of(hash_)} is unknown to this node")
+        raise NoSuchBlock(explain_absence(ledger, hash_))
     return ExecutedBlock(hash_, block, outcome, block_time(block.body))
+
+
+def explain_absence(ledger: Ledger, hash_: bytes) -> str:
+    """Describe why the node lacks a block, or its events."""
+    header = ledger.header(hash_)
+    if header is None:
+        return f"block {hex_of(hash_)} is unknown to this node"
+    if ledger.block(hash_) is not None:
+        return (
+            f"block {header.number} was downloaded after a warp sync and not executed, so this node does not have its "
+            "events"
+        )
+    return f"the body of block {header.number} is not stored on this node"
 
 
 def at_height(ledger: Ledger, number: int) -> ExecutedBlock:
@@ -68,7 +84,11 @@ def time_at(ledger: Ledger, number: int) -> int | None:
     try:
         return at_height(ledger, number).time
     except NoSuchBlock:
-        return None
+        if number == ledger.head_number:  # a warp sync gets the state before the body
+            return timestamp.NOW.get(ledger.state()) or None
+        hash_ = ledger.hash_at(number)
+        block = ledger.block(hash_) if hash_ else None
+        return None if block is None else block_time(block.body)
 
 
 def moment(ledger: Ledger, number: int) -> MomentJson:
@@ -78,26 +98,55 @@ def moment(ledger: Ledger, number: int) -> MomentJson:
 
 def is_final(ledger: Ledger, executed: ExecutedBlock) -> bool:
     """Return whether the block is finalized."""
-    return executed.number <= ledger.finalized_number and ledger.store.hash_at(executed.number) == executed.hash
+    return _is_final(ledger, executed.number, executed.hash)
+
+
+def _is_final(ledger: Ledger, number: int, hash_: bytes) -> bool:
+    return number <= ledger.finalized_number and ledger.store.hash_at(number) == hash_
 
 
 def summarize(ledger: Ledger, executed: ExecutedBlock) -> BlockSummaryJson:
     """Render a block's summary."""
-    header = executed.block.header
+    return {
+        **_render_facts(ledger, executed.hash, executed.block),
+        "failed": sum(not receipt.ok for receipt in executed.outcome.receipts),
+        "events": len(executed.outcome.events),
+    }
+
+
+def summarize_stored(ledger: Ledger, hash_: bytes, block: Block) -> StoredBlockJson:
+    """Render the summary of a block that the node may not have executed."""
+    outcome = ledger.outcome(hash_)
+    return {
+        **_render_facts(ledger, hash_, block),
+        "failed": None if outcome is None else sum(not receipt.ok for receipt in outcome.receipts),
+        "events": None if outcome is None else len(outcome.events),
+    }
+
+
+def detail_downloaded(ledger: Ledger, hash_: bytes, block: Block, indexed_from: str | None) -> DownloadedBlockJson:
+    """Render all that is known of a block that the node has not executed."""
+    return {
+        **summarize_stored(ledger, hash_, block),
+        "header": render_header(block.header),
+        "length": sum(map(len, block.body)),
+        "body": [{**shown, "arguments": shorten(shown["arguments"])} for shown in map(write_out, block.body)],
+        "indexedFrom": indexed_from,
+    }
+
+
+def _render_facts(ledger: Ledger, hash_: bytes, block: Block) -> BlockFactsJson:
+    header = block.header
     slot = next((item for item in header.digest if isinstance(item, Slot)), None)
-    signed = [isinstance(decode_extrinsic(raw), Extrinsic) for raw in executed.block.body]
-    failed = sum(not receipt.ok for receipt in executed.outcome.receipts)
     return {
         "number": hex(header.number),
-        "hash": hex_of(executed.hash),
+        "hash": hex_of(hash_),
         "parentHash": hex_of(header.parent),
-        "time": executed.time,
+        "time": block_time(block.body),
         "author": None if slot is None else to_ss58(_author_of(ledger, slot.author)),
         "slot": None if slot is None else str(slot.slot),
-        "extrinsics": sum(signed),
-        "failed": failed,
-        "events": len(executed.outcome.events),
-        "finalized": is_final(ledger, executed),
+        "extrinsics": sum(isinstance(decode_extrinsic(raw), Extrinsic) for raw in block.body),
+        "finalized": _is_final(ledger, header.number, hash_),
     }
 
 

@@ -61,6 +61,18 @@ def indexed_from(indexes: Indexes) -> HeightJson:
     return hex(indexes.cursor.first)
 
 
+def describe_coverage(indexes: Indexes | None) -> str:
+    """Return the end of an error message that names the first block with events; empty if the node has them all."""
+    if indexes is None or not indexes.events_from:
+        return ""
+    return f"; it has events from block {indexes.events_from} on, so query a node with the full history"
+
+
+def mark_complete(page: PageJson[R], indexes: Indexes) -> PageJson[R]:
+    """Mark a list of records in the state as complete, once the index has been seeded with the older ones."""
+    return {**page, "indexedFrom": hex(0)} if indexes.is_seeded else page
+
+
 def require_whole_index(indexes: Indexes, what: str) -> None:
     """Raise -32001 if the index does not cover the whole chain. Call it before reporting that something does not
     exist."""
@@ -71,6 +83,10 @@ def require_whole_index(indexes: Indexes, what: str) -> None:
             "another node"
         )
         raise UnknownBlock(reason)
+    if indexes.is_behind:
+        raise UnknownBlock(
+            f"{what} was not found up to block {indexes.cursor.number}; retry when the node has indexed the rest"
+        )
 
 
 def page_of(
@@ -94,7 +110,7 @@ def page_of(
             item = show(candidate)
             if item is not None:
                 shown.append(item)
-    return {"items": shown, "next": following, "indexedFrom": indexed_from(indexes) if indexes else None}
+    return {"items": shown, "next": following, "indexedFrom": hex(indexes.events_from) if indexes else None}
 
 
 def rows_page(

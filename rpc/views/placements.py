@@ -8,10 +8,11 @@ from typing import Any
 
 from solvent.rpc.answers.storage import DemandJson, HolderJson, PlacementDetailJson, PlacementJson, SeatJson
 from solvent.rpc.index.follower import Indexes
-from solvent.rpc.index.rows import DemandRow, PlacementRow, demand_key, place_key, place_of
+from solvent.rpc.index.rows import SEEDED_POSITION, DemandRow, PlacementRow, demand_key, place_key, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
 from solvent.rpc.views.blocks import ExecutedBlock
+from solvent.rpc.views.pages import indexed_from
 from solvent.rpc.views.render import hex_of
 from solvent.runtime import registry
 from solvent.runtime.codec import decode
@@ -37,6 +38,7 @@ def render_holder(node: NodeView, holder: Holder) -> HolderJson:
         "faults": holder.faults,
         "slashed": str(holder.slashed),
         "earned": None if node.indexes is None else str(node.indexes.sums(holder.account).earned),
+        "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }
 
 
@@ -47,25 +49,43 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
         return None
     state = node.ledger.state()
     placement = blobs.PLACEMENTS.get(state, name)
-    opened = blocks.at_height(node.ledger, row.height)
-    event: Any = registry.decode_event(opened.outcome.events[row.position])
+    event = _find_event(node, row.height, row.position)
+    if event is not None:
+        terms = event
+        blob_count = event.items
+        size = event.size
+    elif placement is not None and placement.status in OPEN:
+        terms = placement
+        items = blobs.ITEMS.get(state, name) or ()
+        blob_count = len(items)
+        size = sum(item.size for item in items)
+    else:
+        return None
     live = placement if placement is not None and placement.status in OPEN else None
     return {
         "placement": hex_of(name),
         "task": hex_of(row.task),
         "segment": row.segment or None,
         "status": placement.status if placement is not None else "released",
-        "opened": {"block": hex(row.height), "time": opened.time},
-        "payer": to_ss58(event.payer),
-        "blobs": event.items,
-        "size": str(event.size),
-        "pot": str(event.pot),
+        "opened": blocks.moment(node.ledger, row.height),
+        "indexedFrom": hex(indexes.events_since(row.height)),
+        "payer": to_ss58(terms.payer),
+        "blobs": blob_count,
+        "size": str(size),
+        "pot": str(terms.pot),
         "pay": str(live.pay) if live else None,
         "lock": str(live.lock) if live else None,
         "deadline": str(live.deadline) if live and live.status == PLACING else None,
         "needed": blobs.receipts_needed(state, name),
         "seats": _seats(node, indexes, name, row, live),
     }
+
+
+def _find_event(node: NodeView, height: int, position: int) -> Any:
+    """Return the event that a row points to, or None for a row that was seeded from the state."""
+    if position >= SEEDED_POSITION:
+        return None
+    return registry.decode_event(blocks.at_height(node.ledger, height).outcome.events[position])
 
 
 def _seats(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow, live: Placement | None) -> list[SeatJson]:
@@ -126,11 +146,14 @@ def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) 
         return None
     row: DemandRow = decode(data, DemandRow)
     height, position = place_of(place)
-    executed = blocks.at_height(node.ledger, height)
-    event: Any = registry.decode_event(executed.outcome.events[position])
     current = disputes.DEMANDS.get(state, disputes.DemandKey(row.task, row.segment))
     if indexes.get(demand_key(row.task, row.segment)) != place:
         current = None
+    terms = _find_event(node, height, position) or current
+    is_open = current is not None and current.open
+    may_have_ended_unseen = height < indexes.cursor.first and not row.outcome and not is_open
+    if terms is None or may_have_ended_unseen:
+        return None
     if row.outcome:
         status = row.outcome
     elif current is None or not current.open:
@@ -141,10 +164,11 @@ def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) 
         "task": hex_of(row.task),
         "segment": row.segment,
         "status": status,
-        "demander": to_ss58(event.demander),
-        "byVerifier": event.by_verifier,
-        "opened": {"block": hex(height), "time": executed.time},
+        "demander": to_ss58(terms.demander),
+        "byVerifier": terms.by_verifier,
+        "opened": blocks.moment(node.ledger, height),
+        "indexedFrom": hex(indexes.events_since(height)),
         "ended": blocks.moment(node.ledger, row.ended) if row.ended else None,
-        "deadline": str(event.deadline),
+        "deadline": str(terms.deadline),
         "placement": summarize(node, indexes, current.placement) if current and current.answered else None,
     }

@@ -74,6 +74,9 @@ def money_of(node: NodeView, state: State, task_id: bytes, task: Task) -> tuple[
     slashed = _events(node, task_id, "workers", "Slashed")
     payments = [Payment(event.account, event.role, event.amount) for event in paid]
     slashes = [Payment(event.account, event.role, event.amount) for event in slashed]
+    if node.indexes.task_events_from(task_id):  # the state still has all rewards and slashes
+        earlier_rewards = [reward for reward in task.payments if reward not in payments]
+        return earlier_rewards + payments, list(task.slashes)
     return payments, slashes
 
 
@@ -81,8 +84,7 @@ def cost_of(node: NodeView, state: State, task_id: bytes, task: Task) -> int | N
     """Return what has left a task's escrow, less all refunds, or None if some of its payments are unknown."""
     payments: Sequence[Payment] = task.payments
     if is_pruned(state, task_id):
-        row = None if node.indexes is None else node.indexes.task(task_id)
-        if row is None or blocks.time_at(node.ledger, row.height) is None:
+        if node.indexes is None or node.indexes.task_events_from(task_id):
             return None
         payments = list(_events(node, task_id, "tasks", "Paid"))
         # The solver is paid at the end, so without that payment the search has stopped early.

@@ -8,6 +8,7 @@ from typing import cast
 
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.rpc.answers.basic_types import HashJson, ObjectJson
+from solvent.rpc.answers.chain import MomentJson
 from solvent.rpc.answers.tasks import (
     AncestorJson,
     AuditJson,
@@ -25,7 +26,7 @@ from solvent.rpc.answers.tasks import (
     StoredTaskJson,
     TaskSummaryJson,
 )
-from solvent.rpc.index.rows import TaskRow
+from solvent.rpc.index.rows import SEEDED_POSITION, TaskRow
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, pruned_tasks
 from solvent.rpc.views.assurance import render_assurance
@@ -74,11 +75,18 @@ def summarize(node: NodeView, state: State, task_id: bytes, task: Task) -> TaskS
         "escrow": str(task.escrow),
         "cost": None if cost is None else str(cost),
         "fees": None if fees is None else str(fees),
-        "submitted": None if row is None else {"block": hex(row.height), "time": row.time or None},
+        "submitted": _render_submission(row),
+        "indexedFrom": None if node.indexes is None else hex(node.indexes.task_events_from(task_id)),
         "step": task.spec.steps if task.status in TRAINED else progress.step if progress else 0,
         "loss": f32_number(progress.loss_bits) if progress else None,
         "finalRoot": hex_of(task.final_root) if task.final_root else None,
     }
+
+
+def _render_submission(row: TaskRow | None) -> MomentJson | None:
+    if row is None or row.position >= SEEDED_POSITION:
+        return None
+    return {"block": hex(row.height), "time": row.time or None}
 
 
 def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTaskJson:

@@ -45,7 +45,8 @@ def timeline_page(
 ) -> PageJson[TimelineEntryJson]:
     """Return a page of a task's timeline, the oldest entry first."""
     rows = _rows(indexes, task, cursor or b"")
-    return page_of(rows, limit, lambda row: entry_of(node, *row), indexes)
+    page = page_of(rows, limit, lambda row: entry_of(node, *row))
+    return {**page, "indexedFrom": hex(indexes.task_events_from(task))}
 
 
 def entries_after(

@@ -8,7 +8,7 @@ from itertools import islice
 from solvent.rpc.answers.explorer import WorkerJson
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views.eligibility import LATEST_TASKS, Eligibility
-from solvent.rpc.views.pages import require_index
+from solvent.rpc.views.pages import indexed_from, require_index
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, workers
@@ -34,6 +34,7 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
         "slashed": str(worker.slashed),
         "rules": known.rules if known else system.FIRST_RULES,
         "earned": earned,
+        "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }
 
 

@@ -103,7 +103,8 @@ export interface MethodTypes {
   "disputes_demands": { params: [task?: string | null, limit?: number | null, cursor?: string | null] | { task?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfDemand };
   /**
    * Return a dispute with every move and bisection level, down to the scalar operation that decided it, or null if it
-   * is unknown. Fails with -32001 if the dispute was pruned and is older than the node's index.
+   * is unknown. Fails with -32001 if the node lacks the events of its proof or its moves. The error's `data` then has
+   * its `summary` and `verdict`, unless the chain has pruned them.
    */
   "disputes_get": { params: [dispute: number | string] | { dispute: number | string }; result: DisputeDetail | null };
   /** List disputes, newest first, optionally filtered by status or task. */
@@ -121,11 +122,11 @@ export interface MethodTypes {
    */
   "explorer_accountHistory": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHistoryItem };
   /**
-   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. Fails if this node
-   * knows the block's header or height but not its contents.
+   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. `events` is null
+   * if this node has only downloaded it. Fails if the block may be one that this node does not store.
    */
-  "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | null };
-  /** List the blocks of the best chain, newest first. */
+  "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | DownloadedBlock | null };
+  /** List the blocks of the best chain that this node has executed, newest first. */
   "explorer_blocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfBlockSummary };
   /** List events, newest first, optionally only those of a pallet or of one kind, such as `balances.Transferred`. */
   "explorer_events": { params: [kind?: string | null, limit?: number | null, cursor?: string | null] | { kind?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfEvent };
@@ -148,6 +149,8 @@ export interface MethodTypes {
   "explorer_search": { params: [query: string] | { query: string }; result: Array<Match> };
   /** Return network statistics: heights, token totals, and the numbers of tasks, disputes, workers and validators. */
   "explorer_statistics": { params: []; result: Statistics };
+  /** List the blocks of the best chain, newest first, including those that were downloaded after a warp sync. */
+  "explorer_storedBlocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfStoredBlock };
   /** End a subscription created by `explorer_subscribeBlocks`, and return whether it existed. */
   "explorer_unsubscribeBlocks": { params: [subscription: string] | { subscription: string }; result: boolean };
   /** Return the active validator set with its weights, the waiting candidates, and the current finality round. */
@@ -249,7 +252,10 @@ export interface MethodTypes {
   "system_chainType": { params: []; result: "Development" | "Live" };
   /** Dry-run a signed extrinsic in a block of its own on top of `at`. Return its error or events, and its fee. */
   "system_dryRun": { params: [extrinsic: string, at?: string | null] | { extrinsic: string; at?: string | null }; result: DryRun };
-  /** Return the number of peers, whether the node is syncing, and whether it should have peers. */
+  /**
+   * Return the number of peers, whether the node is syncing, and whether it should have peers. A node without peers
+   * counts as syncing while its best block is stale.
+   */
   "system_health": { params: []; result: Health };
   /** List the multiaddresses at which other nodes can reach this one. */
   "system_localListenAddresses": { params: []; result: Array<string> };
@@ -294,7 +300,10 @@ export interface MethodTypes {
   "tasks_origins": { params: [task: string] | { task: string }; result: Array<Origin> };
   /** Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. */
   "tasks_program": { params: [program: string] | { program: string }; result: Program | null };
-  /** Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. */
+  /**
+   * Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Of the heartbeats
+   * before the task's `indexedFrom`, the node knows at most the last.
+   */
   "tasks_progress": { params: [task: string] | { task: string }; result: Array<Point> };
   /**
    * Return an evaluation's metrics, or null if the task is unknown or no evaluation. The node computes them from the
@@ -988,16 +997,16 @@ export interface BlobQuota { quota: number; used: number; capacity: number; room
 export interface BlockBody { header: Header; extrinsics: Array<string>; calls: Array<Call> }
 
 /** A block in full. `hooks` are the events that no extrinsic emitted, and `length` is the body's size in bytes. */
-export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event> }
+export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event> }
 
 /** The receipts and events of a block. */
 export interface BlockEvents { receipts: Array<Receipt>; events: Array<Emitted>; hash: string; number: string }
 
 /** The summary of a new best block. `skipped` counts the blocks before it that were not notified. */
-export interface BlockNews { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean; skipped: number }
+export interface BlockNews { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number; skipped: number }
 
 /** A block summary. `extrinsics` counts the signed ones, and `failed` those whose call failed. */
-export interface BlockSummary { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean }
+export interface BlockSummary { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number }
 
 /**
  * A parameter that a referendum can change, with its current `value` and its bounds. `unit` is `units` of balance,
@@ -1066,9 +1075,10 @@ export interface Decision { kind: "SetParameters" | "ScheduleRules" | "Pay" | "C
  * A demand for the checkpoint that a segment starts from. `status` is `asked` (the solver must respond by clock height
  * `deadline`), `placing` (a committee is fetching it), `delivered` (it is available), `withheld` (the solver lost its
  * proof) or `void` (the proof was voided for another reason). If `byVerifier`, the demander was drawn to audit the
- * segment, and the solver pays the holders.
+ * segment, and the solver pays the holders. Unless `indexedFrom` is 0x0, its events before that block are unknown, and
+ * `opened` is only an upper bound.
  */
-export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null }
+export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null; indexedFrom: string }
 
 /** The digest's items, each with its `kind` (Slot, BeaconOutput, NextAuthorities, Seal) and its fields. */
 export interface Digest { logs: Array<{ [name: string]: unknown }> }
@@ -1088,6 +1098,12 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
+
+/**
+ * A block that the node downloaded after a warp sync and did not execute. Its results, fees and events are unknown:
+ * the node has those from block `indexedFrom` on.
+ */
+export interface DownloadedBlock { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number | null; events: number | null; header: Header; length: number; body: Array<Written>; indexedFrom: string | null }
 
 /**
  * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
@@ -1208,9 +1224,9 @@ export interface Hold { reason: string; amount: string; task: string | null; pla
 
 /**
  * A storage provider. The `locked` part of its bond backs its `seats` in committees. A holder that is `leaving` is no
- * longer drawn. `earned` needs the index.
+ * longer drawn. `earned` needs the index. Earnings before block `indexedFrom` are unknown.
  */
-export interface Holder { account: string; bond: string; locked: string; seats: number; since: Moment; leaving: boolean; faults: number; slashed: string; earned: string | null }
+export interface Holder { account: string; bond: string; locked: string; seats: number; since: Moment; leaving: boolean; faults: number; slashed: string; earned: string | null; indexedFrom: string | null }
 
 /** A holder's signed statement that it stores the blobs of a placement. */
 export interface HolderReceipt { signed: Moment; placement: Placement }
@@ -1417,6 +1433,12 @@ export interface PageOfReferendum { items: Array<Referendum>; next: string | nul
  * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
  * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
+export interface PageOfStoredBlock { items: Array<StoredBlock>; next: string | null; indexedFrom: string | null }
+
+/**
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
+ */
 export interface PageOfTaskSummary { items: Array<TaskSummary>; next: string | null; indexedFrom: string | null }
 
 /**
@@ -1463,16 +1485,17 @@ export interface Place { number: string; hash: string }
  * Blobs that a committee stores: the checkpoint that `segment` starts from or, if that is null, the task's data.
  * `status` is `drawing` (the committee is being drawn), `placing` (it must sign by clock height `deadline`), `placed`
  * (`needed` holders signed), `failed` (too few signed), `lost` (too few remain) or `released` (the task has ended).
- * Each holder that signed receives `pay` on release.
+ * Each holder that signed receives `pay` on release. Unless `indexedFrom` is 0x0, its events before that block are
+ * unknown, and `opened` is only an upper bound.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat> }
+export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
 
 /**
  * A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
+export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
 /** A point of the loss curve. */
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
@@ -1639,8 +1662,12 @@ export interface Stake { stake: string; sessionKey: string | null; active: boole
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
-/** Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers. */
-export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; hasFaucet: boolean; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number }
+/**
+ * Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers.
+ * `extrinsics`, `events`, `paid` and `slashed` cover the `indexed` blocks. Accounts, tasks and disputes also include
+ * those in the state.
+ */
+export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; hasFaucet: boolean; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number; sync: SyncState }
 
 /** An encoded header and the encoded justification that makes its block final. */
 export interface Step { header: string; justification: string }
@@ -1660,6 +1687,9 @@ export interface Storage { key?: string; keyEncoding?: Type; name: string; prefi
  */
 export interface StorageTerms { receipts: number; committee: number; holders: number; minimumBond: string; lock: string; price: string; challengeBond: string }
 
+/** A block summary. `failed` and `events` are null if the node downloaded the block without executing it. */
+export interface StoredBlock { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number | null; events: number | null }
+
 /**
  * A payment or slash at the end of a dispute.
  * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, bond; later
@@ -1667,8 +1697,13 @@ export interface StorageTerms { receipts: number; committee: number; holders: nu
  */
 export interface Sum { account: string; role: string; amount: string }
 
-/** Sync progress, with heights as JSON numbers, as in Substrate. */
-export interface SyncState { startingBlock: number; currentBlock: number; highestBlock: number }
+/**
+ * Sync progress, with heights as JSON numbers, as in Substrate. `stage` is `synced`, `connecting` (no peer has
+ * reported its height), `checkpoint`, `proofs`, `state` or `blocks`, and `remainingSeconds` an estimate for that
+ * stage. `stateDownloaded` goes from 0 to 1 during a warp sync, and `missingBlocks` counts the older blocks that are
+ * still to be downloaded after it. `staleSeconds` is the best block's age if that is over a minute and 30 slots.
+ */
+export interface SyncState { startingBlock: number; currentBlock: number; highestBlock: number; stage: string; remainingSeconds: number | null; stateDownloaded: number | null; missingBlocks: number; staleSeconds: number | null }
 
 /** A worker's earnings, slashes and fees over a period. */
 export interface Takings { earned: string; slashed: string; fees: string }
@@ -1682,7 +1717,7 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary> }
+export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary> }
 
 /**
  * The description of one training task. The hash of its canonical bytes is the task's id.
@@ -1723,10 +1758,12 @@ export interface TaskSpec { salt: string; program: string; init_program: string;
  * solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks. `fees` is
  * what the submitter has paid besides: for its calls about the task, for storage and for demanded states. It is null
  * if the node's index lacks them. `kind` is what the submitter declares by the names of its step scalars.
+ * `indexedFrom` is 0x0 if the node has all of the task's events. Otherwise those before that block are missing from
+ * its timeline and loss curve, and from its payments and disputes once the chain has pruned them.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskSummary { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null }
+export interface TaskSummary { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null }
 
 /**
  * An event of a task. `kind` is its type, and `attempt` the assignment that it belongs to. A heartbeat has a step and
@@ -1816,15 +1853,19 @@ export interface Voter { account: string; usable: string; held: string; locks: A
 
 /**
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
- * the index.
+ * the index. Earnings before block `indexedFrom` are unknown.
  * - `role`: solver, verifier; later releases may add values
  */
-export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; earned: string | null }
+export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; earned: string | null; indexedFrom: string | null }
 
 export interface WorkerRoles { account: string; roles: Array<Worker>; unbonding: Array<Unbonding> }
 
 /**
  * A worker's eligibility and earnings. `today` starts at midnight UTC, and `week` six days earlier. Both are null
- * without an index; `since` is where the index starts.
+ * without an index; `since` is where the index starts. `indexedFrom` is 0x0 if the index covers the week. Otherwise
+ * earnings before that block are unknown.
  */
-export interface WorkerStanding { account: string; free: string; roles: Array<Standing>; leaving: Array<Leaving>; today: Takings | null; week: Takings | null; since: number | null }
+export interface WorkerStanding { account: string; free: string; roles: Array<Standing>; leaving: Array<Leaving>; today: Takings | null; week: Takings | null; since: number | null; indexedFrom: string | null }
+
+/** A body item with its length in bytes. */
+export interface Written { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number }

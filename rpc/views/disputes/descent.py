@@ -22,6 +22,7 @@ from solvent.rpc.views.disputes.levels import render_levels
 from solvent.rpc.views.disputes.money import read_fees, read_money, read_reward
 from solvent.rpc.views.disputes.recall import find_dispute, find_verdict
 from solvent.rpc.views.disputes.replay import Played, Replay, replay
+from solvent.rpc.views.pages import describe_coverage
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import ITEM_BYTES
@@ -105,11 +106,17 @@ def disputes_of_task(node: NodeView, state: State, task: bytes) -> list[DisputeS
 
 def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute: Dispute) -> DisputeDetailJson:
     """Render a dispute move by move and level by level, down to its leaf and its payments."""
+    verdict = _find_verdict(node, state, number)
     try:
         played = replay(node.ledger, indexes, number, dispute)
     except (NotReplayable, blocks.NoSuchBlock) as error:
-        raise UnknownBlock(str(error)) from None
-    verdict, job = _find_verdict(node, state, number), played.claim.job
+        known = {
+            "summary": summarize(node, state, number, dispute),
+            "verdict": None if verdict is None else _verdict(verdict),
+        }
+        is_older = indexes.task_events_from(dispute.task) > 0
+        raise UnknownBlock(str(error) + (describe_coverage(indexes) if is_older else ""), known) from None
+    job = played.claim.job
     payments, slashes = read_money(node, indexes, number, dispute, played)
     return {
         **summarize(node, state, number, dispute),

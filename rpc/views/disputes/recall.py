@@ -11,7 +11,7 @@ from typing import Any
 from solvent.chain.ledger import Ledger
 from solvent.rpc.causes import find_cause
 from solvent.rpc.index.follower import Indexes
-from solvent.rpc.index.rows import dispute_key, kind_prefix, place_of
+from solvent.rpc.index.rows import SEEDED_POSITION, dispute_key, kind_prefix, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
 from solvent.rpc.views.tasks import checked_program
@@ -55,10 +55,11 @@ def _recall_dispute(ledger: Ledger, indexes: Indexes, number: int) -> Dispute | 
     executed = blocks.at_height(ledger, first[0])
     events = [registry.decode_event(event) for event in executed.outcome.events]
     about = [event for event in events if getattr(event, "dispute", None) == number]
-    opened = next(event for event in about if isinstance(event, disputes.DisputeOpened))
-    call = find_cause(executed.block.body, executed.outcome.events, first[1])
+    opened = next((event for event in about if isinstance(event, disputes.DisputeOpened)), None)
     verdict = find_verdict(ledger, indexes, number)
-    winner = verdict.winner if verdict else ""
+    if opened is None or verdict is None:  # a warp sync skipped its start or its end
+        return None
+    call = find_cause(executed.block.body, executed.outcome.events, first[1])
     return Dispute(
         task=opened.task,
         attempt=decode(indexes.get(b"t" + opened.task + places[0]) or b"\0", int),
@@ -68,7 +69,7 @@ def _recall_dispute(ledger: Ledger, indexes: Indexes, number: int) -> Dispute | 
         challenger=opened.challenger,
         defender=opened.defender,
         bond=opened.bond,
-        status=f"{winner}_won",
+        status=f"{verdict.winner}_won",
         opened=first[0],
         moves=sum(indexes.get(kind_prefix("disputes", "MovePlayed") + place) is not None for place in places),
         waits_for="",
@@ -94,7 +95,7 @@ def find_verdict(ledger: Ledger, indexes: Indexes | None, number: int) -> Verdic
 def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit | None:
     """Return a task's submission."""
     row = indexes.task(task)
-    if row is None:
+    if row is None or row.position >= SEEDED_POSITION:
         return None
     executed = blocks.at_height(ledger, row.height)
     call = find_cause(executed.block.body, executed.outcome.events, row.position)

@@ -66,7 +66,11 @@ def replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute) -> R
     last = next(iter(indexes.rows(b"d" + dispute_key(number))), None)
     if last is None:
         raise NotReplayable(f"dispute {number} is older than this node's index")
-    return _replay(ledger, indexes, number, dispute, ledger.hash_at(place_of(last[0])[0]))
+    last_height, _ = place_of(last[0])
+    ended_before_gap = last_height == dispute.ended < indexes.cursor.first
+    if dispute.opened < indexes.cursor.first and not ended_before_gap:
+        raise NotReplayable(f"this node's index has only a part of dispute {number}")
+    return _replay(ledger, indexes, number, dispute, ledger.hash_at(last_height))
 
 
 @lru_cache(maxsize=32)

@@ -210,11 +210,11 @@ def test_an_index_that_begins_after_genesis_reports_the_gap_instead_of_an_empty_
         for method, asked in (
             ("explorer_extrinsic", oldest["hash"]),
             ("explorer_search", oldest["hash"]),
-            ("explorer_block", oldest["block"]),
-            ("explorer_block", oldest["blockHash"]),
         ):
             with pytest.raises(UnknownBlock):
                 TABLE.call(view, method, [asked])
+        for block in (oldest["block"], oldest["blockHash"]):
+            assert TABLE.call(view, "explorer_block", [block])["events"] is None
         view.indexes.close()
 
 

@@ -73,6 +73,7 @@ def parameters(disputed_chain: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "explorer_accountHistory": [[one, 100] for one in people],
         "explorer_block": [[number] for number in range(ledger.head_number + 2)],
         "explorer_blocks": [[], [100]],
+        "explorer_storedBlocks": [[], [100]],
         "explorer_events": [[None, 100], ["disputes"]],
         "explorer_extrinsic": [[listed], [nothing]],
         "explorer_search": [["0"], [disputed_chain.task[:12]], [people[0]], ["nothing"]],
