@@ -9,6 +9,7 @@ import os
 import sys
 from difflib import get_close_matches
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 from click.shell_completion import CompletionItem
@@ -16,10 +17,14 @@ from click.shell_completion import CompletionItem
 from solvent.cli.commands import Group
 from solvent.cli.interrupts import interrupted_at_once
 from solvent.cli.paths import KEYSTORE_VARIABLE, UserPath
+from solvent.connection.observing import observe_first_answer
 from solvent.node import VERSION
 from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.terminal import printable_message
+
+if TYPE_CHECKING:
+    from solvent.connection.endpoint import Endpoint
 
 COMMANDS = {
     "dev": ("node.dev", "Run a single-node development chain."),
@@ -157,6 +162,16 @@ def solvent(keystore: Path | None, draft_runtime: bool) -> None:
         os.environ[KEYSTORE_VARIABLE] = str(keystore)  # for the processes that a command starts, too
     if draft_runtime:
         os.environ[DRAFT_VARIABLE] = "1"
+    click.get_current_context().with_resource(observe_first_answer(_check_node))
+
+
+def _check_node(node: Endpoint) -> None:
+    """Warn if the node of a client command is behind. Services, which have a log, report that there."""
+    from solvent.cli.node_warnings import warn_if_behind
+
+    options = {option.name for option in click.get_current_context().command.params}
+    if "url" in options and "log_format" not in options:
+        warn_if_behind(node)
 
 
 ML_LIBRARIES = {"torch", "numpy", "safetensors", "cffi", "_cffi_backend"}

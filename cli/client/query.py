@@ -8,11 +8,24 @@ from typing import Any
 import click
 
 from solvent import following
+from solvent.cli.node_warnings import read_indexed_from, warn_if_partial
 from solvent.cli.options import JSON, NODE_URL, option_with_default
-from solvent.cli.output import ACCOUNT, BLOCK_HASH, HEX, fail, format_amount, print_json, print_table, say, show_amount
+from solvent.cli.output import (
+    ACCOUNT,
+    BLOCK_HASH,
+    HEX,
+    fail,
+    format_amount,
+    print_json,
+    print_table,
+    say,
+    show_amount,
+    warn,
+)
 from solvent.client import Client
-from solvent.errors import BadArgument
+from solvent.errors import BadArgument, RpcFailed
 from solvent.light import LightClient
+from solvent.rpc.errors import UNKNOWN_BLOCK
 from solvent.runtime import registry
 from solvent.runtime.block import header_hash
 from solvent.runtime.crypto import to_ss58
@@ -89,18 +102,30 @@ def block(url: str, as_json: bool, block: str | None) -> None:
     with connect(url) as client:
         hash_ = find_block(client, block)
         signed_block = client.call("chain_getBlock", hash_)
-        outcome = client.call("chain_getBlockEvents", hash_)
+        outcome = _read_outcome(client, hash_)
     if as_json:
         print_json({"hash": hash_, **signed_block, "receipts": outcome["receipts"], "events": outcome["events"]})
         return
     header = signed_block["block"]["header"]
     say(f"Block {int(header['number'], 16)}  {hash_}")
     say(f"parent {header['parentHash']}", f"state  {header['stateRoot']}")
-    rows = [
-        (str(index), f"{call['pallet']}.{call['call']}", call["signer"] or "", result(receipt), fee(receipt))
-        for index, (call, receipt) in enumerate(zip(signed_block["block"]["calls"], outcome["receipts"], strict=True))
-    ]
+    receipts = outcome["receipts"]
+    rows = []
+    for index, call in enumerate(signed_block["block"]["calls"]):
+        results = ("unknown", "unknown") if receipts is None else (result(receipts[index]), fee(receipts[index]))
+        rows.append((str(index), f"{call['pallet']}.{call['call']}", call["signer"] or "", *results))
     print_table("", ("#", "call", "signer", "result", ">fee"), rows)
+
+
+def _read_outcome(client: Client, block_hash: str) -> dict[str, Any]:
+    """Return a block's receipts and events. Both are None, with a warning, if the node has not executed it."""
+    try:
+        return dict(client.call("chain_getBlockEvents", block_hash))
+    except RpcFailed as error:
+        if error.code != UNKNOWN_BLOCK:
+            raise
+        warn(str(error))
+        return {"receipts": None, "events": None}
 
 
 def result(receipt: dict[str, Any]) -> str:
@@ -149,7 +174,7 @@ def find_block(client: Client, block: str | None) -> str:
     else:
         raise click.UsageError(f"{block!r} is neither a block number nor a hash (0x and 64 hex digits)")
     if not known:
-        fail(f"there is no block {block} on this chain yet")
+        fail(f"there is no block {block} on this node")
     return str(hash_)
 
 
@@ -236,6 +261,8 @@ def call_or_print_json(url: str, as_json: bool, method: str, *params: Any) -> An
     """Call a method and return its result; with ``--json``, print it and return None."""
     with connect(url) as client:
         answer = client.call(method, *params)
+    if isinstance(answer, dict) and answer.get("next") is None:
+        warn_if_partial(read_indexed_from(answer), "events")
     if as_json:
         print_json(answer)
         return None
@@ -248,7 +275,9 @@ def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
     for name, value in values.items():
         if isinstance(value, dict):
             rows += flat(value, f"{prefix}{name}.")
-        elif value is not None and prefix + name in ("issuance", "treasury", "paid", "slashed"):
+        elif value is None:
+            rows.append((prefix + name, "unknown"))
+        elif prefix + name in ("issuance", "treasury", "paid", "slashed"):
             rows.append((name, format_amount(int(value))))
         elif isinstance(value, str) and name in ("number", "from"):
             rows.append((prefix + name, str(int(value, 16))))
@@ -263,7 +292,10 @@ def stats(url: str, as_json: bool) -> None:
     """Show network statistics."""
     statistics = call_or_print_json(url, as_json, "explorer_statistics")
     if statistics is not None:
-        print_table(statistics["chain"], ("", ">"), flat(statistics))
+        sync = {name: value for name, value in statistics.get("sync", {}).items() if value is not None}
+        print_table(statistics["chain"], ("", ">"), flat({**statistics, "sync": sync}))
+        if statistics["indexed"] is not None:
+            warn_if_partial(int(statistics["indexed"]["from"], 16), "the extrinsics, events, payments and slashes")
 
 
 @command.command()
@@ -301,7 +333,13 @@ def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
 @click.argument("dispute", type=click.IntRange(0))
 def dispute(url: str, as_json: bool, dispute: int) -> None:
     """Show the moves of dispute number DISPUTE and the operation that decided it."""
-    details = call_or_print_json(url, as_json, "disputes_get", dispute)
+    try:
+        details = call_or_print_json(url, as_json, "disputes_get", dispute)
+    except RpcFailed as error:
+        if not isinstance(error.data, dict) or "summary" not in error.data:
+            raise
+        task_id = error.data["summary"]["task"]
+        fail(str(error), f"`solvent task disputes {task_id}` shows what the chain's state has of it.")
     if as_json:
         return
     if details is None:
@@ -332,6 +370,8 @@ def dispute(url: str, as_json: bool, dispute: int) -> None:
 def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
     """List the events of TASK (its id in hex), oldest first."""
     with connect(url) as client:
+        indexed_from = read_indexed_from(client.call("tasks_timeline", "0x" + task.hex(), 1))
+        warn_if_partial(indexed_from, "the task's events")
         entries = following.follow_task(client, task) if follow else following.timeline(client, task)
         entry = None
         for entry in entries:
@@ -340,7 +380,7 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
                 continue
             loss = f"step {entry['step']}, loss {entry['loss']}" if entry["kind"] == "heartbeat" else ""
             say(f"{int(entry['block'], 16):>7}  {entry['attempt']}  {entry['kind']:<18} {loss}")
-    if entry is None:
+    if entry is None and not indexed_from:
         say(f"This node has no events of task 0x{task.hex()}; check the id and --url.", err=True)
 
 

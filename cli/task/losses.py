@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from pathlib import Path
 
 import click
 
+from solvent.cli.node_warnings import read_indexed_from, warn_if_partial
 from solvent.cli.output import print_document, print_json
 from solvent.cli.paths import UserPath
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.options import task_command
 from solvent.client import Client
+from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, take_snapshot
 
@@ -29,6 +32,10 @@ def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
         curve = fetch_losses(client, name)
         spec = take_snapshot(client, name).task.spec
         update_ends = [end - spec.first_step for end in fetch_update_ends(client, spec) if end > spec.first_step]
+        if len(curve) < spec.steps:
+            with suppress(RpcFailed):  # the node keeps no index
+                timeline = client.call("tasks_timeline", "0x" + name.hex(), 1)
+                warn_if_partial(read_indexed_from(timeline), "the task's heartbeats")
     if update_ends:
         curve = {update: curve[end] for update, end in enumerate(update_ends, 1) if end in curve}
     if plot is not None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+from solvent.cli.node_warnings import read_indexed_from, warn_if_partial
 from solvent.cli.output import print_table, say, show_amount
 from solvent.client import Client
 from solvent.connection.pages import iterate_items
@@ -49,6 +50,8 @@ class Earnings:
     """By ``pallet.call``, and by the other purposes in `solvent.rpc.index.earnings.FEE_ROLES`."""
     has_task_fees: bool = True
     """Whether the node says which task a call is about. Releases up to 0.5.0 do not."""
+    indexed_from: int = 0
+    """The block before which the node knows no earnings or fees."""
 
     @property
     def roles(self) -> Counter[str]:
@@ -85,6 +88,7 @@ class Earnings:
             "by_role": _texts(self.roles),
             "by_call": _texts(self.fees),
             "tasks": tasks,
+            "indexed_from": self.indexed_from,
         }
 
     def _newest_first(self) -> list[tuple[str, TaskEarnings]]:
@@ -113,6 +117,7 @@ def _texts(amounts: Counter[str]) -> dict[str, str]:
 def collect_earnings(client: Client, account: bytes) -> Earnings:
     """Add up an account's history. Raises `RpcFailed` where the node has no index."""
     report, address = Earnings(account), to_ss58(account)
+    report.indexed_from = read_indexed_from(client.call("workers_earnings", address, 1, None))
     bonds: set[tuple[str, str, int]] = set()
     for item in iterate_items(client, "explorer_accountHistory", address, PAGE):
         if item["signed"] and item["extrinsic"] is not None:
@@ -171,6 +176,8 @@ def _task(report: Earnings, task: str, item: dict[str, Any]) -> TaskEarnings:
 
 def print_earnings(report: Earnings) -> None:
     """Print the report as tables."""
+    warn_if_partial(report.indexed_from, "earnings and fees")
+    since = f" since block {report.indexed_from:,}" if report.indexed_from else ""
     if report.tasks:
         columns = ["last change", "task", "role", ">earned", ">penalties", ">fees", ">net"]
         print_table("Tasks, newest first", columns, report.rows())
@@ -181,9 +188,9 @@ def print_earnings(report: Earnings) -> None:
             say(f"The total also includes {show_amount(other_fees)} of fees for no task, such as for registering.")
         say("")
     else:
-        say("No task has paid or cost this account anything yet.", "")
+        say(f"No task has paid or cost this account anything{since or ' yet'}.", "")
     rows = [[f"earned as {role}", show_amount(amount)] for role, amount in sorted(report.roles.items())]
     rows += [[f"fees of {call}", show_amount(-amount)] for call, amount in sorted(report.fees.items())]
     rows += [["penalties", show_amount(-report.penalties)], ["net", show_amount(report.net)]]
-    say(f"Total for {to_ss58(report.account)}:")
+    say(f"Total for {to_ss58(report.account)}{since}:")
     print_table("", ["", ">amount"], rows)

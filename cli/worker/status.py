@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
+from solvent.cli.node_warnings import read_indexed_from
 from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
 from solvent.client import Client
@@ -82,6 +83,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
         "free": str(free),
         "shortage": _find_shortage(client, account, eligibilities),
         "earned": {name: _kept(told[name]) for name in ("today", "week")},
+        "indexedFrom": read_indexed_from(told),
         "processes": list(processes),
         "fines": list_fines(client, account, processes),
         "roles": [
@@ -117,6 +119,8 @@ def print_status(document: dict[str, Any]) -> None:
     else:
         say(f"Net earnings today (since midnight UTC): {show_amount(int(today))}.")
         say(f"Net earnings in the last seven days: {show_amount(int(week))}.")
+        if document["indexedFrom"]:
+            say(f"This node does not know earnings and fines before block {document['indexedFrom']:,}.")
     if not document["roles"]:
         say("It is not registered: `solvent worker solver` or `verifier` registers it at startup.")
     for role in document["roles"]:

@@ -10,7 +10,8 @@ import httpx
 
 from solvent.connection.endpoint import Call, Endpoint, to_http_url
 from solvent.connection.failover import Failover
-from solvent.errors import START_A_CHAIN, NodeUnreachable, RateLimited
+from solvent.connection.observing import on_answer
+from solvent.errors import START_A_CHAIN, NodeUnreachable, RateLimited, RpcFailed
 
 T = TypeVar("T")
 
@@ -94,8 +95,12 @@ class Transport:
                     time.sleep(RETRY_SECONDS * len(self.failover.nodes))
             except httpx.InvalidURL as error:
                 raise NodeUnreachable(f"{self.url!r} is not a valid node URL: {error}") from None
+            except RpcFailed:
+                on_answer(self.failover.current)
+                raise
             else:
                 self.outage = ""
+                on_answer(self.failover.current)
                 return result
 
     def call(self, method: str, *params: Any) -> Any:
