@@ -1,9 +1,10 @@
 // The application shell: routing, loading and reloading of pages, and error states.
 
 import { h, patch } from "./lib/dom.js";
+import * as format from "./lib/format.js";
 import * as ui from "./components/common.js";
 import { updateRelativeTimes } from "./components/common.js";
-import { Rpc, RpcError, NodeDown, NO_INDEX, isUnknown } from "./lib/rpc.js";
+import { Rpc, RpcError, NodeDown, NO_INDEX, UNKNOWN, isUnknown } from "./lib/rpc.js";
 import { ChainHead } from "./lib/chain_head.js";
 import { mountFrame, showConnection, markSection } from "./components/frame.js";
 import { nodeDown, originRefused } from "./components/connection_errors.js";
@@ -176,7 +177,8 @@ class PageContext {
       if (this.data === undefined) showUnreachable();
       return;
     }
-    if (isUnknown(error)) show([this.page.notFound(this.parameter)].flat(), true);
+    if (error.code === UNKNOWN) show(this.page.partialView?.(error) ?? unavailablePage(error), true);
+    else if (isUnknown(error)) show([this.page.notFound(this.parameter)].flat(), true);
     else if (error.code === NO_INDEX)
       show(
         [
@@ -223,6 +225,12 @@ const errorPage = (error, retry) => [
     h("p", {}, error instanceof RpcError ? `JSON-RPC error ${error.code}.` : String(error)),
     h("p", {}, h("button", { type: "button", on: { click: retry } }, "Try again")),
   ),
+];
+
+/** For something that may exist, but that the node has pruned or never had. */
+const unavailablePage = (error) => [
+  ui.heading("History", "Not available on this node"),
+  ui.notice("plain", "The node reports", h("p", { class: "wrap" }, format.sanitize(error.message, 400))),
 ];
 
 const notFoundPage = {
@@ -306,6 +314,7 @@ rpc.addEventListener("refusal", () => {
   if (rpc.state === "down" && (rpc.isRefused || context.data === undefined)) showUnreachable();
 });
 rpc.addEventListener("restored", () => context?.reload());
+chainHead.addEventListener("lag", () => context?.reload());
 chainHead.addEventListener("change", () => showConnection(rpc, chainHead));
 setInterval(() => {
   updateRelativeTimes();

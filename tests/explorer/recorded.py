@@ -146,7 +146,7 @@ def record(result: Callable[..., Any]) -> dict[str, Any]:
         "system_rules": result("system_rules"),
         "state_getMetadata": {"pallets": [pallet_of(one) for one in result("state_getMetadata")["pallets"]]},
         "explorer_statistics": result("explorer_statistics"),
-        "explorer_blocks": result("explorer_blocks", 6),
+        "explorer_storedBlocks": result("explorer_storedBlocks", 6),
         "explorer_block": result("explorer_block", dispute["ended"]["block"]),
         "explorer_extrinsic": result("explorer_extrinsic", dispute["moves"][-1]["extrinsic"]),
         "explorer_extrinsics": result("explorer_extrinsics", 3),

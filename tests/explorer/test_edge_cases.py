@@ -118,7 +118,7 @@ def test_a_dispute_whose_blocks_were_pruned_says_so(recorded: RecordedNode, wind
 
     recorded.answers["disputes_get"] = pruned
     window.open("dispute/0")
-    window.wait_for("No such dispute", "pruned from this node")
+    window.wait_for("Not available on this node", "pruned from this node")
 
 
 def test_a_node_without_an_index_shows_what_it_can(recorded: RecordedNode, window: Browser) -> None:
@@ -263,7 +263,7 @@ def test_a_failing_node_is_quoted_and_can_be_asked_again(recorded: RecordedNode,
 
 
 def test_a_list_is_paginated(recorded: RecordedNode, window: Browser) -> None:
-    template = recorded.answers["explorer_blocks"]["items"][0]
+    template = recorded.answers["explorer_storedBlocks"]["items"][0]
 
     def blocks(params: Any) -> Any:
         start = int(params.get("cursor") or 100)
@@ -272,7 +272,7 @@ def test_a_list_is_paginated(recorded: RecordedNode, window: Browser) -> None:
         ]
         return {"items": items, "next": str(start - 10) if start > 80 else None}
 
-    recorded.answers["explorer_blocks"] = blocks
+    recorded.answers["explorer_storedBlocks"] = blocks
     window.open("blocks")
     for expected in (20, 30):
         window.one(".more button").send_keys(Keys.ENTER)

@@ -4,6 +4,7 @@ import { svg, h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "./common.js";
 import { isFinal } from "./tables.js";
+import * as coverage from "./coverage.js";
 
 const HEIGHT = 56;
 const PITCH = 12;
@@ -12,7 +13,7 @@ const MAX_BARS = 60;
 const barHeight = (extrinsics, maximum) => 4 + (HEIGHT - 10) * Math.sqrt(extrinsics / Math.max(4, maximum));
 
 export function blockStrip(blocks, chainHead) {
-  if (!blocks.length) return h("p", { class: "empty" }, "No block yet.");
+  if (!blocks.length) return h("p", { class: "empty" }, coverage.emptyText("No block yet."));
   const maximum = Math.max(...blocks.map((block) => Number(block.extrinsics)));
   const shown = [...blocks].reverse();
   const bars = shown.map((block, index) => bar(block, MAX_BARS - shown.length + index, maximum, chainHead));

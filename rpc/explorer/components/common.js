@@ -160,7 +160,7 @@ export function number(value, unit = "") {
 }
 
 export function time(milliseconds, { both = false } = {}) {
-  if (milliseconds === null || milliseconds === undefined) return h("span", { class: "dim" }, "genesis");
+  if (milliseconds === null || milliseconds === undefined) return h("span", { class: "dim" }, "time unknown");
   const exact = format.localTime(milliseconds);
   const relative = h(
     "time",

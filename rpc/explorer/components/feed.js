@@ -1,8 +1,7 @@
 // A paginated list that receives new items at the top while it is shown.
 
-import { h } from "../lib/dom.js";
-import * as format from "../lib/format.js";
 import * as ui from "./common.js";
+import * as coverage from "./coverage.js";
 
 export class Feed {
   #lastLoad = Promise.resolve();
@@ -35,13 +34,13 @@ export class Feed {
     const page = await this.fetchPage(null);
     this.isMissing = page === null;
     const { items, next, indexedFrom } = page ?? { items: [], next: null, indexedFrom: null };
-    this.indexedFrom = indexedFrom;
     const last = items.length ? this.keyOf(items.at(-1)) : null;
     const overlap = this.pages > 1 ? this.items.findIndex((item) => this.keyOf(item) === last) : -1;
     if (overlap >= 0) this.items = [...items, ...this.items.slice(overlap + 1)];
     else {
       this.items = items;
       this.next = next;
+      this.indexedFrom = indexedFrom;
       this.pages = 1;
     }
     return this;
@@ -59,19 +58,17 @@ export class Feed {
 
   async #loadOlder() {
     if (this.next === null) return;
-    const { items, next } = await this.fetchPage(this.next);
+    const { items, next, indexedFrom } = await this.fetchPage(this.next);
     const known = new Set(this.items.map(this.keyOf));
     this.items = [...this.items, ...items.filter((item) => !known.has(this.keyOf(item)))];
     this.next = next;
+    this.indexedFrom = indexedFrom;
     this.pages += 1;
   }
 
   /** The list's footer: "Show more", or at its end the first indexed block. */
   button(context) {
-    if (this.next === null)
-      return Number(this.indexedFrom)
-        ? h("p", { class: "dim" }, `This node's index starts at block ${format.grouped(Number(this.indexedFrom))}.`)
-        : null;
+    if (this.next === null) return coverage.missingNote("the history", this.indexedFrom);
     const click = async () => {
       const loading = this.more();
       context.draw();

@@ -3,6 +3,7 @@
 import { h, svg, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "./common.js";
+import * as coverage from "./coverage.js";
 
 const SECTIONS = [
   ["", "Overview", "o"],
@@ -99,6 +100,7 @@ function connectionStatus() {
     polling: "The node is reachable over HTTP only; polling every 3 s",
     down: `The node ${rpc.isRefused ? "refuses this page" : "is not responding"}; retrying automatically`,
   };
+  const lag = rpc.state === "down" ? null : coverage.findLag();
   const best = chainHead.best
     ? h(
         "a",
@@ -108,20 +110,24 @@ function connectionStatus() {
     : null;
   return h(
     "span",
-    { class: `connection ${rpc.state}`, title: titles[rpc.state] },
+    { class: `connection ${lag ? "behind" : rpc.state}`, title: lag?.text ?? titles[rpc.state] },
     h("span", { class: "dot", "aria-hidden": "true" }),
-    h("span", { class: "connection-word" }, words[rpc.state]),
+    h("span", { class: "connection-word" }, lag?.word ?? words[rpc.state]),
     best,
   );
 }
 
-/** Show the state of the connection in the header and, while the node is down, in a banner. */
+/** Show the state of the connection in the header and, while the node is down or behind, in a banner. */
 export function showConnection(rpc, chainHead) {
   connection = { rpc, chainHead };
   drawTools();
   const banner = document.getElementById("banner");
   const isDown = rpc.state === "down" && !rpc.isRefused;
-  if (banner.hidden === isDown) banner.hidden = !isDown;
+  const lag = rpc.state === "down" ? null : coverage.findLag();
+  const isShown = isDown || lag !== null;
+  if (banner.hidden === isShown) banner.hidden = !isShown;
+  banner.classList.toggle("behind", lag !== null);
+  if (lag) patch(banner, [h("span", {}, lag.text)]);
   if (!isDown) return;
   const wait = Math.max(0, Math.ceil((rpc.retryAt - Date.now()) / 1000));
   const last = chainHead.best ? ` Showing data as of block #${chainHead.best.number}.` : "";

@@ -10,6 +10,7 @@ import { HistoryFilter } from "./history_filter.js";
 import { historyRows } from "../lib/history_rows.js";
 import { movementOf } from "../lib/movements.js";
 import { eventList, reasonText } from "./value.js";
+import * as coverage from "./coverage.js";
 
 const PAGE_SIZE = 20;
 /** The largest page that a node returns. */
@@ -196,7 +197,7 @@ export class History {
       if (this.context.isEnded) return;
       saveCsv(`solvent-${this.account}${filter.isEmpty ? "" : "-filtered"}.csv`, historyRows(this.account, items));
       const oldest = items.length ? `, back to block ${format.grouped(Number(items.at(-1).block))}` : "";
-      this.#saveStatus = `Saved ${format.count(items.length, "entry", "entries")}${oldest}.`;
+      this.#saveStatus = `Saved ${format.count(items.length, "entry", "entries")}${coverage.since(this.feed.indexedFrom)}${oldest}.`;
     } catch (error) {
       this.#saveStatus = `Nothing was saved, because the history could not be read: ${format.sanitize(error.message)}`;
     }
@@ -221,7 +222,10 @@ export class History {
       return ui.showMoreButton(false, () => this.#show(this.#filter, this.#wanted + PAGE_SIZE));
     const nothing = this.#filter.isEmpty ? "This account has no history." : "No entry matches this filter.";
     const indexStart = this.feed.next === null ? this.feed.button(this.context) : null;
-    return [matchCount ? null : h("p", { class: "empty" }, nothing), indexStart];
+    return [
+      matchCount ? null : h("p", { class: "empty" }, coverage.emptyText(nothing, this.feed.indexedFrom)),
+      indexStart,
+    ];
   }
 
   view() {

@@ -5,6 +5,10 @@ import * as format from "../lib/format.js";
 import * as ui from "./common.js";
 import { progressTrack } from "./progress_track.js";
 import { DEMAND_STATUS, PLACEMENT_STATUS } from "../lib/labels.js";
+import * as coverage from "./coverage.js";
+
+const openingTime = ({ opened, indexedFrom }) =>
+  Number(indexedFrom) ? coverage.before(indexedFrom) : ui.time(opened.time);
 
 /** What a placement holds: "data of task 0x…", or "state before segment 3 of task 0x…". */
 export const contentsOf = (placement) => [
@@ -50,7 +54,7 @@ export const placementColumns = [
   { head: "Receipts", cell: committeeSeats },
   { head: "Size", num: true, cell: (placement) => h("span", { class: "num" }, format.bytes(placement.size)) },
   { head: "Fees", num: true, hide: true, cell: (placement) => ui.roundedAmount(placement.pot) },
-  { head: "Opened", cell: (placement) => ui.time(placement.opened.time) },
+  { head: "Opened", cell: (placement) => openingTime(placement) },
 ];
 
 /** The stages of a placement: opened, committee drawn, available, released. */
@@ -60,7 +64,7 @@ export function placementTrack(placement) {
   const isPlaced = isOver || placement.status === "placed" || placement.status === "lost";
   const receipts = [receiptProgress(placement), signed === 1 && placement.needed === 1 ? " receipt" : " receipts"];
   return progressTrack("Placement progress", [
-    { name: "Opened", state: "done", note: ui.time(placement.opened.time) },
+    { name: "Opened", state: "done", note: openingTime(placement) },
     {
       name: "Committee",
       state: placement.status === "drawing" ? "now" : "done",
@@ -105,5 +109,5 @@ export const demandColumns = [
           )
         : h("span", { class: "dim" }, "–"),
   },
-  { head: "Opened", cell: (demand) => ui.time(demand.opened.time) },
+  { head: "Opened", cell: (demand) => openingTime(demand) },
 ];

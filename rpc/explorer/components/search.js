@@ -42,6 +42,10 @@ export async function findResults(rpc, query) {
     return [accountsNamed(query), ...(await Promise.all(requests))].flat();
   } catch (error) {
     if (diagnoseAddress(query) && [NO_INDEX, UNKNOWN].includes(error.code)) return [];
+    if (error.code === UNKNOWN) {
+      const results = [...accountsNamed(query), ...(await findReferendum(rpc, query))];
+      if (results.length) return results;
+    }
     if (error.code === NO_INDEX) return guessResults(query);
     throw error;
   }

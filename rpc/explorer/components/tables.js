@@ -6,10 +6,11 @@ import * as ui from "./common.js";
 import { scoreCell } from "./score.js";
 import { summarizeFields } from "./value.js";
 import { DISPUTE_STATUS, ENDED_WITHOUT_RESULT, TASK_STATUS, isEvaluation } from "../lib/labels.js";
+import * as coverage from "./coverage.js";
 
 /** The page for an unknown id. */
 export const notFound = (what, id, hint) => [
-  ui.heading(what, `No such ${what.toLowerCase()}`),
+  ui.heading(what, coverage.findLag() ? "Unknown until this node has caught up" : `No such ${what.toLowerCase()}`),
   ui.notice(
     "plain",
     "Not found on this node",
@@ -24,9 +25,18 @@ const finalityBadge = (block) =>
 export const isFinal = (item, chainHead) =>
   item.finalized || (chainHead.finalized !== null && Number(item.number ?? item.block) <= chainHead.finalized.number);
 
+export const blockTime = (block, options) =>
+  Number(block.number) ? ui.time(block.time, options) : h("span", { class: "dim" }, "genesis");
+
+/** When a task was submitted, as far as the node knows. */
+export function submissionTime({ submitted, indexedFrom }) {
+  if (submitted) return ui.time(submitted.time);
+  return Number(indexedFrom) ? coverage.before(indexedFrom) : null;
+}
+
 export const blockColumns = (chainHead) => [
   { head: "Block", cell: (block) => ui.block(block.number) },
-  { head: "Age", cell: (block) => ui.time(block.time) },
+  { head: "Age", cell: (block) => blockTime(block) },
   { head: "Hash", hide: true, cell: (block) => ui.hash(block.hash, { to: ui.href("block", block.hash) }) },
   { head: "Author", cell: (block) => ui.account(block.author) },
   {
@@ -37,7 +47,12 @@ export const blockColumns = (chainHead) => [
       block.failed ? h("span", { class: "bad-text" }, ` ${block.failed} failed`) : null,
     ],
   },
-  { head: "Events", num: true, hide: true, cell: (block) => ui.number(block.events) },
+  {
+    head: "Events",
+    num: true,
+    hide: true,
+    cell: (block) => (block.events === null ? h("span", { class: "dim" }, "unknown") : ui.number(block.events)),
+  },
   { head: "Finality", hide: true, cell: (block) => finalityBadge({ finalized: isFinal(block, chainHead) }) },
 ];
 
@@ -177,7 +192,7 @@ export const taskColumns = [
   { head: "Solver", hide: true, cell: (task) => ui.account(task.solver) },
   { head: "Submitter", hide: true, cell: (task) => ui.account(task.submitter) },
   { head: "Cost", num: true, cell: costCell },
-  { head: "Submitted", hide: true, cell: (task) => (task.submitted ? ui.time(task.submitted.time) : "–") },
+  { head: "Submitted", hide: true, cell: (task) => submissionTime(task) ?? "–" },
 ];
 
 export const disputeBadge = (dispute) => ui.enumBadge(DISPUTE_STATUS, dispute.status);

@@ -2,6 +2,7 @@
 
 import * as format from "../lib/format.js";
 import * as ui from "./common.js";
+import { submissionTime } from "./tables.js";
 import { formatRelativeError } from "./segment_errors.js";
 import { progressTrack } from "./progress_track.js";
 import { ENDED_WITHOUT_RESULT, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
@@ -34,7 +35,7 @@ function stageNotes(task, entries, data) {
   const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;
   const wanted = Number(task.spec.verifiers);
   return {
-    [SUBMITTED]: task.submitted ? ui.time(task.submitted.time) : null,
+    [SUBMITTED]: submissionTime(task),
     [CALIBRATION]:
       profile?.distance && profile.status !== "refuted"
         ? ["noise ", formatRelativeError(profile.distance), ", tolerance ", formatRelativeError(profile.threshold)]

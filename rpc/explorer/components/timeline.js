@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "./common.js";
 import { eventKind, describeEvent } from "../lib/event_text.js";
+import * as coverage from "./coverage.js";
 
 const TONE = {
   settled: "good",
@@ -150,3 +151,9 @@ export function timeline(entries) {
   }
   return h("ol", { class: "timeline" }, rows);
 }
+
+/** A timeline whose events before `indexedFrom` are unknown, unless that is 0. */
+export const timelineFrom = (entries, indexedFrom) => [
+  coverage.missingNote("the events", indexedFrom),
+  entries.length || !Number(indexedFrom) ? timeline(entries) : null,
+];

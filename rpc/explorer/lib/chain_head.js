@@ -2,8 +2,11 @@
 
 import { h } from "./dom.js";
 import { finalityClock } from "../components/common.js";
+import * as coverage from "../components/coverage.js";
 
 const POLL_MS = 3000;
+/** Over a WebSocket, only to notice that the node falls behind: no block announces that. */
+const LIVE_POLL_MS = 15_000;
 const MAX_BLOCKS = 64;
 
 export class ChainHead extends EventTarget {
@@ -18,7 +21,8 @@ export class ChainHead extends EventTarget {
     rpc.subscribe("chain_subscribeFinalizedHeads", [], (header) => this.onFinal(header));
     rpc.addEventListener("restored", () => this.refresh());
     rpc.addEventListener("state", () => this.refresh());
-    setInterval(() => rpc.state !== "live" && this.refresh(), POLL_MS);
+    setInterval(() => (rpc.state !== "live" || coverage.findLag()) && this.refresh(), POLL_MS);
+    setInterval(() => rpc.state === "live" && this.refresh(), LIVE_POLL_MS);
     this.refresh();
   }
 
@@ -53,7 +57,10 @@ export class ChainHead extends EventTarget {
       return;
     }
     const before = `${this.best?.hash} ${this.finalized?.hash}`;
+    const lagBefore = coverage.findLag()?.word;
     this.statistics = statistics;
+    coverage.nodeStatus.statistics = statistics;
+    if (coverage.findLag()?.word !== lagBefore) this.dispatchEvent(new Event("lag"));
     finalityClock.milliseconds = statistics.blockMilliseconds;
     this.best = { number: Number(statistics.best.number), hash: statistics.best.hash };
     this.finalized = { number: Number(statistics.finalized.number), hash: statistics.finalized.hash };

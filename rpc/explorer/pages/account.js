@@ -9,6 +9,7 @@ import { History } from "../components/history.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { clockOf } from "../lib/clock.js";
 import { voterSection } from "../components/voter.js";
+import * as coverage from "../components/coverage.js";
 
 async function load(context, id) {
   const account = await context.call("explorer_account", [id]);
@@ -76,7 +77,7 @@ export const workerFacts = (worker, kind = "") =>
       ["completed", ui.number(worker.completed)],
       ["faults", ui.number(worker.faults)],
       ["slashed", ui.roundedAmount(worker.slashed)],
-      ["earned", ui.roundedAmount(worker.earned)],
+      ["earned", coverage.withSince(ui.roundedAmount(worker.earned), worker.indexedFrom)],
     ],
     kind,
   );

@@ -3,10 +3,11 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
-import { blockColumns, extrinsicColumns, isFinal, notFound } from "../components/tables.js";
+import { blockColumns, blockTime, callName, extrinsicColumns, isFinal, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { eventList, renderRecord } from "../components/value.js";
 import { chevron } from "../components/frame.js";
+import * as coverage from "../components/coverage.js";
 
 export const blocksPage = {
   name: "blocks",
@@ -16,7 +17,7 @@ export const blocksPage = {
     feedOf(
       context,
       "blocks",
-      (cursor) => context.call("explorer_blocks", { limit: 30, cursor }),
+      (cursor) => context.call("explorer_storedBlocks", { limit: 30, cursor }),
       (block) => block.hash,
     ).refresh(),
   watch: (context) => context.onBlock(() => context.reload()),
@@ -66,7 +67,7 @@ function summary(block) {
         ? ui.hash(block.parentHash, { to: ui.href("block", block.parentHash), copy: "parent hash", full: true })
         : h("span", { class: "dim" }, "none (genesis block)"),
     ],
-    ["time", ui.time(block.time, { both: true })],
+    ["time", blockTime(block, { both: true })],
     ["author", block.author ? ui.account(block.author, { copy: true }) : h("span", { class: "dim" }, "none")],
     ["slot", ui.number(block.slot)],
     [
@@ -74,13 +75,13 @@ function summary(block) {
       [
         format.count(block.extrinsics, "extrinsic"),
         block.failed ? [", ", h("span", { class: "bad-text" }, `${block.failed} failed`)] : null,
-        `, ${format.count(block.events, "event")}`,
+        block.events === null ? null : `, ${format.count(block.events, "event")}`,
       ],
     ],
     [
       "weight",
-      block.weight === null
-        ? null
+      block.events === null
+        ? h("span", { class: "dim" }, "unknown")
         : h(
             "span",
             { class: "num", title: `${format.grouped(block.weight)} ns on the reference core` },
@@ -105,7 +106,32 @@ const headerFacts = (header) =>
     ],
   ]);
 
+/** These calls have no page of their own, so their arguments are shown in place. */
+const downloadedColumns = [
+  {
+    head: "Call",
+    wide: true,
+    cell: (item) => h("details", {}, h("summary", {}, callName(item)), renderRecord(item.arguments, item.pallet)),
+  },
+  extrinsicColumns.find((column) => column.head === "Signer"),
+  { head: "Result", cell: () => h("span", { class: "dim" }, "unknown") },
+  { head: "Extrinsic", hide: true, cell: (item) => ui.hash(item.hash, { copy: "extrinsic hash" }) },
+];
+
+const downloadedView = (block, context) => [
+  blockHeading(block, context),
+  summary(block),
+  ui.section(
+    "Extrinsics",
+    "downloaded after a warp sync, not executed",
+    ui.table("Extrinsics", downloadedColumns, block.body, { key: (item) => item.hash }),
+    coverage.missingNote("results, fees and events", block.indexedFrom),
+  ),
+  ui.section("Header", null, headerFacts(block.header)),
+];
+
 function view(block, context) {
+  if (block.events === null) return downloadedView(block, context);
   const signed = block.body.filter((item) => item.signer !== null);
   const inherent = block.body.filter((item) => item.signer === null);
   const columns = extrinsicColumns.filter((column) => !["Block", "Age"].includes(column.head));

@@ -8,6 +8,7 @@ import { SERIES_STYLES, lossChart, seriesKey } from "../components/loss_chart.js
 import { completeCurve } from "../lib/losses.js";
 import { isEvaluation } from "../lib/labels.js";
 import { isUnknown } from "../lib/rpc.js";
+import * as coverage from "../components/coverage.js";
 
 const TASK_ID = /^0x[0-9a-f]{64}$/;
 
@@ -65,6 +66,7 @@ function toggleButton(context, id) {
 const taskLinks = (id, name) => [name ? [ui.taskName(name), " "] : null, ui.task(id)];
 
 function lastLoss({ task, points }) {
+  if (!points.length && Number(task?.indexedFrom)) return coverage.withSince("no loss", task.indexedFrom);
   if (!points.length) return h("span", { class: "dim" }, task ? "no loss yet" : "unknown task");
   return h("span", { class: "num" }, format.float(points.at(-1).loss));
 }

@@ -316,6 +316,34 @@ function view(dispute, context) {
   ].filter(Boolean);
 }
 
+/** What the state has of a dispute whose moves the node cannot replay; null if the chain has pruned it. */
+function partialView({ message, data }) {
+  if (!data?.summary) return null;
+  const { summary, verdict } = data;
+  const evidence = verdict?.evidence;
+  return [
+    ui.heading("Dispute", `#${summary.dispute}`, disputeBadge(summary)),
+    ui.facts(
+      [
+        ["task", ui.task(summary.task)],
+        ["segment", ui.number(summary.segment)],
+        ["challenger", ui.account(summary.challenger)],
+        ["defender", ui.account(summary.defender)],
+        ["bond", ui.amount(summary.bond)],
+        ["moves", ui.number(summary.moves)],
+        ["opened", ui.blockAndTime(summary.opened)],
+        summary.ended && ["ended", ui.blockAndTime(summary.ended)],
+        verdict && ["reason", format.words(verdict.reason)],
+        evidence?.opcode && ["operation", format.words(evidence.opcode)],
+        evidence?.claimed && ["claimed", ui.hash(evidence.claimed)],
+        evidence?.computed && ["computed", ui.hash(evidence.computed)],
+      ],
+      "columns",
+    ),
+    ui.notice("plain", "This node cannot show the bisection", h("p", {}, format.sanitize(message, 400))),
+  ];
+}
+
 export const disputePage = {
   name: "dispute",
   indexedFeature: "The dispute page",
@@ -334,4 +362,5 @@ export const disputePage = {
     );
   },
   view,
+  partialView,
 };

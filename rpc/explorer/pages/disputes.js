@@ -5,6 +5,7 @@ import { disputeColumns, filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { demandColumns } from "../components/placement.js";
 import { DISPUTE_STATUS } from "../lib/labels.js";
+import * as coverage from "../components/coverage.js";
 
 export const disputesPage = {
   name: "disputes",
@@ -35,15 +36,15 @@ export const disputesPage = {
     [
       ui.heading("Verification", "Disputes"),
       filters("Outcome", "disputes", status, [
-        ["", "all", statistics.disputes.total],
-        ...Object.entries(DISPUTE_STATUS).map(([name, [, text]]) => [name, text, statistics.disputes[name]]),
+        ["", "all", statistics.disputes?.total],
+        ...Object.entries(DISPUTE_STATUS).map(([name, [, text]]) => [name, text, statistics.disputes?.[name]]),
       ]),
       ui.section(
         "Newest first",
         null,
         ui.table("Disputes", disputeColumns, feed.items, {
           key: (dispute) => String(dispute.dispute),
-          empty: status ? "No disputes with this outcome." : "No disputes yet.",
+          empty: coverage.emptyText(status ? "No disputes with this outcome." : "No disputes yet.", feed.indexedFrom),
         }),
         feed.button(context),
       ),
@@ -56,6 +57,6 @@ export const disputesPage = {
             }),
             demands.button(context),
           )
-        : null,
+        : coverage.missingNote("checkpoint demands that ended", demands.indexedFrom),
     ].filter(Boolean),
 };

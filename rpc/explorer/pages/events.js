@@ -6,6 +6,7 @@ import * as ui from "../components/common.js";
 import { feedOf } from "../components/feed.js";
 import { eventItem } from "../components/value.js";
 import { filters, notFound } from "../components/tables.js";
+import * as coverage from "../components/coverage.js";
 
 /** A filter for each pallet that has events. The metadata is fetched once for each open page. */
 async function palletFilters(context) {
@@ -61,7 +62,7 @@ export const eventsPage = {
               h("ol", { class: "events" }, group.events.map(eventItem)),
             ),
           )
-        : h("p", { class: "empty" }, "No matching events."),
+        : h("p", { class: "empty" }, coverage.emptyText("No matching events.", feed.indexedFrom)),
       feed.button(context),
     ]
       .flat()

@@ -6,6 +6,7 @@ import * as ui from "../components/common.js";
 import { extrinsicColumns, groupRows, heartbeatKey, outcomeBadge, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { renderRecord, eventList } from "../components/value.js";
+import * as coverage from "../components/coverage.js";
 
 export const extrinsicsPage = {
   name: "extrinsics",
@@ -26,7 +27,7 @@ export const extrinsicsPage = {
       "signed extrinsics only",
       ui.table("Extrinsics", extrinsicColumns, groupRows(feed.items, heartbeatKey), {
         key: (extrinsic) => extrinsic.hash,
-        empty: "No signed extrinsics yet.",
+        empty: coverage.emptyText("No signed extrinsics yet.", feed.indexedFrom),
       }),
       feed.button(context),
     ),

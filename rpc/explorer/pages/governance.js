@@ -19,6 +19,7 @@ import {
   thresholdText,
 } from "../components/referendum.js";
 import { PAYMENT_STATUS, REFERENDUM_STATUS } from "../lib/labels.js";
+import * as coverage from "../components/coverage.js";
 
 async function load(context) {
   const votes = feedOf(
@@ -170,7 +171,13 @@ const treasurySection = ({ treasury, income }, clock) =>
       { class: "halves" },
       income === null
         ? ui.noIndex("The treasury's income history")
-        : h("div", {}, treasuryChart(income, treasury.due, clock), treasuryLegend(income, treasury)),
+        : h(
+            "div",
+            {},
+            treasuryChart(income, treasury.due, clock),
+            treasuryLegend(income, treasury),
+            coverage.missingNote("income and payments", coverage.nodeStatus.statistics?.indexed?.from),
+          ),
       h(
         "div",
         {},

@@ -6,7 +6,8 @@ import * as ui from "../components/common.js";
 import { notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { contentsOf, placementBadge, placementColumns, placementTrack, receiptCount } from "../components/placement.js";
-import { timeline } from "../components/timeline.js";
+import { timelineFrom } from "../components/timeline.js";
+import * as coverage from "../components/coverage.js";
 
 const holderColumns = [
   {
@@ -23,7 +24,11 @@ const holderColumns = [
       holder.faults ? h("span", { class: "bad-text num" }, format.grouped(holder.faults)) : ui.number(holder.faults),
   },
   { head: "Slashed", num: true, hide: true, cell: (holder) => ui.roundedAmount(holder.slashed) },
-  { head: "Earned", num: true, cell: (holder) => ui.roundedAmount(holder.earned) },
+  {
+    head: "Earned",
+    num: true,
+    cell: (holder) => coverage.withSince(ui.roundedAmount(holder.earned), holder.indexedFrom),
+  },
 ];
 
 async function load(context) {
@@ -82,7 +87,7 @@ export const holdersPage = {
             null,
             ui.table("Holders", holderColumns, holders.items, {
               key: (holder) => holder.account,
-              empty: "No holders are registered. Run `solvent node --holder` to become one.",
+              empty: coverage.emptyText("No holders are registered. Run `solvent node --holder` to become one."),
             }),
             holders.button(context),
           )
@@ -95,7 +100,7 @@ export const holdersPage = {
               "newest first",
               ui.table("Placements", placementColumns, placements.items, {
                 key: (placement) => placement.placement,
-                empty: "No placements yet.",
+                empty: coverage.emptyText("No placements yet.", placements.indexedFrom),
               }),
               placements.button(context),
             )
@@ -175,7 +180,15 @@ function placementView(placement) {
           ui.table("Blobs", blobColumns, placement.contents.slice(0, 200), { empty: "Released when the task ended." }),
         ),
       ),
-      h("div", {}, ui.section("Timeline", format.count(placement.events.length, "event"), timeline(placement.events))),
+      h(
+        "div",
+        {},
+        ui.section(
+          "Timeline",
+          format.count(placement.events.length, "event") + coverage.since(placement.indexedFrom),
+          timelineFrom(placement.events, placement.indexedFrom),
+        ),
+      ),
     ),
   ];
 }

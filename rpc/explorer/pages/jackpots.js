@@ -6,6 +6,7 @@ import * as ui from "../components/common.js";
 import { notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { timeline } from "../components/timeline.js";
+import * as coverage from "../components/coverage.js";
 
 const columns = [
   { head: "Verifier", cell: (witness) => ui.account(witness.verifier) },
@@ -68,7 +69,10 @@ const view = ({ terms, open, found }, context) => [
       : [
           ui.table("Open witnesses", columns, open.items, {
             key: (witness) => `${witness.task}${witness.verifier}`,
-            empty: "No witness is open to challenges. Witnesses open once a proof has passed its audits.",
+            empty: coverage.emptyText(
+              "No witness is open to challenges. Witnesses open once a proof has passed its audits.",
+              open.indexedFrom,
+            ),
           }),
           open.button(context),
         ],
@@ -81,7 +85,11 @@ const view = ({ terms, open, found }, context) => [
       : [
           found.items.length
             ? timeline(found.items)
-            : h("p", { class: "empty" }, "No verifier has revealed its secret yet."),
+            : h(
+                "p",
+                { class: "empty" },
+                coverage.emptyText("No verifier has revealed its secret yet.", found.indexedFrom),
+              ),
           found.button(context),
         ],
   ),

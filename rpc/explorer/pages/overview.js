@@ -17,6 +17,7 @@ import { mergeBlocks, finalityLag } from "../lib/chain_head.js";
 import { nextUpgrade, activeRuntime } from "../components/runtime_versions.js";
 import { notFound } from "../components/tables.js";
 import { TASK_STATUS } from "../lib/labels.js";
+import * as coverage from "../components/coverage.js";
 
 const STRIP_BLOCKS = 60;
 const ROWS = 8;
@@ -29,7 +30,7 @@ const EMPTY_PAGE = { items: [], next: null };
 async function load(context) {
   const [statistics, blocks, tasks, disputes, extrinsics, rules] = await Promise.all([
     context.call("explorer_statistics", []),
-    context.call("explorer_blocks", { limit: STRIP_BLOCKS }),
+    context.call("explorer_storedBlocks", { limit: STRIP_BLOCKS }),
     context.callIndexed("tasks_list", { limit: ROWS }),
     context.call("disputes_list", { limit: 5 }),
     context.callIndexed("explorer_extrinsics", { limit: EXTRINSICS }),
@@ -56,15 +57,17 @@ function watch(context) {
 }
 
 /** The node's sync status. A clock offset takes precedence, because it causes other faults. */
-function syncStatus({ isSyncing, clockOffset, blockMilliseconds }) {
+function syncStatus(statistics) {
+  const { clockOffset, blockMilliseconds } = statistics;
   if (Math.abs(clockOffset ?? 0) * 1000 > Math.max(blockMilliseconds ?? 0, 2000))
     return `this node's clock is ${format.duration(Math.abs(clockOffset) * 1000)} ${clockOffset > 0 ? "ahead" : "behind"}`;
-  return isSyncing ? "syncing" : "in sync";
+  return coverage.findLag(statistics)?.word ?? "in sync";
 }
 
 function networkMetrics(statistics, chainHead) {
   const lag = finalityLag(chainHead);
   const lagNote = lag === null ? "" : lag === 0 ? "every block is final" : `${format.count(lag, "block")} behind`;
+  const since = coverage.since(statistics.indexed?.from);
   const interval = statistics.blockMilliseconds;
   return ui.metrics([
     [
@@ -85,8 +88,8 @@ function networkMetrics(statistics, chainHead) {
       "solvers + verifiers",
     ],
     ["Validators", h("a", { href: "#/validators" }, ui.number(statistics.validators))],
-    ["Paid to workers", ui.roundedAmount(statistics.paid), "for tasks and won disputes"],
-    ["Slashed", ui.roundedAmount(statistics.slashed), "for false claims and missed deadlines"],
+    ["Paid to workers", ui.roundedAmount(statistics.paid), `for tasks and won disputes${since}`],
+    ["Slashed", ui.roundedAmount(statistics.slashed), `for false claims and missed deadlines${since}`],
   ]);
 }
 
@@ -97,11 +100,15 @@ function chainTotals(statistics, rules) {
       ["issuance", ui.amount(statistics.issuance)],
       ["treasury", ui.amount(statistics.treasury)],
       ["accounts", ui.number(statistics.accounts)],
-      ["extrinsics", ui.number(statistics.extrinsics)],
-      ["events", ui.number(statistics.events)],
+      ["extrinsics", coverage.withSince(ui.number(statistics.extrinsics), statistics.indexed?.from)],
+      ["events", coverage.withSince(ui.number(statistics.events), statistics.indexed?.from)],
       [
         "index",
         statistics.indexed ? `to block ${format.grouped(Number(statistics.indexed.number))}` : "none on this node",
+      ],
+      statistics.sync.missingBlocks && [
+        "older blocks",
+        [ui.number(statistics.sync.missingBlocks), " still to download"],
       ],
       ["runtime", h("a", { href: "#/validators" }, "version ", activeRuntime(rules))],
       upgrade && ["runtime upgrade", ["version ", ui.number(upgrade.version), ", ", ui.deadline(upgrade.height)]],
@@ -153,7 +160,10 @@ function taskPanel(statistics, tasks) {
     "Tasks",
     h("a", { href: "#/tasks" }, "all tasks"),
     statusLine(statistics.tasks),
-    ui.table("Newest tasks", taskColumns, tasks.items, { key: (task) => task.task, empty }),
+    ui.table("Newest tasks", taskColumns, tasks.items, {
+      key: (task) => task.task,
+      empty: coverage.emptyText(empty, statistics.indexed?.from),
+    }),
   );
 }
 
@@ -164,7 +174,7 @@ function extrinsicPanel(extrinsics) {
     h("a", { href: "#/extrinsics" }, "all extrinsics"),
     ui.table("Newest extrinsics", extrinsicColumns, groupRows(extrinsics.items, heartbeatKey).slice(0, ROWS), {
       key: (extrinsic) => extrinsic.hash,
-      empty: "No signed extrinsics yet.",
+      empty: coverage.emptyText("No signed extrinsics yet.", extrinsics.indexedFrom),
     }),
   );
 }
@@ -181,7 +191,7 @@ function view({ statistics, blocks, tasks, disputes, extrinsics, rules }, contex
       h("a", { href: "#/disputes" }, "all disputes"),
       ui.table("Newest disputes", disputeColumns, disputes.items, {
         key: (dispute) => String(dispute.dispute),
-        empty: "No disputes yet.",
+        empty: coverage.emptyText("No disputes yet.", disputes.indexedFrom),
       }),
     ),
     extrinsicPanel(extrinsics),

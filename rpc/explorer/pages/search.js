@@ -23,8 +23,7 @@ export const searchPage = {
   name: "search",
   title: (results, query) => `Search ${format.sanitize(query, 40)}`,
   load: (context, query) => findResults(context.rpc, query),
-  notFound: (query) =>
-    notFound("Result", query, "This node's index lacks the earlier blocks. Another node may find it."),
+  notFound: (query) => notFound("Result", query),
   view: (results, context, query) => [
     ui.heading("Search", [h("bdi", {}, format.sanitize(query, 100))]),
     results.length

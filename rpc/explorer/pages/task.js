@@ -14,11 +14,13 @@ import { costMetrics, costPanel, slashPanel } from "../components/cost.js";
 import { addScores, scorePanel } from "../components/score.js";
 import { lifecycleTrack } from "../components/task_lifecycle.js";
 import { lineagePanel } from "../components/lineage.js";
-import { timeline } from "../components/timeline.js";
+import { timelineFrom } from "../components/timeline.js";
 import { mergeGraphPanel } from "../components/merge_graph.js";
 import { witnessPanel } from "../components/witness.js";
 import { renderRecord } from "../components/value.js";
 import { BOARD_PHASE, isEvaluation } from "../lib/labels.js";
+import { isUnknown } from "../lib/rpc.js";
+import * as coverage from "../components/coverage.js";
 
 const MAX_ENTRIES = 2000;
 
@@ -40,12 +42,22 @@ async function loadTimeline(context, id) {
   return entries;
 }
 
+/** The placement of a task's data; null if there is none, or if it ended before the node's history begins. */
+async function loadPlacement(context, id) {
+  try {
+    return await context.callIndexed("blobs_placement", [id]);
+  } catch (error) {
+    if (isUnknown(error)) return null;
+    throw error;
+  }
+}
+
 async function load(context, id) {
   const [task, heartbeats, entries, data, demands] = await Promise.all([
     context.call("tasks_get", [id]),
     context.callIndexed("tasks_progress", [id]),
     loadTimeline(context, id),
-    context.callIndexed("blobs_placement", [id]),
+    loadPlacement(context, id),
     context.callIndexed("disputes_demands", { task: id, limit: 100 }),
   ]);
   if (task === null) return null;
@@ -69,7 +81,7 @@ const trainingMetrics = (task) => [
   [
     "Loss",
     h("span", { class: "num" }, format.float(task.loss)),
-    task.loss === null ? "not reported yet" : "last reported",
+    task.loss === null ? `not reported${coverage.since(task.indexedFrom) || " yet"}` : "last reported",
   ],
 ];
 
@@ -270,6 +282,12 @@ const onlyMerges = (task, origins) =>
   Number(task.spec.data.sample_count) === 1 &&
   task.loss === null;
 
+function knownLosses(task, points, context) {
+  const isComplete = Boolean(context.state.curve?.length);
+  const note = isComplete ? null : coverage.missingNote("the solver's heartbeats", task.indexedFrom);
+  return [points.length || !note ? lossCurve(points, task.steps, context) : null, note];
+}
+
 /** What the task is for: a score, a merge, or a training's loss curve. */
 function resultPanel(task, points, origins, context) {
   if (isEvaluation(task)) return scorePanel(task);
@@ -277,7 +295,7 @@ function resultPanel(task, points, origins, context) {
   return ui.section(
     "Loss",
     ["reported by the solver, not verified ·", h("a", { href: ui.href("compare", task.task) }, "compare")],
-    points === null ? ui.noIndex("The loss curve") : lossCurve(points, task.steps, context),
+    points === null ? ui.noIndex("The loss curve") : knownLosses(task, points, context),
   );
 }
 
@@ -327,7 +345,11 @@ function view({ task, points, entries, data, demands, reports, origins }, contex
       h(
         "div",
         {},
-        ui.section("Timeline", "oldest first", entries === null ? ui.noIndex("The timeline") : timeline(entries)),
+        ui.section(
+          "Timeline",
+          "oldest first",
+          entries === null ? ui.noIndex("The timeline") : timelineFrom(entries, task.indexedFrom),
+        ),
       ),
     ),
   ];

@@ -6,6 +6,7 @@ import { taskColumns, filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { addScores } from "../components/score.js";
 import { TASK_STATUS } from "../lib/labels.js";
+import * as coverage from "../components/coverage.js";
 
 async function listTasks(context, status, cursor) {
   const page = await context.call("tasks_list", { status, limit: 30, cursor });
@@ -41,7 +42,9 @@ export const tasksPage = {
       h("a", { href: ui.href("compare") }, "compare losses"),
       ui.table("Tasks", taskColumns, feed.items, {
         key: (task) => task.task,
-        empty: status ? `No task is ${status} now.` : "No task has been submitted yet.",
+        empty: status
+          ? coverage.emptyText(`No task is ${status} now.`, feed.indexedFrom)
+          : coverage.emptyText("No task has been submitted yet.", statistics.indexed?.from),
       }),
       feed.button(context),
     ),

@@ -10,6 +10,7 @@ import { placementColumns } from "../components/placement.js";
 import { workerFacts } from "./account.js";
 import { isLoopback } from "../lib/signer.js";
 import { ROLE } from "../lib/labels.js";
+import * as coverage from "../components/coverage.js";
 
 const columns = [
   {
@@ -44,7 +45,11 @@ const columns = [
         : ui.number(worker.faults),
   },
   { head: "Slashed", num: true, hide: true, cell: (worker) => ui.roundedAmount(worker.slashed) },
-  { head: "Earned", num: true, cell: (worker) => ui.roundedAmount(worker.earned) },
+  {
+    head: "Earned",
+    num: true,
+    cell: (worker) => coverage.withSince(ui.roundedAmount(worker.earned), worker.indexedFrom),
+  },
 ];
 
 const key = (worker) => worker.account + worker.role;
@@ -64,7 +69,7 @@ export const workersPage = {
       "prices in nano-SOLV per gas (1 gas is 1000 scalar operations)",
       ui.table("Workers", columns, feed.items, {
         key,
-        empty: "No workers are registered. Run `solvent worker solver` to register one.",
+        empty: coverage.emptyText("No workers are registered. Run `solvent worker solver` to register one."),
       }),
       feed.button(context),
     ),
@@ -225,6 +230,7 @@ function view(worker, context) {
     ui.heading("Worker", nameOf(worker.account) ?? format.shortAccount(worker.account)),
     ui.facts([["address", ui.account(worker.account, { copy: true, full: true })]]),
     earningsMetrics(worker.standing),
+    coverage.missingNote("earnings and fees", worker.standing.indexedFrom),
     worker.roles.length || worker.holder
       ? null
       : ui.notice(
@@ -257,14 +263,16 @@ function view(worker, context) {
           }),
           worker.receipts.button(context),
         )
-      : null,
+      : worker.holder && coverage.missingNote("receipts", worker.receipts.indexedFrom),
     worker.roles.length ? leavingPanel(worker.standing) : null,
     ui.section(
       "Earnings",
       "newest first",
       worker.earnings.isMissing
         ? ui.noIndex("The list of earnings")
-        : ui.table("Earnings", earningColumns, worker.earnings.items, { empty: "No earnings or slashes yet." }),
+        : ui.table("Earnings", earningColumns, worker.earnings.items, {
+            empty: coverage.emptyText("No earnings or slashes yet.", worker.earnings.indexedFrom),
+          }),
       worker.earnings.button(context),
     ),
   ]
