@@ -11,7 +11,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
-from unittest import mock
 
 import numpy as np
 from torch import Tensor, nn
@@ -19,6 +18,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.batches.arrangement import PACKING, Fields, Step, Trial, count_elements, take_rows
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, add_outcomes, agree
 from solvent.ml.capture.user_step.objective import IGNORED
+from solvent.ml.patching import assigning_by_setattr
 from solvent.ml.samples.recording import MicroBatch, Update
 from solvent.ml.samples.sample_fields import Array
 from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS
@@ -242,7 +242,7 @@ def without_cache(loss: BatchLoss) -> BatchLoss:
         with ExitStack() as stack:
             for config in configs.values():
                 if getattr(config, "use_cache", False):
-                    stack.enter_context(mock.patch.object(config, "use_cache", False))
+                    stack.enter_context(assigning_by_setattr(config, "use_cache", False))
             return loss(model, batch)
 
     return compute

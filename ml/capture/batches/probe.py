@@ -15,7 +15,6 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from statistics import NormalDist
 from typing import Any
-from unittest import mock
 
 import numpy as np
 import torch
@@ -34,6 +33,7 @@ from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import Objective
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
+from solvent.ml.patching import assigning
 from solvent.ml.samples.recording import Recording, seeded
 
 BatchLoss = Callable[[nn.Module, dict[str, Any]], Tensor]
@@ -164,7 +164,7 @@ class Probe:
 
     def _run_mirrored(self, fields: Fields) -> Outcome:
         """Inverted comparisons fail checks such as ``assert (x >= 0).all()``. Then only the clips are mirrored."""
-        with mock.patch.object(Distribution, "_validate_args", False):
+        with assigning(Distribution, _validate_args=False):
             outcome = self._run(fields, _ExtremeRandomFloats(LOW_DRAW), MirroredThresholds(CLIPS | COMPARISONS))
             if outcome is None:
                 outcome = self._run(fields, _ExtremeRandomFloats(LOW_DRAW), MirroredThresholds(CLIPS))

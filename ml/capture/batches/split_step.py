@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NoReturn
-from unittest import mock
 
 import numpy as np
 import torch
@@ -26,6 +25,7 @@ from solvent.ml.capture.user_step.eager_step import Loop, answering_steps, suppr
 from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
+from solvent.ml.patching import assigning, do_nothing
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.updates import ACCUMULATED
 from solvent.runtime.codec import encode, replace
@@ -49,7 +49,7 @@ class _FirstLoss(Objective):
 
         assert self.loss is not None
         try:
-            with mock.patch.object(torch.autograd, "backward", stop), TraceableSideEffects({}), suppressing_output():
+            with assigning(torch.autograd, backward=stop), TraceableSideEffects({}), suppressing_output():
                 self.loss(batch)
         except _Stopped as stopped:
             loss: Tensor = stopped.args[0]
@@ -111,8 +111,8 @@ class _StepObserver(TorchDispatchMode):
             self.clip_norm = float(bound)
 
         with (
-            mock.patch.object(torch.autograd, "backward", backward),
-            mock.patch.multiple(clip_grad, _get_total_norm=total_norm, _clip_grads_with_norm_=clip),
+            assigning(torch.autograd, backward=backward),
+            assigning(clip_grad, _get_total_norm=total_norm, _clip_grads_with_norm_=clip),
             answering_steps(loop.optimizers, lambda _: update),
             answering_steps(loop.built.schedulers, lambda _: lambda *_: None),
             self,
@@ -134,7 +134,7 @@ def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
         return loop.function(*arguments, **keywords)
 
     def repeated(batch: Mapping[str, Tensor]) -> Any:
-        with mock.patch.object(optimizer, "zero_grad"):
+        with assigning(optimizer, zero_grad=do_nothing):
             return run({name: tensor.repeat(pass_count, *[1] * (tensor.ndim - 1)) for name, tensor in batch.items()})
 
     objective = _FirstLoss(repeated, tuple(Argument(name, name) for name in data.fields), ())

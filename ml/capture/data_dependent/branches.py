@@ -6,7 +6,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -17,6 +16,7 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.optim.swa_utils import AveragedModel, get_swa_avg_fn
 
 from solvent.ml.capture.user_step.side_effects import UnreadItem
+from solvent.ml.patching import assigning
 
 
 @contextmanager
@@ -36,17 +36,17 @@ def without_branches() -> Iterator[None]:
             own_check(error_type, condition, message)
 
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(torch, "_check_with", check))
-        stack.enter_context(mock.patch.object(_BatchNorm, "forward", normalise))
-        stack.enter_context(mock.patch.object(AveragedModel, "update_parameters", _average))
+        stack.enter_context(assigning(torch, _check_with=check))
+        stack.enter_context(assigning(_BatchNorm, forward=normalise))
+        stack.enter_context(assigning(AveragedModel, update_parameters=_average))
         # Masks are taken as they are, whether they are causal or leave out the end of a sequence.
-        stack.enter_context(mock.patch.object(transformer, "_detect_is_causal_mask", lambda _, hint, __: hint is True))
+        stack.enter_context(assigning(transformer, _detect_is_causal_mask=lambda _, hint, __: hint is True))
         stack.callback(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled())
         torch.backends.mha.set_fastpath_enabled(False)
         # `transformers` leaves masks unread while it is traced, but does not know a fake tensor inside of another.
         library = sys.modules.get("transformers.utils.import_utils")
         if hasattr(library, "is_fake_tensor"):
-            stack.enter_context(mock.patch.object(library, "is_fake_tensor", is_fake))
+            stack.enter_context(assigning(library, is_fake_tensor=is_fake))
         yield
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -18,6 +17,7 @@ from torch.utils._pytree import tree_flatten, tree_map_only, tree_unflatten
 
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.side_effects import UnreadItem
+from solvent.ml.patching import assigning
 
 MAX_FLIPS = 4
 """The most random branches of one layer. Each doubles its runs."""
@@ -118,5 +118,5 @@ def flipping_coins() -> Iterator[None]:
 
         return _run_all_sides(run)
 
-    with mock.patch.object(nn.Module, "_call_impl", call):
+    with assigning(nn.Module, _call_impl=call):
         yield

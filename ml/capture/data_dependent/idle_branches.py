@@ -15,7 +15,6 @@ from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdo
 from functools import partial
 from io import StringIO
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import SymBool, SymFloat, SymInt, Tensor, nn
@@ -28,6 +27,7 @@ from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
 from solvent.ml.capture.host.python_state import LEAVES, Place, PythonState
 from solvent.ml.capture.host.source_lines import is_users
 from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.patching import assigning, do_nothing
 
 OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
 """The exceptions that PyTorch raises for data-dependent control flow or shapes."""
@@ -83,11 +83,11 @@ class _Way(TorchFunctionMode):
             return self._decide(own_test, number) if isinstance(number, Tensor | SymFloat) else own_test(number)
 
         with ExitStack() as stack:
-            stack.enter_context(mock.patch.object(SymBool, "__bool__", decide))
+            stack.enter_context(assigning(SymBool, __bool__=decide))
             for kind in (SymFloat, SymInt):
-                stack.enter_context(mock.patch.object(kind, "__format__", return_value=SHOWN_AS))
+                stack.enter_context(assigning(kind, __format__=lambda *_: SHOWN_AS))
             for name in ("isnan", "isinf", "isfinite"):
-                stack.enter_context(mock.patch.object(math, name, partial(test, getattr(math, name))))
+                stack.enter_context(assigning(math, **{name: partial(test, getattr(math, name))}))
             yield
 
 
@@ -143,7 +143,7 @@ def refuse_idle_branches() -> None:
 @contextmanager
 def _without_output() -> Iterator[None]:
     """Hide the warnings of the ways, since nothing that they report has happened."""
-    with redirect_stdout(StringIO()), redirect_stderr(StringIO()), mock.patch.object(logging.Logger, "handle"):
+    with redirect_stdout(StringIO()), redirect_stderr(StringIO()), assigning(logging.Logger, handle=do_nothing):
         yield
 
 

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import _VF, Tensor
@@ -20,6 +19,7 @@ from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection, broadcast_mask
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.unrolling import RECURRENT, SequenceLoop, count_unrolled, extend_outputs
+from solvent.ml.patching import assigning
 
 Hidden = tuple[Tensor, ...]
 """What a layer carries from step to step: of an LSTM, its output and its cell."""
@@ -58,8 +58,7 @@ def packing(selecting: Selecting) -> Iterator[None]:
     own = {"_pack_padded_sequence": pack, "_pad_packed_sequence": _pad}
     own |= {name: _recurrent(getattr(_VF, name), cell, RECURRENT[name]) for name, cell in CELLS.items()}
     with ExitStack() as stack:
-        for name, function in own.items():
-            stack.enter_context(mock.patch.object(_VF, name, function))
+        stack.enter_context(assigning(_VF, **own))
         yield
 
 

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import wraps
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor
@@ -21,6 +20,7 @@ from solvent.ml.capture.decompose.gamma import draw_dirichlet, draw_gamma
 from solvent.ml.capture.decompose.quantiles import Float32Quantiles
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.unrolling import SequenceLoop, count_unrolled
+from solvent.ml.patching import assigning
 
 POOLS = "max_pool", "avg_pool", "adaptive_avg_pool", "adaptive_max_pool"
 NEVER = -1e30
@@ -43,13 +43,11 @@ def by_definition() -> Iterator[None]:
     of_torch: dict[str, Any] = {"_standard_gamma": draw_gamma, "_sample_dirichlet": draw_dirichlet, "istft": istft}
     of_torch["logcumsumexp"] = log_cumulative_sum_exp
     with ExitStack() as stack:
-        stack.enter_context(mock.patch.object(Distribution, "_validate_args", False))
+        stack.enter_context(assigning(Distribution, _validate_args=False))
         stack.enter_context(Float32Quantiles())
-        stack.enter_context(mock.patch.object(Tensor, "masked_fill_", fill_masked_in_place))
-        for name, function in of_torch.items():
-            stack.enter_context(mock.patch.object(torch, name, function))
-        for name, function in own.items():
-            stack.enter_context(mock.patch.object(functional, name, function))
+        stack.enter_context(assigning(Tensor, masked_fill_=fill_masked_in_place))
+        stack.enter_context(assigning(torch, **of_torch))
+        stack.enter_context(assigning(functional, **own))
         yield
 
 
@@ -78,7 +76,7 @@ def _without_looking(original: Any) -> Any:
 
     @wraps(original)
     def run(*args: Any, **named: Any) -> Any:
-        with mock.patch.object(torch, "any", return_value=False):
+        with assigning(torch, any=lambda *_, **__: False):
             return original(*args, **named)
 
     return run

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor
@@ -19,6 +18,7 @@ from torch.nn import functional
 
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.objective import IGNORED
+from solvent.ml.patching import assigning
 
 
 @contextmanager
@@ -31,7 +31,7 @@ def with_plain_heads() -> Iterator[None]:
     with ExitStack() as stack:
         for module, name, replacement in replacements:
             if hasattr(sys.modules.get(module), name):
-                stack.enter_context(mock.patch.object(sys.modules[module], name, replacement))
+                stack.enter_context(assigning(sys.modules[module], **{name: replacement}))
         yield
 
 

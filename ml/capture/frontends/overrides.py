@@ -14,10 +14,10 @@ from functools import partial
 from pathlib import Path
 from types import ModuleType
 from typing import Any
-from unittest import mock
 
 from torch.optim import Optimizer
 
+from solvent.ml.patching import assigning
 from solvent.ml.samples.sources import TaskFileError
 
 VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU", "SOLVENT_MATMUL")
@@ -96,5 +96,5 @@ def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
                 )
         original_init(self, groups, {**defaults, **options})
 
-    with mock.patch.object(Optimizer, "__init__", init_with_options):
+    with assigning(Optimizer, __init__=init_with_options):
         yield

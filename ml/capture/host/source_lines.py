@@ -13,12 +13,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from traceback import StackSummary, format_exception
 from types import FrameType
-from unittest import mock
 from weakref import WeakKeyDictionary
 
 from torch import nn
 from torch.fx.proxy import TracerBase
 from torch.nn.modules.module import register_module_module_registration_hook
+
+from solvent.ml.patching import assigning
 
 CAPTURE = ("/ml/capture/trace/standard_step.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
 INSIDE = (
@@ -76,7 +77,7 @@ def keeping_whole_stacks() -> Iterator[None]:
         last = max((place for place, frame in enumerate(summary) if frame.filename.endswith(CAPTURE)), default=-1)
         return StackSummary.from_list(summary[last + 1 :])
 
-    with mock.patch.object(TracerBase, "_filter_traceback_frames", after_the_capture):
+    with assigning(TracerBase, _filter_traceback_frames=after_the_capture):
         yield
 
 

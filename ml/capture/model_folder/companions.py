@@ -14,7 +14,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 from torch import nn
 
@@ -28,6 +27,7 @@ from solvent.formats.model_format import (
     is_storable,
 )
 from solvent.ml.capture.model_folder.saving import find_saver, list_modules, list_own_code
+from solvent.ml.patching import assigning_by_setattr, assigning_items, do_nothing
 from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.runtime.commitments import tensor_root
 
@@ -137,8 +137,8 @@ def save_wrapper(model: Any, folder: Path) -> None:
     """Write what a Sentence Transformer saves besides its inner model."""
     modules = list_modules(model)
     with (
-        mock.patch.object(find_saver(model, set()), "save_pretrained"),
-        mock.patch.dict(vars(model), _modules=modules),
+        assigning_by_setattr(find_saver(model, set()), "save_pretrained", do_nothing),
+        assigning_items(vars(model), _modules=modules),
         _stating_sides(_list_processors(model, None)),
     ):
         model.save_pretrained(str(folder), create_model_card=False)
@@ -153,7 +153,7 @@ def _stating_sides(processors: Iterable[Any]) -> Iterator[None]:
             attributes = getattr(processor, "__dict__", {})
             if "init_kwargs" in attributes and all(side in attributes for side in SIDES):
                 sides = {side: attributes[side] for side in SIDES}
-                stack.enter_context(mock.patch.dict(processor.init_kwargs, sides))
+                stack.enter_context(assigning_items(processor.init_kwargs, **sides))
         yield
 
 

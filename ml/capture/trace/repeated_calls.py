@@ -12,13 +12,14 @@ from contextlib import contextmanager
 from dataclasses import replace
 from types import MethodType
 from typing import Any, NamedTuple
-from unittest import mock
 
 import torch
 from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensor
 from torch.fx import Node, Proxy
 from torch.fx.experimental.proxy_tensor import get_proxy_mode
+
+from solvent.ml.patching import assigning
 
 OPTION_TYPES = frozenset(
     {type(None), bool, int, float, str, torch.dtype, torch.device, torch.layout, torch.memory_format}
@@ -69,7 +70,7 @@ def reusing_equal_calls() -> Iterator[None]:
     recorder = _Recorder(mode)
     # PyTorch accepts only a method of the mode itself.
     dispatch = MethodType(lambda _, *call: recorder.dispatch(*call), mode)
-    with mock.patch.object(mode, "__torch_dispatch__", dispatch):
+    with assigning(mode, __torch_dispatch__=dispatch):
         yield
 
 

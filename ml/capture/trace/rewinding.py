@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import nn
@@ -19,6 +18,7 @@ from torch.fx import Graph, Node
 from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
 from solvent.ml.capture.host.source_lines import locate
 from solvent.ml.capture.release_0_5 import Fault
+from solvent.ml.patching import assigning
 
 WATCHED_SEED = 5_182_736_450_917
 """The seed during a trace. No step is likely to set it, so any seeding shows."""
@@ -54,7 +54,7 @@ def refusing_rewinds(model: nn.Module) -> Iterator[None]:
         return node
 
     try:
-        with mock.patch.object(Graph, "create_node", watch):
+        with assigning(Graph, create_node=watch):
             yield
         if _read_generator() != expected:
             repeated += draws[-1:]

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -20,6 +19,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 
 from solvent.ml.capture.user_step.moved_tensors import CPU, MovedTensors, TensorOwners, is_gpu, list_held_tensors
 from solvent.ml.capture.user_step.step_arguments import find_all
+from solvent.ml.patching import assigning
 
 
 @contextmanager
@@ -132,7 +132,7 @@ def _redirecting() -> Iterator[_CpuMode]:
             return run_backward(*args, **kwargs)
 
     def load_batch_on_its_device(batches: Any) -> Any:
-        with mock.patch.object(mode, "is_loading", True), ExitStack() as stack:
+        with assigning(mode, is_loading=True), ExitStack() as stack:
             if is_gpu(default_device):
                 stack.enter_context(default_device)
             return load_batch(batches)
@@ -140,8 +140,8 @@ def _redirecting() -> Iterator[_CpuMode]:
     with ExitStack() as stack:
         stack.callback(mode.owners.place_assigned)
         stack.callback(mode.moved.put_back)
-        stack.enter_context(mock.patch.object(torch.autograd, "_engine_run_backward", run_backward_on_cpu))
-        stack.enter_context(mock.patch.object(_BaseDataLoaderIter, "__next__", load_batch_on_its_device))
+        stack.enter_context(assigning(torch.autograd, _engine_run_backward=run_backward_on_cpu))
+        stack.enter_context(assigning(_BaseDataLoaderIter, __next__=load_batch_on_its_device))
         if is_gpu(default_device):
             stack.enter_context(CPU)
         stack.enter_context(mode)

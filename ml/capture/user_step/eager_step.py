@@ -11,7 +11,6 @@ from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass, replace
 from io import StringIO
 from typing import Any
-from unittest import mock
 
 import numpy as np
 import torch
@@ -36,6 +35,7 @@ from solvent.ml.capture.user_step.eager import (
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.user_step.side_effects import OutsideTensorFinder
 from solvent.ml.capture.user_step.step_arguments import ALL_FIELDS, BuiltObjects, Step
+from solvent.ml.patching import assigning
 
 Stepped = torch.optim.Optimizer | LRScheduler
 RATES_IN_A_STEP = (
@@ -114,12 +114,20 @@ class Loop(Trainable):
 
             return step
 
+        backward = torch.autograd.backward
+        backward_passes = 0
+
+        def count_backward(*args: Any, **kwargs: Any) -> None:
+            nonlocal backward_passes
+            backward_passes += 1
+            backward(*args, **kwargs)
+
         batch_tensors = as_tensors(batch)
         outside = OutsideTensorFinder([*self.tensors.values(), *batch_tensors.values()])
         with restoring_state(self), answering_steps([*self.optimizers, *self.built.schedulers], listening), outside:
             before = {name: tensor.detach().clone() for name, tensor in self.own_tensors.items()}
             rates = self._rates_now()
-            with mock.patch.object(torch.autograd, "backward", wraps=torch.autograd.backward) as backward:
+            with assigning(torch.autograd, backward=count_backward):
                 self._run(batch_tensors)
             if self._rates_now() != rates:
                 raise ObjectiveError(RATES_IN_A_STEP)
@@ -141,7 +149,7 @@ class Loop(Trainable):
             order=tuple(called),
             courses=tuple(courses),
             constants=tuple(outside.found),
-            backward_passes=backward.call_count,
+            backward_passes=backward_passes,
             clock=clock,
         )
 

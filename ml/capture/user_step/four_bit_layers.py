@@ -13,7 +13,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -23,6 +22,7 @@ from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization, validate_quantization
 from solvent.ml.capture.user_step.step_arguments import find_all
+from solvent.ml.patching import assigning
 
 DORA = "peft.tuners.lora.dora"
 """The module of an adapter that reads its base layer's weight in each step."""
@@ -52,7 +52,7 @@ def exposing_scales(objects: Any) -> Iterator[None]:
                     stack.enter_context(_exposing(layer))
             if layers and (dora := sys.modules.get(DORA)):
                 read_weight = partial(_read_weight, dora.dequantize_module_weight)
-                stack.enter_context(mock.patch.object(dora, "dequantize_module_weight", read_weight))
+                stack.enter_context(assigning(dora, dequantize_module_weight=read_weight))
         try:
             yield
         except UnsupportedOperator as error:
@@ -115,7 +115,7 @@ def _exposing(layer: Any) -> Iterator[None]:
             layer.weight.data = layer.weight.data.view(torch.uint8).view(-1, 1)
         # The library's own forward() would also write to the model: it casts the bias, and may repack the weight.
         forward = _Forward(layer, scales_name, state.blocksize, state.quant_type, tuple(state.shape))
-        stack.enter_context(mock.patch.object(layer, "forward", forward))
+        stack.enter_context(assigning(layer, forward=forward))
         yield
 
 

@@ -11,10 +11,11 @@ from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple
-from unittest import mock
 
 import torch
 from torch import _VF, Tensor
+
+from solvent.ml.patching import assigning
 
 RECURRENT = {"lstm": "LSTM", "gru": "GRU", "rnn_tanh": "RNN", "rnn_relu": "RNN"}
 """The kinds of layers, by the names of PyTorch's functions."""
@@ -42,7 +43,7 @@ def unrolling(choose_steps: Callable[[SequenceLoop], int]) -> Iterator[None]:
     with ExitStack() as stack:
         stack.callback(_CHOOSE_STEPS.reset, _CHOOSE_STEPS.set(choose_steps))
         for name, kind in RECURRENT.items():
-            stack.enter_context(mock.patch.object(_VF, name, partial(_run_recurrent, kind, getattr(torch, name))))
+            stack.enter_context(assigning(_VF, **{name: partial(_run_recurrent, kind, getattr(torch, name))}))
         yield
 
 

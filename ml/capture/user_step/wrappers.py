@@ -14,7 +14,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -29,6 +28,7 @@ from solvent.ml.capture.init.lazy_weights import (
 )
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.release_0_5 import Fault
+from solvent.ml.patching import assigning
 
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}
@@ -116,7 +116,7 @@ class _Wider(TorchFunctionMode):
             return
         self._has_patched_quantizers = True
         for kind in (library.Params4bit, library.Int8Params):
-            self._patches.enter_context(mock.patch.object(kind, "__new__", partial(_make_from_plain, kind.__new__)))
+            self._patches.enter_context(assigning(kind, __new__=partial(_make_from_plain, kind.__new__)))
 
 
 def _make_from_plain(make: Callable[..., Any], kind: type, data: Any = None, *args: Any, **kwargs: Any) -> Any:
@@ -196,7 +196,7 @@ def disabling_wrappers() -> Iterator[FoundWrappers]:
     ]
     with ExitStack() as stack:
         for owner, name, answer in own:
-            stack.enter_context(mock.patch.object(owner, name, answer))
+            stack.enter_context(assigning(owner, **{name: answer}))
         stack.enter_context(_Wider(seen, stack))
         _ACTIVE.append(seen)
         stack.callback(_ACTIVE.clear)
@@ -208,7 +208,7 @@ def loading_lazily() -> Iterator[None]:
     """Load half-precision weights in this block as the user's code did: as lazy weights, not as float32 copies."""
     with ExitStack() as stack:
         for seen in _ACTIVE:
-            stack.enter_context(mock.patch.multiple(seen, is_building=True, halves=seen.halves))
+            stack.enter_context(assigning(seen, is_building=True, halves=seen.halves))
         yield
 
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -20,6 +19,7 @@ from solvent.ml.capture.user_step.eager import Trainable
 from solvent.ml.capture.user_step.wrappers import RECOMPUTATION
 from solvent.ml.capture.validate.diagnosis import trying
 from solvent.ml.capture.validate.samples import take_trial
+from solvent.ml.patching import assigning
 from solvent.ml.training.datasets.data import Dataset
 
 UNTRAINED = (
@@ -48,8 +48,8 @@ class Blocks:
     def watching(self) -> Iterator[None]:
         """Run checkpointed blocks as plain calls, and record them."""
         with (
-            mock.patch.object(checkpoint.CheckpointFunction, "apply", self._run_reentrant),
-            mock.patch.object(checkpoint, RECOMPUTATION, self._surround),
+            assigning(checkpoint.CheckpointFunction, apply=self._run_reentrant),
+            assigning(checkpoint, **{RECOMPUTATION: self._surround}),
         ):
             yield
 

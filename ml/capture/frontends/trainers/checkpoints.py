@@ -14,7 +14,7 @@ from typing import Any
 
 from torch.optim import Optimizer
 
-from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.patching import assigning
 
 NOT_SAVED = (
     "{name} did not write its last checkpoint, which falls in the middle of a task. With save_top_k=-1, a task ends at "

@@ -23,7 +23,6 @@ from functools import partial
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -56,7 +55,7 @@ from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method, WrapperGuard
 from solvent.ml.capture.frontends.trainers.long_loops import validate_last_update
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
-from solvent.ml.capture.frontends.trainers.patching import assigning, restore, surrounding
+from solvent.ml.capture.frontends.trainers.patching import surrounding
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.recorded_draws import recording_draws, repeating_draws
 from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, MetricTables, StopHistory
@@ -68,6 +67,7 @@ from solvent.ml.capture.trace.program_size import may_be_too_long
 from solvent.ml.capture.user_step.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
+from solvent.ml.patching import assigning, restore
 from solvent.ml.progress import stage
 from solvent.ml.samples.forecast import Expected
 from solvent.ml.samples.recording import Recorder, Recording, seeded
@@ -636,7 +636,7 @@ class LibraryLoop(ABC):
         with ExitStack() as stack:
             for name, replacement in (("clip_grad_norm_", self._note_clipping), ("clip_grad_value_", _refuse_clipping)):
                 clip = partial(self._clip, replacement, getattr(nn.utils, name))
-                stack.enter_context(mock.patch.object(nn.utils, name, clip))
+                stack.enter_context(assigning(nn.utils, **{name: clip}))
             yield
 
     def _clip(self, replacement: Callable[..., Any], original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

@@ -1,31 +1,17 @@
-"""Changing the attributes and methods of a library's objects for the length of a block."""
+"""Patches of a trainer's objects: surrounding, intercepting and silencing their methods."""
 
 from __future__ import annotations
 
 import functools
 import logging
 import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from operator import setitem
 from typing import Any
-from unittest import mock
 
 from solvent.ml.capture.user_step.eager_step import suppressing_output
-
-
-@contextmanager
-def assigning(owner: Any, **values: Any) -> Iterator[None]:
-    """Give an object these attributes in this block, and then those that it had."""
-    attributes = vars(owner)
-    before = {name: attributes[name] for name in values if name in attributes}
-    attributes.update(values)
-    try:
-        yield
-    finally:
-        for name in values:
-            attributes.pop(name, None)
-        attributes.update(before)
+from solvent.ml.patching import assigning, assigning_by_setattr
 
 
 @contextmanager
@@ -44,16 +30,10 @@ def aliasing(original: Any, copy: Any, kept: Iterable[str]) -> Iterator[None]:
 
     with ExitStack() as stack:
         for name in kept:
-            stack.enter_context(mock.patch.object(type(original), name, keep(name), create=True))
+            stack.enter_context(assigning_by_setattr(type(original), name, keep(name)))
         stack.callback(setattr, original, "__dict__", attributes)
         original.__dict__ = vars(copy)
         yield
-
-
-def restore(table: dict[Any, Any], before: Mapping[Any, Any]) -> None:
-    """Give a dictionary its earlier entries."""
-    table.clear()
-    table.update(before)
 
 
 def bind_late(owner: Any, name: str) -> Callable[..., Any]:

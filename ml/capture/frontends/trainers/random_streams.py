@@ -23,7 +23,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.patching import assigning
 from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.samples.recording import seeded
 

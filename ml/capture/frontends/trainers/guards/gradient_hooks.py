@@ -15,7 +15,7 @@ from torch.autograd.graph import Node
 from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
-from solvent.ml.capture.frontends.trainers.patching import restore
+from solvent.ml.patching import restore
 
 GRADIENT = "the gradient of "
 GRADIENT_HOOK = "{name} has a gradient hook, which a trainer's task cannot run; remove it"

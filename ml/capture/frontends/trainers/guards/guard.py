@@ -40,8 +40,9 @@ from solvent.ml.capture.frontends.trainers.guards.weight_guard import (
     ReplayWeightGuard,
     WeightGuard,
 )
-from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
+from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.frontends.trainers.variables import Snapshot, dropping_unknown, keeping_variables
+from solvent.ml.patching import assigning
 from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
 

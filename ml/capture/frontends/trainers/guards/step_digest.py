@@ -14,7 +14,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from types import FrameType
 from typing import Any
-from unittest import mock
 
 import numpy as np
 import torch
@@ -47,11 +46,12 @@ from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
 from solvent.ml.capture.frontends.trainers.guards.hook_source import may_change_gradient
 from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dataflow, Operation, Placeholders
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
-from solvent.ml.capture.frontends.trainers.patching import assigning, silencing
+from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.host.source_lines import explain_error, locate_error
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, TraceableSideEffects
 from solvent.ml.capture.user_step.wrappers import NARROW, disabling_wrappers
+from solvent.ml.patching import assigning
 from solvent.runtime.errors import SolventError
 
 Shapes = tuple[tuple[str, np.dtype[Any], tuple[int, ...]], ...]
@@ -400,7 +400,7 @@ def _noting_hooks() -> Iterator[list[Any]]:
         return handles[-1]
 
     try:
-        with mock.patch.object(Tensor, "register_hook", register):
+        with assigning(Tensor, register_hook=register):
             yield handles
     finally:
         for handle in handles:

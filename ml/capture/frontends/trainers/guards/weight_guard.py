@@ -32,8 +32,8 @@ from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
     list_hook_tables,
     list_parameter_hooks,
 )
-from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.user_step.operation_digest import bytes_of
+from solvent.ml.patching import assigning
 
 LoadUpdate = Callable[[int, str], None]
 """Writes the weights and the optimizer's state after an update of the current part into their tensors, for a caller."""

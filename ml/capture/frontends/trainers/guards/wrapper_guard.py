@@ -13,7 +13,7 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.patching import assigning
 
 Method = tuple[Any, str]
 """An object, and the name of one of its methods."""

@@ -18,7 +18,8 @@ from torch import Tensor, nn
 from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.cross_encoders import is_cross_encoder
-from solvent.ml.capture.frontends.trainers.patching import assigning, surrounding
+from solvent.ml.capture.frontends.trainers.patching import surrounding
+from solvent.ml.patching import assigning
 
 Columns = Iterable[dict[str, Any]]
 """For each column of texts, the inputs of the model."""

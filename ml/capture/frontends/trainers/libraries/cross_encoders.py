@@ -15,7 +15,7 @@ import torch
 from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.several_datasets import DATASET_NAME, READS_BATCHES, get_loss
-from solvent.ml.capture.frontends.trainers.patching import assigning
+from solvent.ml.patching import assigning
 
 LIBRARY = "sentence_transformers.cross_encoder."
 PAIRWISE_LOSSES = ("BinaryCrossEntropyLoss", "CrossEntropyLoss", "MSELoss", "MarginMSELoss")

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import torch
 from torch import Tensor, nn
@@ -74,7 +73,6 @@ from solvent.ml.capture.frontends.trainers.libraries.vision_language import Imag
 from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
-    assigning,
     bind_late,
     intercept_once,
     list_overridden,
@@ -88,6 +86,7 @@ from solvent.ml.capture.model_folder.saving import UNSAVED
 from solvent.ml.capture.user_step.devices import moving_model
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.patching import assigning
 from solvent.ml.samples.forecast import Expected, has_reliable_length
 
 COUNT = "num_items_in_batch"
@@ -344,7 +343,7 @@ class TransformersLoop(LibraryLoop):
             loss = users_step(*args, **kwargs)
             return loss if self._is_loss_hidden else reveal_loss(loss, f"{type(trainer).__name__}.training_step")
 
-        with mock.patch.object(base, "training_step", inner_step), assigning(trainer, training_step=outer_step):
+        with assigning(base, training_step=inner_step), assigning(trainer, training_step=outer_step):
             yield
 
     @contextmanager

@@ -18,8 +18,9 @@ from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import
     has_users_hook,
     list_local_features,
 )
-from solvent.ml.capture.frontends.trainers.patching import assigning, list_overridden
+from solvent.ml.capture.frontends.trainers.patching import list_overridden
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy, MetricTables
+from solvent.ml.patching import assigning
 
 OF_KEEPING = ("save_strategy", "save_steps", "save_total_limit", "metric_for_best_model", "greater_is_better")
 """The arguments that decide which checkpoints stay."""

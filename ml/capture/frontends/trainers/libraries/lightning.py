@@ -15,7 +15,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, redire
 from functools import partial, wraps
 from pathlib import Path
 from typing import Any, cast
-from unittest import mock
 
 import torch
 from torch import Tensor
@@ -54,10 +53,8 @@ from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, St
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     aliasing,
-    assigning,
     bind_late,
     list_overridden,
-    restore,
     surrounding,
     without_scaling,
 )
@@ -65,6 +62,7 @@ from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.host.python_state import PythonState
 from solvent.ml.capture.user_step.devices import moving_model, on_cpu
+from solvent.ml.patching import assigning, restore
 from solvent.ml.samples.forecast import Expected
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -541,7 +539,7 @@ class LightningLoop(LibraryLoop):
         """Replace the module's ``log`` and ``log_dict``, and turn off its metrics of torchmetrics."""
         with ExitStack() as stack:
             stack.enter_context(assigning(self.module, log=log, log_dict=log_dict, print=UNLOGGED))
-            stack.enter_context(mock.patch.object(type(self.module), "logger", UNLOGGED))
+            stack.enter_context(assigning(type(self.module), logger=UNLOGGED))
             for layer in self.module.modules():
                 if any(kind.__module__.startswith("torchmetrics.") for kind in type(layer).__mro__):
                     update = partial(self._skip_update, layer)
@@ -570,7 +568,7 @@ class LightningLoop(LibraryLoop):
     @contextmanager
     def _at_position(self, counters: Counters) -> Iterator[None]:
         with (
-            mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
+            assigning(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
             assigning(self, _step_arguments={name: counters[name] for name in self._step_arguments}),
         ):
             yield

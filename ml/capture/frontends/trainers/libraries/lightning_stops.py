@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
-from unittest import mock
 
 import torch
 
 from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.libraries.lightning_support import is_kind
-from solvent.ml.capture.frontends.trainers.patching import assigning, list_overridden, surrounding
+from solvent.ml.capture.frontends.trainers.patching import list_overridden, surrounding
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy, MetricTables
+from solvent.ml.patching import assigning
 
 OF_OUTPUTS = ("on_validation_batch_start", "on_validation_batch_end", "on_validation_epoch_end")
 """The hooks that see the batches of a validation, or usually read what its steps have collected."""
@@ -56,7 +56,7 @@ def reserving_names(library: Any, trainer: Any) -> Iterator[set[str]]:
         own_remove(filepath)
 
     with (
-        mock.patch.object(library.callbacks.ModelCheckpoint, "file_exists", file_exists),
+        assigning(library.callbacks.ModelCheckpoint, file_exists=file_exists),
         assigning(trainer.strategy, remove_checkpoint=remove_checkpoint),
     ):
         yield reserved

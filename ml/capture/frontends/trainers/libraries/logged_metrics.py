@@ -26,8 +26,8 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import (
     has_unknown,
 )
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
-from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, UnreadItem, is_unread
+from solvent.ml.patching import assigning
 
 DEFAULT_NAME = "train_loss"
 """The name of the loss in the logs, if the module logs nothing by that name."""

@@ -19,8 +19,8 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
-from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.user_step.objective import IGNORED
+from solvent.ml.patching import assigning
 
 ROW_LABELS = "row_labels"
 """A field that is 0 for each real row. By its name, it is `IGNORED` for the rows that fill a short batch."""

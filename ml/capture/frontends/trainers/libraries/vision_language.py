@@ -25,8 +25,8 @@ from torch.overrides import _get_current_function_mode_stack
 
 from solvent.ml.capture.data_dependent.known_values import KnownValues, computing_really
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.patching import assigning
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
+from solvent.ml.patching import assigning
 
 PIXELS = "pixel_values"
 TOKENS = "input_ids"
