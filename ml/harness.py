@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import copy
 import os
-import warnings
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -47,6 +46,7 @@ from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected
 from solvent.terminal import print_line
+from solvent.user_warnings import warn_user
 
 ALL_AT_ONCE = 2**62
 """The harness's batch size. It then passes all windows of a perplexity task together, so that they get one price."""
@@ -390,4 +390,4 @@ def _warn_of_standing(standing: Standing, score: Score) -> None:
         cause = "you ran only some of its rows" if is_vouched(score) else explain_unvouched(score.task)
         doubts.append(f"The results of {name_score(score)} are the publisher's word: {cause}.")
     for doubt in doubts:
-        warnings.warn(f"{doubt} Pass spot_check={score.rows} to recompute all rows.", stacklevel=1)
+        warn_user(f"{doubt} Pass spot_check={score.rows} to recompute all rows.")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import warnings
 from functools import cache
 
 from solvent.ml.exact.backend import Backend, KernelsMissing
@@ -14,6 +13,7 @@ from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.numpy.backend import NAME as NUMPY
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.runtime.errors import SolventError
+from solvent.user_warnings import warn_user
 
 DEVICES = ("cpu", "cuda")
 SLOWER = "many times more slowly"
@@ -55,8 +55,6 @@ def _processor(threads: int) -> Backend:
     try:
         from solvent.ml.exact.kernels import CpuBackend
     except KernelsMissing as error:
-        warnings.warn(
-            f"{error}. Falling back to NumPy, which computes the same bits {SLOWER}", RuntimeWarning, stacklevel=3
-        )
+        warn_user(f"{error}. Falling back to NumPy, which computes the same bits {SLOWER}", RuntimeWarning)
         return NumpyBackend()
     return CpuBackend(threads)

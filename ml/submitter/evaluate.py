@@ -6,7 +6,6 @@ This module checks the arguments and connects. `solvent.ml.submitter.evaluate_ca
 from __future__ import annotations
 
 import os
-import warnings
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -15,14 +14,12 @@ from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.user_warnings import warn_user
 
 if TYPE_CHECKING:
     import torch
 
     from solvent.ml.submitter.evaluate_call.results import Evaluation
-
-USER_STACK_LEVEL = 4
-"""From `describe_once` to the user's line: `evaluate` and its decorator lie between."""
 
 
 @without_traceback
@@ -101,5 +98,5 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
             training=None if has_trainer else find_training_columns(client, model, request),
         )
         payment = Payment(secret_key, client, limit, confirm)
-        config = describe_once(payment, describe, request, partial(warnings.warn, stacklevel=USER_STACK_LEVEL))
+        config = describe_once(payment, describe, request, warn_user)
         return run_evaluations(payment, [config], request, folder)[0]

@@ -6,7 +6,6 @@ not be trusted, and can be copied to another machine.
 
 from __future__ import annotations
 
-import warnings
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from solvent.machine.directories import data_path
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets.proofs.settlements import hash_record
+from solvent.user_warnings import warn_user
 
 DAMAGED = (
     "{path} does not match the hash that the chain keeps, and is ignored. If the certificate is reduced, restore that "
@@ -49,7 +49,7 @@ def read_saved_settlement(record: bytes) -> Archived | None:
         saved: Archived = decode(content, Archived)
         if hash_record(saved.settlement) == record and hash_record(saved.proof) == saved.settlement.proof:
             return saved
-    warnings.warn(DAMAGED.format(path=path), stacklevel=2)
+    warn_user(DAMAGED.format(path=path))
     return None
 
 
@@ -62,5 +62,5 @@ def read_saved_program(root: bytes) -> bytes | None:
         return None
     if hash_program(program) == root:
         return program
-    warnings.warn(DAMAGED.format(path=path), stacklevel=2)
+    warn_user(DAMAGED.format(path=path))
     return None

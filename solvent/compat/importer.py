@@ -14,7 +14,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
 from types import CodeType, ModuleType
 from typing import Any
-from warnings import warn
+from warnings import warn  # noqa: TID251 (its warning belongs to the import statement, even one of Solvent's)
 
 from solvent.compat.keywords import WrappingNamespace
 from solvent.compat.tables import MOVED_MODULES, OLD_MEMBERS, OLD_NAMES, RENAMED_KEYWORDS, SPLIT_MODULES

@@ -6,7 +6,6 @@ The fields get fixed names and a fixed order, so that the same rows have the sam
 from __future__ import annotations
 
 import sys
-import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -42,6 +41,7 @@ from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.misreadings import noting_misreadings
 from solvent.ml.training.datasets.data import ColumnNames
+from solvent.user_warnings import warn_user
 
 DEFAULT_BATCH_SIZE = 32
 MAX_BATCH_OUTPUTS = 2**25
@@ -108,7 +108,7 @@ def split_trainer(trainer: Any, data: Any = None) -> tuple[nn.Module, Any, Any]:
         raise CannotEvaluate("the trainer has no `eval_dataset`, or several: pass one dataset as `data`")
     step = getattr(trainer.prediction_step, "__module__", None) or ""
     if step.partition(".")[0] not in TRAINER_LIBRARIES:
-        warnings.warn(OWN_PREDICTION_STEP, stacklevel=2)
+        warn_user(OWN_PREDICTION_STEP)
     return trainer.model, trainer.get_eval_dataloader(dataset), find_processor(trainer)
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import warnings
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -30,6 +29,7 @@ from solvent.ml.capture.model_folder.saving import find_saver, list_modules, lis
 from solvent.ml.patching import assigning_by_setattr, assigning_items, do_nothing
 from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.runtime.commitments import tensor_root
+from solvent.user_warnings import warn_user
 
 SIDES = ("padding_side", "truncation_side")
 SETTINGS_FILES = ("tokenizer_config.json", "processor_config.json")
@@ -61,7 +61,7 @@ def fix_companions(
         _save(model, processor, model_format, folder)
     except Exception as error:  # the user's own class may raise anything, and training does not need these files
         shutil.rmtree(folder, ignore_errors=True)
-        warnings.warn(f"the tokenizer or processor cannot be saved, so the result has none: {error!r}", stacklevel=2)
+        warn_user(f"the tokenizer or processor cannot be saved, so the result has none: {error!r}")
     files = read_companions(folder)
     if model_format is None and not files:
         return None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,6 +25,7 @@ from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
+from solvent.user_warnings import warn_user
 
 if TYPE_CHECKING:
     import numpy as np
@@ -253,7 +253,7 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     whole: Path | None = None,
     folder: Path | None = None,
     discards_earlier: bool = False,
-    warn: Callable[[str], None] = warnings.warn,
+    warn: Callable[[str], None] = warn_user,
 ) -> Result:
     """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any
@@ -21,6 +20,7 @@ from solvent.ml.submitter.train_call.earlier_releases.shuffled_calls import find
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.terminal import print_line
+from solvent.user_warnings import warn_user
 
 Metrics = Mapping[str, Callable[..., Any]]
 
@@ -29,8 +29,6 @@ AFRESH = (
     "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
     "advance=True continues them too."
 )
-USER_STACK_LEVEL = 7
-"""From `_report_repetition` to the user's line, past `finish`, `run_stages`, `solvent.train` and its two decorators."""
 
 
 class PlainAdapter(Adapter):
@@ -111,6 +109,6 @@ def _report_repetition(call: TrainingCall, run: Run, trained: Trained) -> None:
         return
     if trained.name in call.origin.tasks:
         message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
-        warnings.warn(message, NothingTrained, stacklevel=USER_STACK_LEVEL)
+        warn_user(message, NothingTrained)
     elif call.origin.tasks:
         print_line(AFRESH)

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-import inspect
 import math
-import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import takewhile
 from pathlib import Path
-from traceback import walk_stack
 from typing import Any, Self
 
 import numpy as np
@@ -39,6 +35,7 @@ from solvent.ml.training.weights.start_weights import describe_drawn, describe_w
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
+from solvent.user_warnings import warn_user
 
 SAME = "network would train the same as PyTorch, apart from random draws such as dropout"
 SCORED_AT_ONCE = 250
@@ -205,10 +202,8 @@ class QuietObjects(UserObjects):
 
 
 def warn_of_difference(message: str) -> None:
-    """Issue `TrainingDiffers` at the user's line, however deep in Solvent the caller is."""
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(inspect.currentframe()))
-    own_frames = list(takewhile(lambda module: module.partition(".")[0] in ("solvent", "contextlib"), modules))
-    warnings.warn(message, TrainingDiffers, stacklevel=len(own_frames) + 1)
+    """Issue `TrainingDiffers` at the user's line."""
+    warn_user(message, TrainingDiffers)
 
 
 def digest_weights(model: nn.Module) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import os
 import struct
-import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import takewhile
@@ -56,6 +55,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import decode_program
+from solvent.user_warnings import warn_user
 
 OWN_FILES = (*WEIGHTS_FILES, *CONFIG_FILES, CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE)
 """The paths that no file from a bundle's companions may take."""
@@ -77,7 +77,7 @@ def write_model_folder(
     bundle: Bundle | None,
     folder: Path,
     discards_earlier: bool = False,
-    warn: Callable[[str], None] = warnings.warn,
+    warn: Callable[[str], None] = warn_user,
 ) -> int:
     """Write the model in a settled task's final ``state``, its card, and its certificate; return its tensor count.
 

@@ -7,7 +7,6 @@ perturbs them, and the replay takes them from the network.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 from torch.optim import Optimizer
 
 from solvent.ml.patching import assigning
+from solvent.user_warnings import warn_user
 
 NOT_SAVED = (
     "{name} did not write its last checkpoint, which falls in the middle of a task. With save_top_k=-1, a task ends at "
@@ -87,4 +87,4 @@ def saving_between_parts(callback: Any, is_mid_part: Callable[[], bool]) -> Iter
     with assigning(callback, **{name: between_parts(getattr(callback, name)) for name in names}):
         yield
     if is_outdated:
-        warnings.warn(NOT_SAVED.format(name=type(callback).__name__), stacklevel=1)
+        warn_user(NOT_SAVED.format(name=type(callback).__name__))

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import math
 import sys
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -71,6 +70,7 @@ from solvent.ml.patching import assigning, restore
 from solvent.ml.progress import stage
 from solvent.ml.samples.forecast import Expected
 from solvent.ml.samples.recording import Recorder, Recording, seeded
+from solvent.user_warnings import warn_user
 
 Step = Callable[[Any, Callable[[], Tensor]], Tensor]
 """What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
@@ -135,7 +135,7 @@ class LibraryLoop(ABC):
     def __init__(self, model: nn.Module) -> None:
         self.model = model
         self.label = type(model).__name__
-        self.warn_of_difference: Callable[[str], None] = warnings.warn
+        self.warn_of_difference: Callable[[str], None] = warn_user
         """Is told why the replay may not be the library's own training."""
         self._updates = 0
         """The number of updates that the running loop has made."""
