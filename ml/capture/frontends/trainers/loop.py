@@ -12,15 +12,11 @@ A `Guard` watches the dry run and the replay, and refuses any update that is not
 
 from __future__ import annotations
 
-import math
 import sys
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-from operator import attrgetter
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -30,18 +26,21 @@ from torch._subclasses.fake_tensor import is_fake
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.data_dependent.idle_branches import refuse_idle_branches
 from solvent.ml.capture.frontends.recordings import from_recording
-from solvent.ml.capture.frontends.trainers.callers import EVALUATED_BATCH, TRAINED_BATCH, is_users, is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.guards.clipping import Clipping
 from solvent.ml.capture.frontends.trainers.guards.comparisons import (
-    handling_conditions,
     untraced,
-    warning_of_unknown_comparisons,
 )
 from solvent.ml.capture.frontends.trainers.guards.data_guard import describe_fields, find_other_field, list_data_roots
 from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import keeping_parameter_hooks, make_loss
 from solvent.ml.capture.frontends.trainers.guards.guard import Guard
-from solvent.ml.capture.frontends.trainers.guards.length_guard import Length
+from solvent.ml.capture.frontends.trainers.guards.hook_guard import HookGuard
+from solvent.ml.capture.frontends.trainers.guards.model_hooks import (
+    drop_logging_hooks,
+    has_users_code,
+    validate_whole_gradients,
+)
 from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
     Options,
     read_fixed_options,
@@ -49,37 +48,29 @@ from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
     validate_restored_options,
     validate_unchanged_options,
 )
-from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, read_options, read_schedules
+from solvent.ml.capture.frontends.trainers.guards.transcript import read_options, read_schedules
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate, OnStartRead
-from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method, WrapperGuard
+from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import WrapperGuard
+from solvent.ml.capture.frontends.trainers.library import Counters, Library, Step
 from solvent.ml.capture.frontends.trainers.long_loops import validate_last_update
 from solvent.ml.capture.frontends.trainers.nesting import flatten, nest
-from solvent.ml.capture.frontends.trainers.patching import surrounding
+from solvent.ml.capture.frontends.trainers.part_ends import BeforeSave, PartEnds
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
-from solvent.ml.capture.frontends.trainers.recorded_draws import recording_draws, repeating_draws
-from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, MetricTables, StopHistory
-from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES, keeping_generators
+from solvent.ml.capture.frontends.trainers.stop_history import StopHistory
+from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.host.garbage import collecting_only_new_objects
-from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.trace.program_size import may_be_too_long
 from solvent.ml.capture.user_step.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.user_step.side_effects import TraceableSideEffects
 from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
-from solvent.ml.patching import assigning, restore
+from solvent.ml.patching import restore
 from solvent.ml.progress import stage
-from solvent.ml.samples.forecast import Expected
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.user_warnings import warn_user
 
-Step = Callable[[Any, Callable[[], Tensor]], Tensor]
-"""What stands in for the loss. It gets the batch, and a function that computes the library's own loss of it."""
 Advance = Callable[[int], Sequence[float]]
 """Trains up to an update, loads the weights, and returns the loss of each update since the last call."""
-BeforeSave = Callable[[Path | None], None]
-"""Is told where the library is about to save a checkpoint; None if that leaves this machine."""
-Counters = Mapping[str, Any]
-"""By name, the values that a loss could read and that change in the course of training, such as the epoch."""
 STOPPED = (
     "a callback stopped training after update {asked}, in the middle of a task that trains up to update {trained}: "
     "stop at an evaluation or at the end of an epoch, or set the number of steps"
@@ -96,8 +87,6 @@ class _Observations:
     counters: list[Counters] = field(default_factory=list)
     """The counters at each batch."""
     clip_norms: set[float | None] = field(default_factory=set)
-    clip_norm: float | None = None
-    """The norm to which the current update clips its gradients."""
     options: list[Options] = field(default_factory=list)
     """For each parameter group, the options at the first update that no schedule may change."""
     weights: list[float] = field(default_factory=list)
@@ -108,7 +97,7 @@ class _Observations:
     """Whether the dry run has stopped early, since its loops may be too long for a program."""
 
 
-class LibraryLoop(ABC):
+class LibraryLoop(Library):
     """A trainer's loop. Mutable: `record` sets ``optimizer`` and `stops`.
 
     ``model`` has the tensors of the task, under the user's names.
@@ -124,9 +113,9 @@ class LibraryLoop(ABC):
     """The seed of a sampler that starts each call with the same order, if that is not ``seed``."""
     checkpoint: Any = None
     """The checkpoint that each run resumes from. `load_checkpoint` sets it. Updates are counted from there."""
+    _hooks: HookGuard
+    """Of the running loop."""
     _is_checkpoint_loaded = False
-    _loaded_updates = 0
-    """In the replay, the last update of the latest part."""
     _has_batch_losses = True
     """Whether the task's losses are those of single batches. `record` finds that out."""
     monitored_loss: str | None = None
@@ -151,14 +140,9 @@ class LibraryLoop(ABC):
         self._after_update: Callable[[], None] = lambda: None
         self._guard = Guard(model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
-        self._before_save: BeforeSave = lambda _: None
-        self._before_end: Callable[[], None] = lambda: None
-        self._history = StopHistory()
-        self._is_evaluating = False
+        self._part_ends = self._build_part_ends()
         self._wrappers = WrapperGuard(self._list_stepping_methods)
         self._latest_loss = 1.0
-        self._warned_hooks: set[str] = set()
-        """The hooks of the running loop that have compared an unknown value."""
 
     @property
     def stops(self) -> tuple[int, ...]:
@@ -169,107 +153,10 @@ class LibraryLoop(ABC):
         """Add to the `stops` of the latest recording, for a run that has more parts than the loop needs."""
         self._reads.update(updates)
 
-    # -- What each library supplies -----------------------------------------------------------------------------------
+    # -- Every run -----------------------------------------------------------------------------------------------------
 
-    @abstractmethod
-    def validate(self) -> None:
-        """Raise `UnsupportedTrainer` for an argument or callback that is neither honoured nor harmless."""
-
-    @abstractmethod
-    def list_local(self) -> dict[str, bool]:
-        """Name what only `replay` honours, each with whether it decides which weights are the result."""
-
-    @abstractmethod
-    def may_intervene(self) -> bool:
-        """Return whether a callback or hook may stop or change the training, or keep earlier weights than the last."""
-
-    def may_alter_model(self) -> bool:
-        """Return whether `replay` may run code of the user's that changes a layer or setting, such as at its end."""
-        return True
-
-    @abstractmethod
-    def read_keep_policy(self) -> KeepPolicy:
-        """Return which checkpoints the trainer keeps. Not for a running loop."""
-
-    @abstractmethod
-    def _list_best_checkpoints(self) -> list[Path]:
-        """Return the checkpoints that the running loop keeps for their metrics."""
-
-    @abstractmethod
-    def find_checkpoint(self) -> Any:
-        """Return the checkpoint that the library's own call would resume from, or None."""
-
-    @abstractmethod
-    def locate_checkpoint(self, checkpoint: Any) -> Path | None:
-        """Return the file or folder of a result of `find_checkpoint`, if it is on this machine."""
-
-    @abstractmethod
-    def prepare_undo(self) -> Callable[[], None]:
-        """Return a function that resets the trainer's progress to what it is now, for after a `replay` that fails."""
-
-    @abstractmethod
-    def _fit(self, step: Step, is_quiet: bool) -> Any:
-        """Run the loop with ``step`` as its loss and in `_watching`. A quiet run leaves the trainer as it was."""
-
-    @abstractmethod
-    def _stop(self) -> None:
-        """Make the running loop end after this update."""
-
-    @abstractmethod
-    def _read_counters(self) -> Counters:
-        """Return the counters of the running loop; none if the loss is known to read none."""
-
-    @abstractmethod
-    def _at_position(self, counters: Counters) -> AbstractContextManager[Any]:
-        """Give the running loop the step and the epoch of some counters, in this block."""
-
-    @abstractmethod
-    def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
-        """Compute the library's own loss outside of its loop, without logging."""
-
-    @abstractmethod
-    def _compute_loss_in_loop(self, batch: Any) -> Tensor:
-        """Compute the loss as the running loop would now, without logging. The guard calls this on placeholders."""
-
-    @abstractmethod
-    def _read_settings(self) -> Settings:
-        """Return the running loop's settings that decide about later updates, such as the state of its schedule."""
-
-    @abstractmethod
-    def _read_length(self) -> Length:
-        """Return what decides where the running loop ends."""
-
-    @abstractmethod
-    def _list_stepping_methods(self) -> Iterable[Method]:
-        """Return the methods by which the running loop steps its optimizer and its schedulers."""
-
-    @abstractmethod
-    def _list_roots(self) -> list[Any]:
-        """Return the objects from which the variables of the user's loss and hooks can be reached."""
-
-    @abstractmethod
-    def _list_loaders(self) -> Sequence[Any]:
-        """Return the running loop's loaders of training data."""
-
-    @abstractmethod
-    def _list_schedulers(self) -> Sequence[Any]:
-        """Return the running loop's learning-rate schedulers."""
-
-    def _find_monitored_loss(self) -> str | None:
-        """Return the value of ``monitored_loss``, or raise `UnsupportedTrainer` for a metric that is not known."""
-        return None
-
-    def _expect_updates(self) -> Expected:
-        """Return how many updates the running loop has yet to make."""
-        return Expected()
-
-    def _observing(self) -> AbstractContextManager[Any]:
-        """Return a context with what else the dry run has to observe or refuse in this library."""
-        return nullcontext()
-
-    def _placing_model(self) -> AbstractContextManager[Any]:
-        """Return a context that moves the model as the replay would. The guard must see the tensors that result."""
-        return nullcontext()
+    def _count_updates(self) -> int:
+        return self._updates
 
     @contextmanager
     def _watching(self, optimizer: torch.optim.Optimizer, is_quiet: bool) -> Iterator[None]:
@@ -346,134 +233,23 @@ class LibraryLoop(ABC):
             self._streams.of_script(),
             keeping_generators(data_roots) as generators,
             self._streams.borrowing(generators),
-            self._following_seeds("the evaluation"),
+            self._hooks.following_seeds("the evaluation"),
         ):
             yield
-
-    @property
-    def _is_at_stop(self) -> bool:
-        """Whether the replay has just made the last update of a part."""
-        return 0 < self._updates == self._loaded_updates
-
-    def _evaluate(
-        self,
-        evaluate: Callable[[], Any],
-        recording: AbstractContextManager[MetricTables],
-        repeat: Callable[[MetricTables], Any],
-    ) -> Any:
-        """Run the library's evaluation within ``recording``, or ``repeat`` what that has yielded in an earlier call."""
-        if self._is_at_stop and self._guard.is_in_hook:
-            self._guard.read_stop()
-        if not self._is_at_stop or self._guard.is_in_hook or self._is_evaluating:
-            return evaluate()
-        recalled = self._history.recall_evaluation()
-        if recalled is not None:
-            with repeating_draws(self._streams.borrowed, recalled.draws):
-                return repeat(recalled.tables)
-
-        self._guard.load_skipped()
-        with (
-            assigning(self, _is_evaluating=True),
-            recording as tables,
-            recording_draws(self._streams.borrowed) as draws,
-        ):
-            result = evaluate()
-        self._history.note_evaluation(Evaluation(tables, draws))
-        return result
-
-    def _save(self, save: Callable[[], None], path: Path | None, is_last: bool, is_uploaded: bool = False) -> None:
-        """Let the library save a checkpoint of the replay, unless its stop is skipped.
-
-        :param path: None if it is not on this machine.
-        :param is_last: whether the loop ends here, so that the trainer keeps the checkpoint.
-        """
-        if self._is_at_stop:
-            if path is None or self._guard.is_in_hook:
-                self._guard.read_stop()
-            else:
-                if is_last:
-                    self._guard.load_skipped()
-                self._history.note_checkpoint(path)
-            if self._history.is_skipped:
-                return
-        with self._guard.paused():
-            self._before_save(None if is_uploaded else path)
-        with self._guard.paused() if self._is_at_stop else nullcontext():
-            save()
-
-    @contextmanager
-    def _choosing_result(self) -> Iterator[None]:
-        """Have the last weights in the model, and the best checkpoints on disk, in this block."""
-        if self._is_at_stop:
-            self._history.require_written(self._list_best_checkpoints())
-            self._guard.load_skipped()
-        yield
-
-    @contextmanager
-    def _ending(self) -> Iterator[None]:
-        """Let the library call the hooks of the end of training in this block, which often export the model."""
-        with self._choosing_result(), self._guard.paused():
-            self._before_end()
-        yield
-
-    def _following_seeds(self, hook: str) -> AbstractContextManager[None]:
-        """Have the loop follow a seed that ``hook`` sets in this block.
-
-        A seed before the first update is like one before the call: the batches follow the trainer's own seed.
-        """
-        return self._streams.following_seeds(hook) if self._updates else nullcontext()
-
-    def _surround_hook(self, callback: Any, hook: str) -> AbstractContextManager[None]:
-        """Guard a callback's ``hook`` in this block."""
-        name = f"{type(callback).__name__}.{hook}"
-        is_users_code = is_users_hook(callback, hook)
-        is_of_step = bool(TRAINED_BATCH.search(hook)) and not EVALUATED_BATCH.match(hook)
-
-        @contextmanager
-        def calling() -> Iterator[None]:
-            with ExitStack() as stack:
-                stack.enter_context(self._streams.of_script())
-                if is_users_code:
-                    self._guard.note_users_code()
-                    stack.enter_context(self._wrappers.watching())
-                    if not EVALUATED_BATCH.match(hook):
-                        stack.enter_context(self._guard.watching_callback(name, is_of_step))
-                    stack.enter_context(self._following_seeds(name))
-                    stack.enter_context(self._running_hook(name))
-                else:  # a library's hook decides by what it compares, also if a hook of the user's calls it
-                    stack.enter_context(handling_conditions(None))
-                yield
-
-        return surrounding(callback, hook, calling)
-
-    @contextmanager
-    def _running_hook(self, name: str) -> Iterator[None]:
-        """Let a hook of the user's read the weights and compare unknown values in this block."""
-
-        def warn_once(message: str) -> None:
-            if name not in self._warned_hooks:
-                self._warned_hooks.add(name)
-                self.warn_of_difference(message)
-
-        with self._guard.running_hook(), warning_of_unknown_comparisons(name, warn_once):
-            yield
-
-    def _surround_own_hook(self, owner: Any, hook: str) -> AbstractContextManager[None]:
-        """Guard a ``hook`` of the module or the trainer in this block. The dry run has seen what it changes."""
-        name = f"{type(owner).__name__}.{hook}"
-        return surrounding(owner, hook, partial(self._running_hook, name))
 
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
         """Run the loop once. The guards know this method's frame by its name, which is `callers.ENTRY`."""
         self._updates = 0
         self._latest_loss = 1.0
-        self._warned_hooks = set()
+        self._hooks = HookGuard(
+            self._guard, self._wrappers, self._streams, self._count_updates, self.warn_of_difference
+        )
         self._after_update = after_update
         with ExitStack() as stack:
             # A GPU's backward pass would run on a thread without the frames and context that the guards read.
             stack.enter_context(torch.autograd.set_multithreading_enabled(False))
             if is_quiet:
-                stack.enter_context(_keeping_modes(self.model))
+                stack.enter_context(_keeping_training_flags(self.model))
                 stack.enter_context(keeping_parameter_hooks(self.model))
                 stack.enter_context(seeded(self.seed))  # which restores the script's own stream afterwards
             stack.enter_context(self._streams.of_loop(self.seed, is_quiet))
@@ -546,7 +322,7 @@ class LibraryLoop(ABC):
         """Prepare the replay for the latest recording, as ``config`` arranges it. Raises `UnsupportedTrainer`."""
         arranged = config.arrangement
         assert arranged is not None
-        _validate_whole_gradients(self._guard.traced_hooks, arranged.steps)
+        validate_whole_gradients(self._guard.traced_hooks, arranged.steps)
         has_single_batches = len(arranged.recording.batches) == len(arranged.recording.updates)
         self._has_batch_losses = has_single_batches and not arranged.inexact
         self.monitored_loss = self._find_monitored_loss()
@@ -563,9 +339,11 @@ class LibraryLoop(ABC):
         self._last_update = 0
         self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
+        self._part_ends = self._build_part_ends()
         self._has_batch_losses = True
         observed = self._observed
         guard = self._guard
+        clipping = Clipping(guard, lambda: self.optimizer)
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             counters = self._read_counters()
@@ -573,7 +351,7 @@ class LibraryLoop(ABC):
                 recorder.expect(self._expect_updates())
                 observed.first_batch = batch
                 observed.modes = [layer.training for layer in self.model.modules()]
-                guard.has_users_loss = bool(counters) or _has_users_code(self.model)
+                guard.has_users_loss = bool(counters) or has_users_code(self.model)
             observed.counters.append(counters)
             observed.loops.clear()
             fields = flatten(batch)
@@ -592,9 +370,9 @@ class LibraryLoop(ABC):
             if not observed.options:
                 observed.options = read_fixed_options(self.optimizer)
             validate_unchanged_options(self.optimizer, observed.options)
-            guard.on_update(self.optimizer, observed.clip_norm)
-            observed.clip_norms.add(observed.clip_norm)
-            observed.clip_norm = None
+            clip_norm = clipping.end_update()
+            guard.on_update(self.optimizer, clip_norm)
+            observed.clip_norms.add(clip_norm)
             if observed.is_cut_short:
                 self._stop()
 
@@ -603,7 +381,7 @@ class LibraryLoop(ABC):
             observed.is_cut_short |= stops_at_long_loops and may_be_too_long(observed.loops)
             return loop.length
 
-        with Recorder() as recorder, self._observing(), self._noting_clipping(), unrolling(note_loop):
+        with Recorder() as recorder, self._observing(), clipping.watching(), unrolling(note_loop):
             with guard.watching_dry_run(lambda: self._list_stops(self._updates)):
                 self._run(step, end_update)
             return recorder.finish(self.run_own)
@@ -630,39 +408,6 @@ class LibraryLoop(ABC):
         """
         return make_loss(value, next(self.model.parameters()).device, report)
 
-    @contextmanager
-    def _noting_clipping(self) -> Iterator[None]:
-        """Note how the updates in this block clip their gradients. Between updates, a callback may clip its own."""
-        with ExitStack() as stack:
-            for name, replacement in (("clip_grad_norm_", self._note_clipping), ("clip_grad_value_", _refuse_clipping)):
-                clip = partial(self._clip, replacement, getattr(nn.utils, name))
-                stack.enter_context(assigning(nn.utils, **{name: clip}))
-            yield
-
-    def _clip(self, replacement: Callable[..., Any], original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        clip = replacement if self._guard.is_mid_update else original
-        return clip(*args, **kwargs)
-
-    def _note_clipping(self, parameters: Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any) -> Tensor:
-        self._guard.on_clipping()
-        if math.isfinite(max_norm):
-            optimized = [parameter for group in self.optimizer.param_groups for parameter in group["params"]]
-            trained = _identify_trainable(optimized)
-            clipped = _identify_trainable(parameters)
-            if trained - clipped:
-                raise UnsupportedTrainer(
-                    f"gradient clipping (max_grad_norm={max_norm}) leaves out {len(trained - clipped)} of the "
-                    f"{len(trained)} tensors that the optimizer trains, as it does with a loss's own weights, and a "
-                    "task clips all or none: turn clipping off with max_grad_norm=0"
-                )
-            if norm_type != 2 or trained != clipped:
-                raise UnsupportedTrainer(
-                    "gradient clipping (max_grad_norm) must take the 2-norm of exactly the parameters that the "
-                    "optimizer trains: freeze the others, or turn clipping off with max_grad_norm=0"
-                )
-            self._observed.clip_norm = min(float(max_norm), self._observed.clip_norm or math.inf)
-        return torch.zeros(())
-
     # -- The loss -----------------------------------------------------------------------------------------------------
 
     @property
@@ -675,10 +420,10 @@ class LibraryLoop(ABC):
         """Compute the library's own loss of a recorded batch, with each layer in the mode that the loop gives it."""
         is_traced = any(isinstance(value, Tensor) and is_fake(value) for value in fields.values())
         if is_traced:
-            _drop_logging_hooks(self.model, [hook for _, hook in self._guard.traced_hooks])
+            drop_logging_hooks(self.model, [hook for _, hook in self._guard.traced_hooks])
             if self._guard.has_stateful_branch:  # the tracer does not see the variables of a trainer
                 refuse_idle_branches()
-        with _keeping_modes(self.model), TraceableSideEffects({}) if is_traced else nullcontext():
+        with _keeping_training_flags(self.model), TraceableSideEffects({}) if is_traced else nullcontext():
             for layer, mode in zip(self.model.modules(), self._observed.modes, strict=True):
                 layer.training = mode
             batch = nest(fields, self._observed.first_batch)
@@ -718,6 +463,9 @@ class LibraryLoop(ABC):
 
     # -- The replay ---------------------------------------------------------------------------------------------------
 
+    def _build_part_ends(self) -> PartEnds:
+        return PartEnds(self._guard, self._streams, self._count_updates, self._list_best_checkpoints)
+
     def replay(
         self,
         advance: Advance,
@@ -741,11 +489,12 @@ class LibraryLoop(ABC):
         losses: list[float] = []
         observed = self._observed
         guard = self._guard
-        observed.clip_norm = None
-        self._loaded_updates = 0
-        self._before_save = before_save
-        self._before_end = before_end
-        self._history = history or StopHistory()
+        clipping = Clipping(guard, lambda: self.optimizer)
+        part_ends = self._part_ends
+        part_ends.loaded_updates = 0
+        part_ends.before_save = before_save
+        part_ends.before_end = before_end
+        part_ends.history = history or StopHistory()
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)
@@ -759,7 +508,7 @@ class LibraryLoop(ABC):
             guard.on_batch(fields, self.optimizer, self._read_settings(), self._streams.seeder)
             begins_part = self._updates == len(losses)
             ends_part = self._updates + 1 == len(losses)
-            if not guard.has_users_loss and _has_users_code(self.model):  # a hook that a callback has added
+            if not guard.has_users_loss and has_users_code(self.model):  # a hook that a callback has added
                 guard.note_users_code()
             if begins_part:
                 weights.validate_values()
@@ -772,61 +521,23 @@ class LibraryLoop(ABC):
                     # This pays for the part, so it comes after every check.
                     with guard.paused():
                         losses.extend(advance(find_stop()))
-                    self._loaded_updates = len(losses)
-                    weights.begin_part(len(losses), self._history.is_skipped)
+                    part_ends.loaded_updates = len(losses)
+                    weights.begin_part(len(losses), part_ends.history.is_skipped)
             self._latest_loss = losses[self._updates] / observed.weights[self._updates]
             return self._as_loss(self._latest_loss, guard.on_backward)
 
         def end_update() -> None:
-            guard.on_update(self.optimizer, observed.clip_norm)
-            observed.clip_norm = None
+            guard.on_update(self.optimizer, clipping.end_update())
             if self._updates == len(losses):
                 weights.end_part()
 
         watching = guard.watching_replay(self.optimizer, load_update, on_start_read)
-        with self._placing_model(), torch.enable_grad(), self._noting_clipping(), watching as weights:
-            weights.on_stop_read = self._history.note_read
+        with self._placing_model(), torch.enable_grad(), clipping.watching(), watching as weights:
+            weights.on_stop_read = part_ends.history.note_read
             result = self._run(step, end_update, is_quiet=False)
         if self._updates < len(losses):
             raise UnsupportedTrainer(STOPPED.format(asked=self._updates, trained=len(losses)))
         return result
-
-
-def _has_users_code(model: nn.Module) -> bool:
-    """Return whether a step runs a layer or a hook of the user's."""
-    functions: list[Any] = []
-    for table in HOOK_TABLES:
-        functions += getattr(nn.modules.module, f"_global{table}").values()
-    read_tables = attrgetter(*HOOK_TABLES)
-    for layer in model.modules():
-        functions += [type(layer), layer.forward]
-        for hooks in filter(None, read_tables(layer)):
-            functions += hooks.values()
-    modules = {getattr(function, "__module__", None) or "builtins" for function in functions}
-    return any(map(is_users, modules))
-
-
-def _drop_logging_hooks(model: nn.Module, kept: Sequence[Any]) -> None:
-    """Take the other gradient hooks off the tracer's copies of the parameters. The guard has found that they log."""
-    for parameter in model.parameters():
-        if parameter._backward_hooks and is_fake(parameter):
-            hooks = parameter._backward_hooks
-            restore(hooks, {key: hook for key, hook in hooks.items() if hook in kept})
-
-
-def _validate_whole_gradients(hooks: Sequence[tuple[str, Any]], steps: MicroSteps | None) -> None:
-    """Refuse traced ``hooks`` unless each step has the gradient of a whole update, which the library gives them."""
-    if hooks and (steps is None or steps.accumulates or (steps.weights != 1).any()):
-        raise UnsupportedTrainer(
-            f"{hooks[0][0]} has a hook that changes its gradient, but the task accumulates or scales gradients, so the "
-            "hook would get other values: remove it, or train without accumulation on batches of one shape"
-        )
-
-
-def _identify_trainable(parameters: Iterable[Tensor]) -> set[int]:
-    listed = list(parameters)  # under the guard, since a generator may be the user's
-    with torch._C.DisableTorchFunction():  # the guard would take longer than the rest of the clipping
-        return {id(parameter) for parameter in listed if parameter.requires_grad}
 
 
 def _require_tensor(loss: Any) -> Tensor:
@@ -841,12 +552,9 @@ def _with_weight(loss: Tensor, report: Callable[[float], None]) -> Tensor:
     return loss
 
 
-def _refuse_clipping(*_: Any, **__: Any) -> None:
-    raise UnsupportedTrainer('gradient_clip_algorithm="value" is not supported; clip by "norm"')
-
-
 @contextmanager
-def _keeping_modes(model: nn.Module) -> Iterator[None]:
+def _keeping_training_flags(model: nn.Module) -> Iterator[None]:
+    """Restore each layer's ``training`` after this block. `keeping_modes` would also call the model's ``train()``."""
     modes = [(layer, layer.training) for layer in model.modules()]
     try:
         yield

@@ -70,7 +70,8 @@ from solvent.ml.capture.frontends.trainers.libraries.preference_losses import pr
 from solvent.ml.capture.frontends.trainers.libraries.several_datasets import find_shared_loss, rename_like
 from solvent.ml.capture.frontends.trainers.libraries.training_arguments import LIBRARIES
 from solvent.ml.capture.frontends.trainers.libraries.vision_language import ImageBatches, encoding_images
-from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step
+from solvent.ml.capture.frontends.trainers.library import Counters, Step
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     bind_late,
@@ -191,16 +192,16 @@ class TransformersLoop(LibraryLoop):
         def evaluate(*args: Any, **kwargs: Any) -> Any:
             recording = recording_evaluation(trainer, lambda: self._guard.is_in_hook)
             repeat = functools.partial(repeat_evaluation, trainer)
-            return self._evaluate(lambda: own_evaluate(*args, **kwargs), recording, repeat)
+            return self._part_ends.evaluate(lambda: own_evaluate(*args, **kwargs), recording, repeat)
 
         @functools.wraps(own_save)
         def save(*args: Any, **kwargs: Any) -> None:
             folder = name_checkpoint(trainer, trainer.state.global_step)
             is_last = trainer.control.should_training_stop
-            self._save(lambda: own_save(*args, **kwargs), folder, is_last, trainer.args.push_to_hub)
+            self._part_ends.save(lambda: own_save(*args, **kwargs), folder, is_last, trainer.args.push_to_hub)
 
         def on_save(arguments: Any, state: Any, control: Any) -> Any:
-            if not self._history.is_skipped:
+            if not self._part_ends.history.is_skipped:
                 return own_on_save(arguments, state, control)
             control.should_save = False  # callbacks would look for a checkpoint that is not there
             return control
@@ -208,7 +209,7 @@ class TransformersLoop(LibraryLoop):
         with (
             assigning(trainer, evaluate=evaluate, _save_checkpoint=save),
             assigning(trainer.callback_handler, on_save=on_save),
-            surrounding(trainer, "_load_best_model", self._choosing_result),
+            surrounding(trainer, "_load_best_model", self._part_ends.choosing_result),
         ):
             yield
 
@@ -308,16 +309,16 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(_counting_parameters_once(trainer))
             handler = trainer.callback_handler
             stack.enter_context(assigning(handler, on_log=functools.partial(self._log, handler.on_log)))
-            stack.enter_context(surrounding(handler, "on_train_end", self._ending))
+            stack.enter_context(surrounding(handler, "on_train_end", self._part_ends.ending))
             stack.callback(self._make_history_plain)
             stack.enter_context(self._following_wrappers())
             for callback in handler.callbacks:
                 for hook in list_overridden(callback, TrainerCallback):
-                    stack.enter_context(self._surround_hook(callback, hook))
+                    stack.enter_context(self._hooks.surround(callback, hook))
                 if isinstance(callback, ProgressCallback):
                     stack.enter_context(surrounding(callback, "on_train_begin", _hiding_new_bars))
             if is_users_hook(trainer, "log"):
-                stack.enter_context(self._surround_own_hook(trainer, "log"))
+                stack.enter_context(self._hooks.surround_own(trainer, "log"))
             yield
 
     @property
@@ -413,7 +414,7 @@ class TransformersLoop(LibraryLoop):
 
         def log_save_evaluate(*args: Any, **kwargs: Any) -> None:
             reads_weights = trainer.control.should_evaluate or trainer.control.should_save
-            if reads_weights and self._updates < self._loaded_updates:
+            if reads_weights and self._part_ends.is_within_part():
                 refusal = (
                     f"a callback asks to evaluate or save after update {self._updates}, in the middle of a task; "
                     "use eval_steps and save_steps"

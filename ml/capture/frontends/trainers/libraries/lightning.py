@@ -49,7 +49,8 @@ from solvent.ml.capture.frontends.trainers.libraries.lightning_support import (
 )
 from solvent.ml.capture.frontends.trainers.libraries.logged_metrics import LoggedMetrics, log_as_unknown
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import validate_replaced_names
-from solvent.ml.capture.frontends.trainers.loop import Counters, LibraryLoop, Step
+from solvent.ml.capture.frontends.trainers.library import Counters, Step
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     aliasing,
@@ -210,9 +211,9 @@ class LightningLoop(LibraryLoop):
                     if not is_users_hook(module, name):
                         continue
                     if name.startswith(OF_REPLAY_ONLY):
-                        stack.enter_context(self._surround_hook(module, name))
+                        stack.enter_context(self._hooks.surround(module, name))
                     else:
-                        stack.enter_context(self._surround_own_hook(module, name))
+                        stack.enter_context(self._hooks.surround_own(module, name))
             fit_loop = self._running.fit_loop
             stack.enter_context(surrounding(fit_loop, "setup_data", partial(self._aligning, "data")))
             stack.enter_context(surrounding(fit_loop.epoch_loop, "run", partial(self._aligning, "batches")))
@@ -260,7 +261,7 @@ class LightningLoop(LibraryLoop):
         stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
-        stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._ending))
+        stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._part_ends.ending))
         for owner in (self.module, *self.data) if trainer.strategy.root_device.type != "cpu" else ():
             if hasattr(owner, "on_after_batch_transfer") and is_users_hook(owner, "on_after_batch_transfer"):
                 stack.enter_context(self._transforming_on_cpu(owner))
@@ -280,12 +281,14 @@ class LightningLoop(LibraryLoop):
         own_save = trainer.save_checkpoint
 
         def run() -> Any:
-            return self._evaluate(own_run, recording_validation(validation), partial(repeat_validation, validation))
+            return self._part_ends.evaluate(
+                own_run, recording_validation(validation), partial(repeat_validation, validation)
+            )
 
         def save(filepath: Any, *args: Any, **kwargs: Any) -> None:
             is_last = trainer.should_stop and trainer.fit_loop._can_stop_early
-            self._save(lambda: own_save(filepath, *args, **kwargs), self.locate_checkpoint(filepath), is_last)
-            if self._history.is_skipped:
+            self._part_ends.save(lambda: own_save(filepath, *args, **kwargs), self.locate_checkpoint(filepath), is_last)
+            if self._part_ends.history.is_skipped:
                 reserved.add(str(filepath))
 
         with (
@@ -413,10 +416,10 @@ class LightningLoop(LibraryLoop):
     def _surround_callbacks(self, stack: ExitStack, callbacks: Sequence[Any]) -> None:
         for callback in callbacks:
             if is_kind(self.library, callback, ["ModelCheckpoint"]):
-                stack.enter_context(saving_between_parts(callback, lambda: self._updates < self._loaded_updates))
+                stack.enter_context(saving_between_parts(callback, self._part_ends.is_within_part))
             for hook in list_overridden(callback, self.library.Callback, ("on_", "setup")):
                 is_users_code = is_users_hook(callback, hook)
-                stack.enter_context(self._surround_hook(callback, hook))
+                stack.enter_context(self._hooks.surround(callback, hook))
                 if is_users_code and hook == "on_train_batch_end":
                     stack.enter_context(self._surround_batch_end(callback, position=2))
                 if is_users_code and hook == "on_before_backward":
