@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from solvent.client import Client
 from solvent.connection.failover import Failover
 from solvent.connection.inclusion import is_unknown_block
-from solvent.connection.storage_snapshots import Snapshot, Snapshots
+from solvent.connection.storage_snapshots import Snapshots, StorageSnapshot
 from solvent.errors import ClientError, RpcFailed, SubmissionRefused
 from solvent.extrinsics.arguments import NO_KEY, storage_key
 from solvent.extrinsics.outbox import Outbox, Sent
@@ -49,7 +49,7 @@ def last_known() -> Iterator[None]:
 class _Latest(NamedTuple):
     """The newest snapshot, and what was known when it was requested."""
 
-    snapshot: Snapshot
+    snapshot: StorageSnapshot
     head: bytes
     disruptions: int
     asked_at: float
@@ -127,7 +127,7 @@ class CachingClient(Client):
         if places := [storage_key(descriptor, key) for key in keys]:
             self._current(places)
 
-    def _current(self, keys: Collection[bytes]) -> Snapshot:
+    def _current(self, keys: Collection[bytes]) -> StorageSnapshot:
         """Return a snapshot that is new enough for this thread, and has these keys."""
         latest = self._latest
         if (

@@ -631,17 +631,17 @@ def predict(
     evaluation: CheckedProgram,
     state: Mapping[str, np.ndarray],
     record: BundleRecord,
-    start_tensors: Mapping[str, np.ndarray],
+    inputs: Mapping[str, np.ndarray],
     threads: int,
 ) -> Iterator[np.ndarray]:
-    """Compute the model's outputs in batches with the exact kernels. ``start_tensors`` has its inputs by field."""
+    """Compute the model's outputs in batches with the exact kernels. ``inputs`` has the samples by field."""
     size = record.evaluation_batch
     job = standalone_job(evaluation)
     executor = Executor(evaluation, threads)
-    samples = len(next(iter(start_tensors.values())))
+    samples = len(next(iter(inputs.values())))
     for first in range(0, samples, size):
         rows = min(size, samples - first)
-        batch = {name: np.zeros((size, *field.shape[1:]), field.dtype) for name, field in start_tensors.items()}
-        for name, field in start_tensors.items():
+        batch = {name: np.zeros((size, *field.shape[1:]), field.dtype) for name, field in inputs.items()}
+        for name, field in inputs.items():
             batch[name][:rows] = field[first : first + rows]
         yield executor.run_step(state, job, 0, batch, ()).metrics["logits"][:rows]

@@ -26,7 +26,7 @@ SMALL_BYTES = 2048
 
 
 @dataclass
-class Snapshot:
+class StorageSnapshot:
     """Some of the values after one block. Mutable: more are added."""
 
     block: bytes
@@ -48,7 +48,7 @@ class Snapshots:
 
     def __init__(self, call: Callable[..., Any]) -> None:
         self._call = call
-        self._snapshots: dict[bytes, Snapshot] = {}
+        self._snapshots: dict[bytes, StorageSnapshot] = {}
         self._uses: dict[bytes, _Use] = {}
         self._maps: dict[int, set[bytes]] = {}
         """Length of a storage key -> the prefixes of the maps in use whose keys have that length."""
@@ -56,7 +56,7 @@ class Snapshots:
         """Prefixes of the maps that have large values."""
         self.fetching = threading.RLock()
 
-    def take(self, block: bytes | None, keys: Collection[bytes]) -> Snapshot:
+    def take(self, block: bytes | None, keys: Collection[bytes]) -> StorageSnapshot:
         """Return the snapshot of a block, or a new one of the node's best block, with at least these keys."""
         snapshot = self._snapshots.get(block or b"")
         if snapshot is None or not all(key in snapshot.values for key in keys):
@@ -65,7 +65,7 @@ class Snapshots:
         self.note_use(snapshot, keys)
         return snapshot
 
-    def note_use(self, snapshot: Snapshot, keys: Collection[bytes]) -> None:
+    def note_use(self, snapshot: StorageSnapshot, keys: Collection[bytes]) -> None:
         """Note that keys were read from a snapshot that has them."""
         now = time.monotonic()
         for key in keys:
@@ -75,7 +75,7 @@ class Snapshots:
             use.block = snapshot.block
             use.is_renewed = use.is_repeated or len(snapshot.values[key] or b"") <= SMALL_BYTES
 
-    def _fetch(self, block: bytes | None, keys: Collection[bytes]) -> Snapshot:
+    def _fetch(self, block: bytes | None, keys: Collection[bytes]) -> StorageSnapshot:
         snapshot = self._snapshots.get(block or b"")
         now = time.monotonic()
         wanted = {*keys, *self._find_siblings(keys, now)}
@@ -112,13 +112,13 @@ class Snapshots:
             self._uses.setdefault(key, _Use(now))
         return siblings
 
-    def _keep(self, block: bytes, values: dict[bytes, bytes | None]) -> Snapshot:
+    def _keep(self, block: bytes, values: dict[bytes, bytes | None]) -> StorageSnapshot:
         for key, value in values.items():
             if len(value or b"") > SMALL_BYTES:
                 self._large.add(key[:PREFIX_BYTES])
                 if (use := self._uses.get(key)) is not None:
                     use.is_renewed = use.is_repeated
-        snapshot = self._snapshots.setdefault(block, Snapshot(block, {}))
+        snapshot = self._snapshots.setdefault(block, StorageSnapshot(block, {}))
         snapshot.values.update(values)
         if len(self._snapshots) > MAX_SNAPSHOTS:
             del self._snapshots[next(iter(self._snapshots))]

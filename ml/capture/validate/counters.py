@@ -46,14 +46,14 @@ Values = dict[Variable, Any]
 
 
 @dataclass(frozen=True)
-class Snapshot:
+class StepVariables:
     """The variables after some step, with tensor copies of the small arrays and tensors that are not the model's."""
 
     variables: Variables
     tensors: dict[Variable, Tensor]
 
     @classmethod
-    def take(cls, state: PythonState, own: Iterable[Tensor]) -> Snapshot:
+    def take(cls, state: PythonState, own: Iterable[Tensor]) -> StepVariables:
         variables = state.read()
         known = set(map(id, own))
         tensors = {
@@ -66,7 +66,7 @@ class Snapshot:
         }
         return cls(variables, tensors)
 
-    def find_tensor_strides(self, later: Snapshot) -> dict[Variable, Tensor]:
+    def find_tensor_strides(self, later: StepVariables) -> dict[Variable, Tensor]:
         """Return by how much each tensor has changed, if it has."""
         return {
             variable: after.double() - before.double()
@@ -76,7 +76,7 @@ class Snapshot:
             and not torch.allclose(before, after, rtol=0, atol=0, equal_nan=True)
         }
 
-    def find_strides(self, later: Snapshot) -> dict[Variable, float]:
+    def find_strides(self, later: StepVariables) -> dict[Variable, float]:
         """Return by how much each Python number has changed, if it has."""
         return {
             (place, key): after - before
@@ -112,8 +112,8 @@ class LaterSteps:
     """Runs of a step that has left the state ``once`` after its first run, and ``twice`` after its second."""
 
     state: PythonState
-    once: Snapshot
-    twice: Snapshot
+    once: StepVariables
+    twice: StepVariables
     trying: Callable[[], AbstractContextManager[None]]
     """Restores all state after its block."""
     differs: Callable[[], bool]

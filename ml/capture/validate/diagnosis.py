@@ -39,7 +39,7 @@ from solvent.ml.capture.user_step.eager import (
 )
 from solvent.ml.capture.user_step.modes import training_mode
 from solvent.ml.capture.user_step.objective import ObjectiveError, describe_spreading
-from solvent.ml.capture.validate.counters import PYTHON_STATE, LaterSteps, Snapshot, Variables
+from solvent.ml.capture.validate.counters import PYTHON_STATE, LaterSteps, StepVariables, Variables
 from solvent.ml.capture.validate.mode_switches import find_changed_in_train
 from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.runtime.errors import SolventError
@@ -420,10 +420,10 @@ def find_python_state(
     """Find Python state that a step depends on, with a workaround. The first trial runs within ``watching``."""
     state = PythonState(training.objects)
 
-    def take_snapshot() -> Snapshot:
+    def take_snapshot() -> StepVariables:
         if Quirk.MISSES_COUNTERS.applies:
-            return Snapshot(state.read(), {})
-        return Snapshot.take(state, training.tensors.values())
+            return StepVariables(state.read(), {})
+        return StepVariables.take(state, training.tensors.values())
 
     def differs() -> bool:
         fingerprint = training.fingerprint(batch, draws)

@@ -40,7 +40,7 @@ PROBE_LASTS = 60
 """The seconds for which that request's answer is reused."""
 
 
-class Snapshot(NamedTuple):
+class CachedCommit(NamedTuple):
     """The weights of one commit: the URL of their file or index, and their files in the hub's local cache."""
 
     url: str
@@ -112,7 +112,7 @@ def choose_reference(
     return Reference(snapshot.url, f"{note} Only the rest is uploaded.")
 
 
-def _is_smaller_in_four_bits(bundle: Bundle, snapshots: list[Snapshot]) -> bool:
+def _is_smaller_in_four_bits(bundle: Bundle, snapshots: list[CachedCommit]) -> bool:
     """Return whether a base was quantized as it was loaded. Workers would download it all, for its embeddings alone."""
     state = check_bytes(bundle.record.train).state
     if not find_codes(name for name, _, _ in state):
@@ -169,7 +169,7 @@ def _probe_despite_rate_limit(url: str, reach: Reach) -> None:
             probe_url(url, reach)
 
 
-def list_snapshots(repository: str) -> list[Snapshot]:
+def list_snapshots(repository: str) -> list[CachedCommit]:
     """List the safetensors checkpoints of a repository in the hub's local cache, those of its main branch first."""
     if find_spec("huggingface_hub") is None:
         return []
@@ -184,7 +184,7 @@ def list_snapshots(repository: str) -> list[Snapshot]:
         for name, files in _list_checkpoints(commit):
             url = hf_hub_url(repository, name, revision=commit.name)
             if len(url) <= MAXIMUM_BASE_URL and url.isascii():
-                snapshots.append(Snapshot(url, commit.name, files))
+                snapshots.append(CachedCommit(url, commit.name, files))
     return snapshots
 
 
@@ -203,7 +203,7 @@ def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
             yield file.relative_to(commit).as_posix(), (file,)
 
 
-def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[Snapshot, frozenset[bytes]] | None:
+def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[CachedCommit, frozenset[bytes]] | None:
     """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
     base_files = training.weights.base_files
     layout = training.tensors.layout_of(state)
@@ -221,7 +221,7 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
         if hosted_roots:
             candidates.append((snapshot, hosted_roots))
 
-    def count_hosted_bytes(candidate: tuple[Snapshot, frozenset[bytes]]) -> int:
+    def count_hosted_bytes(candidate: tuple[CachedCommit, frozenset[bytes]]) -> int:
         _, hosted_roots = candidate
         return sum(sizes[root] for root in hosted_roots)
 

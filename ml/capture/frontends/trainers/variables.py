@@ -19,12 +19,12 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import has_unkn
 from solvent.ml.capture.host.python_state import LEAVES, PythonState
 
 MAX_COPIED_BYTES = 64 * 2**20
-"""The most that a `Snapshot` copies of tensors and arrays, the smallest first."""
+"""The most that a `SavedVariables` copies of tensors and arrays, the smallest first."""
 MAX_NAMED_ELEMENTS = 100
 HOOK_TABLES = ("_forward_pre_hooks", "_forward_hooks", "_backward_pre_hooks", "_backward_hooks")
 
 
-class Snapshot:
+class SavedVariables:
     """The variables that some objects lead to, with the contents of their tensors and arrays."""
 
     def __init__(self, roots: Iterable[Any]) -> None:
@@ -136,9 +136,9 @@ def keeping_generators(roots: Iterable[Any]) -> AbstractContextManager[list[torc
 
 
 @contextmanager
-def keeping_variables(roots: Iterable[Any]) -> Iterator[Snapshot]:
+def keeping_variables(roots: Iterable[Any]) -> Iterator[SavedVariables]:
     """Restore the variables, tensors and generators that some objects lead to after this block."""
-    snapshot = Snapshot(roots)
+    snapshot = SavedVariables(roots)
     try:
         with _keeping_generators(snapshot.variables.values()):
             yield snapshot

@@ -5,7 +5,7 @@ from __future__ import annotations
 import torch
 from torch import nn
 
-from solvent.ml.capture.frontends.trainers.variables import Snapshot
+from solvent.ml.capture.frontends.trainers.variables import SavedVariables
 from solvent.ml.capture.host.python_state import PythonState
 
 
@@ -28,7 +28,7 @@ def test_what_is_added_to_empty_dictionaries_is_named_and_removed() -> None:
 def test_a_snapshot_goes_back_to_empty_dictionaries_and_returns() -> None:
     model = nn.Linear(2, 2)
     model.cache, model.unused = {}, {}
-    snapshot = Snapshot([model])
+    snapshot = SavedVariables([model])
     assert not snapshot.has_changed()
 
     table = torch.ones(2)

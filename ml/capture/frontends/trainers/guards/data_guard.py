@@ -14,7 +14,7 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.large_data import LargeData
 from solvent.ml.capture.frontends.trainers.guards.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.nesting import flatten
-from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
+from solvent.ml.capture.frontends.trainers.variables import SavedVariables, keeping_variables
 from solvent.ml.samples.recording import seeded, split_fields
 from solvent.ml.samples.sample_fields import Array
 
@@ -111,7 +111,7 @@ class DataGuard:
         loaders = [loader for loader in self._list_loaders() if _has_rows(loader)]
         components = [component for loader in loaders for component in (loader.dataset, loader.collate_fn)]
         roots = list_data_roots(components)
-        before = Snapshot(roots)
+        before = SavedVariables(roots)
         large_data = LargeData([*roots, *before.list_values()], before.list_covered())
         yield
         large_changes = large_data.find_changes()

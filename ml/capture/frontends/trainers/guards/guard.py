@@ -41,7 +41,7 @@ from solvent.ml.capture.frontends.trainers.guards.weight_guard import (
     WeightGuard,
 )
 from solvent.ml.capture.frontends.trainers.patching import silencing
-from solvent.ml.capture.frontends.trainers.variables import Snapshot, dropping_unknown, keeping_variables
+from solvent.ml.capture.frontends.trainers.variables import SavedVariables, dropping_unknown, keeping_variables
 from solvent.ml.patching import assigning
 from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
@@ -356,7 +356,7 @@ class Guard:
     @contextmanager
     def _noting_changes(self) -> Iterator[None]:
         with self.paused():
-            before = Snapshot(self._list_roots())
+            before = SavedVariables(self._list_roots())
         yield
         with self.paused():
             self._have_variables_changed |= before.has_changed()

@@ -1,4 +1,4 @@
-"""`LargeData`: a record of the lists, dictionaries and arrays of a dataset that are too large for a `Snapshot`."""
+"""`LargeData`: a record of the lists, dictionaries and arrays of a dataset that are too large for a `SavedVariables`."""
 
 from __future__ import annotations
 

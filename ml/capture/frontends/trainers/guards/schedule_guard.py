@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.variables import Snapshot, keeping_variables
+from solvent.ml.capture.frontends.trainers.variables import SavedVariables, keeping_variables
 
 
 class ScheduleGuard:
@@ -35,7 +35,7 @@ class ScheduleGuard:
     def watching(self, hook: str) -> Iterator[None]:
         """Watch a callback's ``hook``, which runs in this block."""
         schedulers = list(_find_with_functions(self._list_schedulers()))
-        before = Snapshot(schedulers)
+        before = SavedVariables(schedulers)
         yield
         if not before.has_changed():
             return
