@@ -66,7 +66,7 @@ class CachingClient(Client):
     """
 
     def __init__(self, client: Client) -> None:
-        vars(self).update(vars(client))
+        self._share_connection(client)
         self._snapshots = Snapshots(self.call)
         self._latest: _Latest | None = None
         self._thread = threading.local()

@@ -122,6 +122,17 @@ class Client:
         self._uploads = Uploads(self._put_blob)
         self._transport.failover.listeners.append(lambda *_: self._uploads.republish())
 
+    def _share_connection(self, other: Client) -> None:
+        """Initialize a subclass that reads in its own way, with another client's nodes and pending extrinsics."""
+        self._transport = other._transport
+        self._timeout = other._timeout
+        self._genesis_hash = other._genesis_hash
+        self._outbox = other._outbox
+        self._signer = other._signer
+        self._blocks = other._blocks
+        self._heads = other._heads
+        self._uploads = other._uploads
+
     @property
     def url(self) -> str:
         """The node's RPC URL; several are separated by commas."""

@@ -19,7 +19,7 @@ class _CachedReads(Client):
     """Shares the connections of another client. Mutable."""
 
     def __init__(self, client: Client) -> None:
-        vars(self).update(vars(client))
+        self._share_connection(client)
         self._read_values: dict[tuple[object, ...], Any] = {}
         self._read_maps: dict[tuple[object, ...], list[tuple[Any, Any]]] = {}
 
