@@ -13,7 +13,7 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.admission.dispute_limits import list_open_disputes, require_playable
+from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.profile_duties import continue_profile, profile_stage
@@ -24,6 +24,7 @@ from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
 from solvent.ml.workers.service.jobs import Work
+from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers

@@ -29,12 +29,12 @@ def with_training_weights(model: nn.Module) -> AbstractContextManager[None]:
 
 def find_changed_in_eval(model: nn.Module) -> str:
     """Return the name of a tensor that has other values only while the model is in ``eval()``; empty if none has."""
-    before = {name: tensor.clone() for name, tensor in dict(_list_switched(model)).items()}
+    before = _copy_switched(model)
     if not before:
         return ""
     with keeping_modes(model):
         model.eval()
-        changed = {name: one.clone() for name, one in _list_switched(model) if _differs(one, before.get(name, one))}
+        changed = {name: tensor.clone() for name, tensor in _list_changed(model, before)}
     tensors = dict(_list_switched(model))
     names = [name for name in changed if _differs(tensors[name], changed[name])]
     for name in names:  # undoing the change leaves rounding errors
@@ -47,9 +47,9 @@ def find_changed_in_train(model: nn.Module) -> str:
 
     Switching back may leave rounding errors, so the caller must restore the tensors.
     """
-    before = {name: tensor.clone() for name, tensor in dict(_list_switched(model)).items()}
+    before = _copy_switched(model)
     with with_training_weights(model):
-        return next((name for name, tensor in _list_switched(model) if _differs(tensor, before.get(name, tensor))), "")
+        return next((name for name, _ in _list_changed(model, before)), "")
 
 
 def _has_own_switch(layer: nn.Module) -> bool:
@@ -64,6 +64,17 @@ def _list_switched(model: nn.Module) -> Iterator[tuple[str, Tensor]]:
             for name, tensor in (*layer.named_parameters(prefix), *layer.named_buffers(prefix)):
                 if tensor.layout == torch.strided and not tensor.is_meta:
                     yield name, tensor.detach()
+
+
+def _copy_switched(model: nn.Module) -> dict[str, Tensor]:
+    return {name: tensor.clone() for name, tensor in dict(_list_switched(model)).items()}
+
+
+def _list_changed(model: nn.Module, before: dict[str, Tensor]) -> Iterator[tuple[str, Tensor]]:
+    """Yield the tensors that differ from an earlier result of `_copy_switched`."""
+    for name, tensor in _list_switched(model):
+        if name in before and _differs(tensor, before[name]):
+            yield name, tensor
 
 
 def _differs(first: Tensor, second: Tensor) -> bool:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from functools import partial
 
 from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.pallets import disputes, proofs, system
 from solvent.runtime.pallets.disputes.clocks import OVERHEAD_MARGIN
@@ -78,12 +77,3 @@ def _find_end_of_replays(session: Session, task_id: bytes) -> int:
     if board is not None and sum(audit.status == ACCUSING for audit in board.audits) > board.contested:
         ends.append(session.chain.read(TASK_REPLAYS, (task_id, session.account)) or 0)
     return max(ends, default=0)
-
-
-def list_open_disputes(session: Session, task_id: bytes) -> Iterator[disputes.Dispute]:
-    """Yield a task's open disputes, oldest first."""
-    read = session.chain.read
-    for number in disputes.walk(read(disputes.LINES, task_id), partial(read, disputes.LINKS)):
-        dispute: disputes.Dispute | None = read(disputes.DISPUTES, number)
-        if dispute is not None:
-            yield dispute

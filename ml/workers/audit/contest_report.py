@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from solvent.ml.workers.admission.dispute_limits import list_open_disputes
 from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.result_cache import proof_note
+from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import ACCUSING

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from functools import partial
-
+from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session
-from solvent.runtime.pallets import disputes, profiles, proofs, tasks
+from solvent.runtime.pallets import profiles, proofs, tasks
 from solvent.runtime.pallets.profiles.storage import AT_WORK
 from solvent.runtime.pallets.proofs.storage import DRAWN, REPLACED
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, OVER
@@ -33,7 +32,4 @@ def _profiles(session: Session, task_id: bytes) -> bool:
 
 
 def _challenges(session: Session, task_id: bytes) -> bool:
-    read = session.chain.read
-    numbers = disputes.walk(read(disputes.LINES, task_id), partial(read, disputes.LINKS))
-    open_disputes = (read(disputes.DISPUTES, number) for number in numbers)
-    return any(dispute and dispute.challenger == session.account for dispute in open_disputes)
+    return any(dispute.challenger == session.account for dispute in list_open_disputes(session, task_id))
