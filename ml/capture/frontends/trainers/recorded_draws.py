@@ -6,20 +6,14 @@ A script may draw the data or the weights of its next training from them. With o
 from __future__ import annotations
 
 import hashlib
-import json
-import random
-from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
-from typing import NamedTuple
 
-import numpy as np
 import torch
 
 from solvent.ml.capture.frontends.trainers.random_streams import draw_words
-from solvent.ml.samples.global_generators import list_gpu_generators
+from solvent.ml.samples.global_generators import GeneratorText, list_generator_texts
 
 LOADER_WORDS = 8
 """So many words decide no result: each `DataLoader` draws two for its workers' seed, whether it has any or not."""
@@ -33,13 +27,6 @@ class Draws:
     """The state after it of each generator that it advanced, by the digest of the state before."""
     sources: list[str] = field(default_factory=list)
     """Those of the digests on which its results may depend."""
-
-
-class _Generator(NamedTuple):
-    """Access to the state of any library's generator, as text."""
-
-    read: Callable[[], str]
-    write: Callable[[str], object]
 
 
 @contextmanager
@@ -68,11 +55,9 @@ def repeating_draws(own: Iterable[torch.Generator], draws: Draws) -> Iterator[No
         generators[before].write(draws.next_states[before])
 
 
-def _digest_generators(own: Iterable[torch.Generator]) -> dict[str, _Generator]:
+def _digest_generators(own: Iterable[torch.Generator]) -> dict[str, GeneratorText]:
     """Return the generators by the digests of their states, PyTorch's global one first."""
-    of_torch = (torch.default_generator, *own, *list_gpu_generators())
-    generators = [_Generator(partial(_read_torch, source), partial(_write_torch, source)) for source in of_torch]
-    generators += [_Generator(_read_numpy, _write_numpy), _Generator(_read_python, _write_python)]
+    generators = list_generator_texts(own)
     return {_digest(position, generator.read()): generator for position, generator in enumerate(generators)}
 
 
@@ -82,28 +67,3 @@ def _digest(position: int, state: str) -> str:
 
 def _peek_words(count: int) -> bytes:
     return draw_words(torch.Generator().set_state(torch.get_rng_state()), count)
-
-
-def _read_torch(generator: torch.Generator) -> str:
-    return b64encode(generator.get_state().numpy().tobytes()).decode()
-
-
-def _write_torch(generator: torch.Generator, state: str) -> None:
-    generator.set_state(torch.frombuffer(bytearray(b64decode(state)), dtype=torch.uint8))
-
-
-def _read_numpy() -> str:
-    return json.dumps(np.random.get_state(legacy=False), default=np.ndarray.tolist)
-
-
-def _write_numpy(state: str) -> None:
-    np.random.set_state(json.loads(state))
-
-
-def _read_python() -> str:
-    return json.dumps(random.getstate())
-
-
-def _write_python(state: str) -> None:
-    version, words, next_gaussian = json.loads(state)
-    random.setstate((version, tuple(words), next_gaussian))
