@@ -70,10 +70,11 @@ def measure(case: NoiseCase, path: Path, seed: int) -> Iterator[Noise]:
     for segment in range(1, max(case.marks) + 1):
         job = subject.segment(segment)
         end = replay(subject.exact, job, state)
-        for precision, meter in meters.items() if segment in case.marks else ():
-            first, *others = (meter.replay_noisily(job, state, segment * REPLAYS + at) for at in range(REPLAYS))
-            squares = np.frombuffer(meter.compare((state, first, end, *others)), "<f4").reshape(-1, 1 + REPLAYS)
-            yield judge(squares, precision, segment)
+        if segment in case.marks:
+            for precision, meter in meters.items():
+                first, *others = (meter.replay_noisily(job, state, segment * REPLAYS + at) for at in range(REPLAYS))
+                squares = np.frombuffer(meter.compare((state, first, end, *others)), "<f4").reshape(-1, 1 + REPLAYS)
+                yield judge(squares, precision, segment)
         state = end
 
 

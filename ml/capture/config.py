@@ -121,10 +121,11 @@ class TrainingConfig:
         is_library = isinstance(self.trainer, Supervised) and isinstance(self.trainer.loss, Objective)
         if is_library and (self.features is not None or self.mapped):
             raise TaskFileError("FEATURES and MAPPED need a model and a loss of samples, not a loss of whole batches")
-        for name, instead in INSTEAD if isinstance(self.trainer, CustomStep) else ():
-            value = getattr(self, name.lower())
-            if value is not None and value is not False:
-                raise TaskFileError(f"{name} cannot be combined with a step() function; {instead}")
+        if isinstance(self.trainer, CustomStep):
+            for name, instead in INSTEAD:
+                value = getattr(self, name.lower())
+                if value is not None and value is not False:
+                    raise TaskFileError(f"{name} cannot be combined with a step() function; {instead}")
 
     @property
     def int8(self) -> bool:

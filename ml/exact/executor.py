@@ -380,14 +380,15 @@ class _ScheduledProgram(_PlacedProgram):
         if wanted is None or max(shown) < inputs:
             for value in range(inputs):
                 show(Piece(0, value, value, 0, self.schedule.sizes[value]))
-        for stage in self.stages if wanted is None or max(shown) >= inputs else ():
-            if wanted is not None and _has_all(stage, shown):
-                self._run(step, stage, show)
-                for piece in stage.reads:
-                    show(piece)
-                self._paused = step, stage
-                return
-            self._run(step, stage, show if wanted is None else lambda _: None)
+        if wanted is None or max(shown) >= inputs:
+            for stage in self.stages:
+                if wanted is not None and _has_all(stage, shown):
+                    self._run(step, stage, show)
+                    for piece in stage.reads:
+                        show(piece)
+                    self._paused = step, stage
+                    return
+                self._run(step, stage, show if wanted is None else lambda _: None)
         if any(size < self.checked.values[value].bytes for value, size in shown.items()):
             raise ExecutorError(f"values {sorted(shown)[:8]} are not the operands of one node")
 

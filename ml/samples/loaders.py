@@ -123,8 +123,9 @@ def advance_generators(source: Any, recording: Recording | None) -> None:
             generator.set_state(state)
         return
     loader = source[0] if isinstance(source, tuple | list) and source else source
-    for generator in _list_generators(loader) if isinstance(loader, DataLoader) else ():
-        generator.manual_seed(int(torch.randint(2**62, (), generator=generator, device=generator.device)))
+    if isinstance(loader, DataLoader):
+        for generator in _list_generators(loader):
+            generator.manual_seed(int(torch.randint(2**62, (), generator=generator, device=generator.device)))
 
 
 def read_batches(loader: DataLoader[Any]) -> Iterator[dict[str, Array]]:

@@ -237,11 +237,12 @@ class BlobStore:
         """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``wanted`` fit."""
         missing = self.used() + size - self.limit()
         folders = (self._fetching,) if purpose is Purpose.FETCH else (self._fetching, self._incoming)
-        for path, kept in self._abandoned_blobs(*folders).items() if missing > 0 else ():
-            if path != wanted:
-                path.unlink(missing_ok=True)
-                path.with_suffix(UNITS_SUFFIX).unlink(missing_ok=True)
-                missing -= kept
+        if missing > 0:
+            for path, kept in self._abandoned_blobs(*folders).items():
+                if path != wanted:
+                    path.unlink(missing_ok=True)
+                    path.with_suffix(UNITS_SUFFIX).unlink(missing_ok=True)
+                    missing -= kept
         if missing <= 0:
             return
         idle = self._list_evictable(purpose, uploader, self._held())

@@ -143,9 +143,10 @@ class Accidents:
         if profile is not None and profile.status == profiles.OPENED:
             yield profile.deadline - clock
         board = proofs.AUDITS.get(state, task_id)
-        for audit in board.audits if board else ():
-            if audit.verifier == who and audit.status in (OPENED, CALLED):
-                yield audit.deadline - clock
+        if board:
+            for audit in board.audits:
+                if audit.verifier == who and audit.status in (OPENED, CALLED):
+                    yield audit.deadline - clock
         for dispute in self._list_disputes(name, task_id):
             if disputes.is_turn_of(dispute, who):
                 yield dispute.deadline - clock

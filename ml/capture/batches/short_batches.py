@@ -41,7 +41,8 @@ def measure_activations(train: CheckedProgram) -> int:
     """Return the bytes of the values between the batch and the loss, most of which PyTorch keeps for backward."""
     reached = {value for value, source in enumerate(train.program.inputs) if source.kind == "batch"}
     last = max((train.producer(metric.value)[0] for metric in train.program.metrics), default=-1)
-    ends, total = (*train.node_starts, len(train.values))[1:], 0
+    ends = (*train.node_starts, len(train.values))[1:]
+    total = 0
     for node, start, end in zip(train.program.nodes[: last + 1], train.node_starts, ends, strict=False):
         if not reached.isdisjoint(node.inputs):
             reached.update(range(start, end))
@@ -57,7 +58,8 @@ def list_shorter(train: CheckedProgram, data: Dataset, batch_size: int) -> Itera
     excess = measure_activations(train) / MAX_ACTIVATION_BYTES
     if excess <= 1:
         return
-    rows, length = min(batch_size, max(2, int(batch_size / excess))), find_length(data)
+    rows = min(batch_size, max(2, int(batch_size / excess)))
+    length = find_length(data)
     tokens = max(FEWEST_TOKENS, int(length * batch_size / rows / excess) // FEWEST_TOKENS * FEWEST_TOKENS)
     if tokens < length:
         yield rows, cut_rows(data, tokens)

@@ -67,7 +67,8 @@ def _normalise_and_average(layer: _BatchNorm, source: Tensor) -> Tensor:
 
 def _average(averaged: AveragedModel, model: nn.Module) -> None:
     """Update an averaged model. The count selects a plain copy for the first update."""
-    is_first, count = averaged.n_averaged == 0, averaged.n_averaged
+    is_first = averaged.n_averaged == 0
+    count = averaged.n_averaged
     pairs = [(averaged.module.parameters(), model.parameters()), (averaged.module.buffers(), model.buffers())]
     for place, (ours, theirs) in enumerate(pairs):
         for old, now in zip(ours, theirs, strict=True):

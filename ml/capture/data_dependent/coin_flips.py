@@ -51,13 +51,15 @@ class _Flipping(TorchFunctionMode):
 
     def __init__(self, answers: Sequence[bool], known: Sequence[Tensor] | None) -> None:
         super().__init__()
-        self.answers, self.known = answers, known
+        self.answers = answers
+        self.known = known
         self.drawn: list[Tensor] = []
         self.asked: list[Tensor] = []
         self._coins: dict[int, Tensor] = {}
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        name, is_coin = getattr(func, "__name__", "").strip("_"), bool(args) and id(args[0]) in self._coins
+        name = getattr(func, "__name__", "").strip("_")
+        is_coin = bool(args) and id(args[0]) in self._coins
         if is_coin and name == "item":
             return UnreadItem(args[0])
         if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.asked) < MAX_FLIPS:

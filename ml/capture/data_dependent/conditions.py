@@ -158,7 +158,9 @@ class AssumeNonEmptyMasks(MaskBranchMode):
 
     def __init__(self, selecting: Selecting, denied: Collection[int] = ()) -> None:
         super().__init__(self._assume)
-        self.selecting, self.denied, self.asked = selecting, denied, 0
+        self.selecting = selecting
+        self.denied = denied
+        self.asked = 0
 
     def _assume(self, mask: Tensor) -> bool:
         self.asked += 1

@@ -89,9 +89,10 @@ class Selecting(TorchFunctionMode):
             self.emptied.append(key)
 
     def _note_use(self, operands: list[Tensor], rows: Selection | None) -> None:
-        for operand in operands if torch.is_grad_enabled() else ():
-            if operand.requires_grad and operand.grad_fn is None:
-                self.uses.setdefault(id(operand), (operand, []))[1].append(rows)
+        if torch.is_grad_enabled():
+            for operand in operands:
+                if operand.requires_grad and operand.grad_fn is None:
+                    self.uses.setdefault(id(operand), (operand, []))[1].append(rows)
 
     def use_of(self, parameter: Tensor) -> Tensor | None:
         """Return whether conditions let a parameter be used; None if it is used unconditionally."""
@@ -119,7 +120,8 @@ class Selecting(TorchFunctionMode):
 
     def _select(self, mask: Tensor, rows: Tensor) -> Selection:
         """Those of the rows, one for each place of the mask, that it selects."""
-        key, flat = self.key_of(mask), (self._settled(mask) != 0).flatten()
+        key = self.key_of(mask)
+        flat = (self._settled(mask) != 0).flatten()
         return Selection.of(first_for_others(rows, flat), flat, key, key in self.asked)
 
     def _settled(self, mask: Tensor) -> Tensor:

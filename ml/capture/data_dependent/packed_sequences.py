@@ -116,11 +116,13 @@ def _recurrent(original: Callable[..., Any], cell: Cell, kind: str) -> Callable[
                 "dropout between recurrent layers is not supported for packed sequences; stack single-layer modules "
                 "with nn.Dropout between them"
             )
-        whole, ways = start if isinstance(start, tuple) else (start,), 1 + both_ways
+        whole = start if isinstance(start, tuple) else (start,)
+        ways = 1 + both_ways
         weights_per_cell = len(weights) // (layers * ways)
         if weights_per_cell != (4 if has_bias else 2):
             raise Refused("an LSTM with proj_size is not supported for packed sequences; use a linear layer after it")
-        steps, last = _by_step(data, lengths), list[Hidden]()
+        steps = _by_step(data, lengths)
+        last = list[Hidden]()
         length = len(steps)
         unrolled = count_unrolled(SequenceLoop(kind, length, layers * ways))
         if unrolled < length:

@@ -86,7 +86,10 @@ class Selection(Tensor):
     @staticmethod
     def of(rows: Tensor, mask: Tensor, key: Any, is_asked: bool = False) -> Selection:
         selection: Selection = torch.Tensor._make_wrapper_subclass(Selection, rows.shape, dtype=rows.dtype)
-        selection.rows, selection.mask, selection.key, selection.is_asked = rows, mask, key, is_asked
+        selection.rows = rows
+        selection.mask = mask
+        selection.key = key
+        selection.is_asked = is_asked
         return selection
 
     @classmethod
@@ -172,7 +175,8 @@ def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, arg
                 "dropout of a masked selection is not supported; apply it to all rows, before or after the mask"
             )
         return selection
-    plain, others = _plain(args), {key: _plain(value) for key, value in named.items()}
+    plain = _plain(args)
+    others = {key: _plain(value) for key, value in named.items()}
     if name in LOSSES:
         row_losses = selection.like(func(*plain, **others | {"reduction": "none"}))
         reduction = others.get("reduction", "mean")
@@ -274,7 +278,8 @@ def _by_place(selection: Selection, func: Callable[..., Any], name: str, args: G
 
 def _with_reduction(named: Named) -> Named:
     """Replace a loss's deprecated ``size_average`` and ``reduce``, which would override any ``reduction``."""
-    size_average, reduce = named.get("size_average"), named.get("reduce")
+    size_average = named.get("size_average")
+    reduce = named.get("reduce")
     if size_average is None and reduce is None:
         return named
     return {**named, "size_average": None, "reduce": None, "reduction": legacy_get_string(size_average, reduce)}

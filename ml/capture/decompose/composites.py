@@ -148,7 +148,9 @@ def pdist(rows: Tensor, p: float = 2.0) -> Tensor:
 
 
 def _reduced(loss: Tensor, reduction: str) -> Tensor:
-    return loss.mean() if reduction == "mean" else loss.sum() if reduction == "sum" else loss
+    if reduction == "mean":
+        return loss.mean()
+    return loss.sum() if reduction == "sum" else loss
 
 
 def multi_margin_loss(

@@ -166,7 +166,8 @@ class Builder:
 
     def _matrix_flag(self, ref: Ref) -> bool | None:
         """Return whether a matrix is a transposed value; None if it is neither that nor the value itself."""
-        view, shape = ref.view, self.types[ref.value].shape
+        view = ref.view
+        shape = self.types[ref.value].shape
         if view is None:
             return False
         if len(shape) == 2 and view == View.whole(shape).permute((1, 0)):

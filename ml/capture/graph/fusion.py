@@ -117,7 +117,8 @@ class FusedKernel:
     def node(self, outputs: Sequence[int] = ()) -> Node:
         """Return the line as a map whose outputs are these steps' results, by default the last one's."""
         results = outputs or [len(self.steps) - 1]
-        values, constants = self.values, self.constants
+        values = self.values
+        constants = self.constants
         first = len(values) + len(constants)
         slots = {value: slot for slot, value in enumerate(values)}
         attributes = [len(constants), *constants, len(results), *(first + step for step in results)]
@@ -150,7 +151,9 @@ def fuse(draft: Draft) -> None:
         line = None if node is None else line_of(node, draft.types)
         if node is None or line is None:
             continue
-        result, drawn, filled = draft.types[draft.firsts[index]], 0, 0
+        result = draft.types[draft.firsts[index]]
+        drawn = 0
+        filled = 0
         for value in line.values:
             producer = producers.get(value, -1)
             maker = nodes[producer] if producer >= 0 else None

@@ -93,7 +93,8 @@ def _answering(lines: Iterable[str], connection: Connection) -> Iterator[str]:
 
 def relay(file: str, lines: Iterable[str]) -> str:
     """Report the stages and log the warnings in a subprocess's stderr as they arrive; returns the other text."""
-    printed, starting = list[str](), ExitStack()
+    printed = list[str]()
+    starting = ExitStack()
     stages: dict[str, tuple[ExitStack, Advance]] = {}
     starting.enter_context(stage("starting PyTorch"))
     try:

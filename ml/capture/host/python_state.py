@@ -85,8 +85,9 @@ class Place:
             self.holder.clear()
             self.holder.extend(before.values())
             return
-        for key in now.keys() - before.keys() if isinstance(self.holder, dict) else ():
-            del self.holder[key]
+        if isinstance(self.holder, dict):
+            for key in now.keys() - before.keys():
+                del self.holder[key]
         for key, value in before.items():
             if key not in now or now[key] is not value:
                 self.write(key, value)
@@ -141,7 +142,8 @@ class PythonState:
         self.places: list[Place] = []
         self.schedulers: list[Place] = []
         self.chances: list[Any] = [random, np.random]
-        waiting, seen = deque(("", root) for root in roots), dict[int, Any]()
+        waiting = deque(("", root) for root in roots)
+        seen = dict[int, Any]()
         empty_dicts: dict[int, _EmptyDict] = {}
         while waiting:
             name, value = waiting.popleft()
@@ -175,7 +177,8 @@ class PythonState:
     @contextmanager
     def restoring(self) -> Iterator[None]:
         """Restore all state after this block."""
-        variables, chances = self.read(), self.read_chances()
+        variables = self.read()
+        chances = self.read_chances()
         try:
             yield
         finally:

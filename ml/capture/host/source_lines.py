@@ -88,7 +88,8 @@ def locate_error(error: BaseException, model: nn.Module) -> str:
     names = {id(module): name for name, module in model.named_modules() if name or not module._modules}
     traceback = error.__traceback__
     while traceback is not None:
-        path, runner = traceback.tb_frame.f_code.co_filename, traceback.tb_frame.f_locals.get("self")
+        path = traceback.tb_frame.f_code.co_filename
+        runner = traceback.tb_frame.f_locals.get("self")
         lines.append((path, traceback.tb_lineno))
         if isinstance(runner, nn.Module) and id(runner) in names:
             layer = _describe(names[id(runner)], runner)

@@ -17,7 +17,8 @@ def using_idle_cores() -> Iterator[None]:
 
     Its threads spin while they wait for each other: on shared cores, two take three times as long as one.
     """
-    before, free = torch.get_num_threads(), min(count_cores(), (os.cpu_count() or 1) - os.getloadavg()[0])
+    before = torch.get_num_threads()
+    free = min(count_cores(), (os.cpu_count() or 1) - os.getloadavg()[0])
     torch.set_num_threads(max(1, min(before, round(free))))
     try:
         yield

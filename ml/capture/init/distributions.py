@@ -18,7 +18,8 @@ FARTHEST_DEVIATIONS = 5.4
 
 def _moments(tensor: Tensor) -> tuple[float, float]:
     """Mean and standard deviation, without a copy in double precision."""
-    numbers, count = tensor.detach(), tensor.numel()
+    numbers = tensor.detach()
+    count = tensor.numel()
     mean = float(numbers.mean(dtype=torch.float64))
     square = float(torch.linalg.vector_norm(numbers, dtype=torch.float64)) ** 2 / count
     return mean, math.sqrt(max(square - mean * mean, 0.0))

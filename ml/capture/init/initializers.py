@@ -126,9 +126,11 @@ def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> 
     drawn = {name for name, tensor in tensors.items() if _may_redraw(tensor, origins[name])}
     bound = {origin for name, origin in origins.items() if name not in drawn}
     bound = bound.union(*(origin.made_of for origin in origins.values()))
-    emitters, emitter_of = dict[Origin, Emit](), dict[str, Emit]()
+    emitters = dict[Origin, Emit]()
+    emitter_of = dict[str, Emit]()
     for name in sorted(drawn):
-        origin, tensor = origins[name], tensors[name]
+        origin = origins[name]
+        tensor = tensors[name]
         if origin in bound or not origin.made_of.isdisjoint(origins.values()):
             continue
         assert origin.draw is not None
@@ -255,7 +257,8 @@ def list_numbers(builder: Builder, tensor: Tensor) -> Ref:
 
 def _find_pattern(tensor: Tensor) -> Emit | None:
     """Recognise tensors that a few nodes can write: a constant, an integer range, or a triangle of ones."""
-    shape, flat = tuple(tensor.shape), tensor.detach().reshape(-1)
+    shape = tuple(tensor.shape)
+    flat = tensor.detach().reshape(-1)
     if (
         tensor.dtype == torch.float32 and len(set(flat[:64].tolist())) > 2
     ):  # as most weights, which are not read further

@@ -39,7 +39,8 @@ class LazyStorage:
     def make_writable(self) -> None:
         """Replace stored values by a float32 copy."""
         if self.is_stored:
-            self.values, self.is_stored = self.values.to(torch.float32, copy=True), False
+            self.values = self.values.to(torch.float32, copy=True)
+            self.is_stored = False
 
 
 class LazyWeight(Tensor):
@@ -79,7 +80,8 @@ class LazyWeight(Tensor):
 
     def read(self) -> Tensor:
         """Return the values as a plain tensor, which must not be written unless the numbers are writable."""
-        values, numbers = self.stored.to(self.dtype), self.numbers
+        values = self.stored.to(self.dtype)
+        numbers = self.numbers
         if not (numbers.is_stored and numbers.roundings):
             return values
         noise = torch.rand(self.shape[-1:], generator=torch.Generator().manual_seed(self.numel()))
@@ -107,7 +109,8 @@ class LazyWeight(Tensor):
 
     def _share(self, func: Any, others: Any, kwargs: Any) -> Any:
         """Return the result of an operator that needs no widened copy; None for any other."""
-        numbers, stored = self.numbers, self.stored
+        numbers = self.numbers
+        stored = self.stored
         if func.is_view and func is not aten.view.dtype:
             views = func(stored, *others, **kwargs)
             is_single = isinstance(views, Tensor)

@@ -83,7 +83,8 @@ SILENT_WRITES = {"native_batch_norm": (3, 4)}
 
 class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        name, kwargs = func._schema.name.removeprefix("aten::"), kwargs or {}
+        name = func._schema.name.removeprefix("aten::")
+        kwargs = kwargs or {}
         operands = list(_tensors([*args, *kwargs.values()]))
         read = operands[1:] if name in OVERWRITES else operands
         known = [origin for origin in map(origin_of, read) if origin is not None]

@@ -71,7 +71,8 @@ def find_replayed(wanted: Mapping[str, DrawnTensor]) -> set[str]:
     A tensor without marks, such as a single bias, is looked for directly after the others.
     """
     marks = {name: own for name, drawn in wanted.items() if (own := drawn.marks) is not None}
-    unmarked, replayed = [name for name in wanted if name not in marks], set[str]()
+    unmarked = [name for name in wanted if name not in marks]
+    replayed = set[str]()
     for name, generator in _find_places(marks):
         if name not in replayed and wanted[name].is_next(generator):
             replayed.add(name)
@@ -90,16 +91,19 @@ def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tupl
     is_marked = torch.zeros(CELLS, dtype=torch.bool)
     is_marked[list(cells)] = True
     starts = list[torch.Generator]()
-    for start, numbers in _replay() if marks else ():
-        starts.append(start)
-        hits = is_marked[(numbers[:PIECE] * CELLS).int()].nonzero().flatten()
-        for place, first, second in zip(hits.tolist(), numbers[hits].tolist(), numbers[hits + 1].tolist(), strict=True):
-            for name in cells[int(first * CELLS)]:
-                piece, skipped = divmod((len(starts) - 1) * PIECE + place - marks[name][0], PIECE)
-                if piece >= 0 and abs(second - marks[name][2]) < 1 / CELLS:
-                    generator = starts[piece].clone_state()
-                    _take(skipped, generator)
-                    yield name, generator
+    if marks:
+        for start, numbers in _replay():
+            starts.append(start)
+            hits = is_marked[(numbers[:PIECE] * CELLS).int()].nonzero().flatten()
+            for place, first, second in zip(
+                hits.tolist(), numbers[hits].tolist(), numbers[hits + 1].tolist(), strict=True
+            ):
+                for name in cells[int(first * CELLS)]:
+                    piece, skipped = divmod((len(starts) - 1) * PIECE + place - marks[name][0], PIECE)
+                    if piece >= 0 and abs(second - marks[name][2]) < 1 / CELLS:
+                        generator = starts[piece].clone_state()
+                        _take(skipped, generator)
+                        yield name, generator
 
 
 def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:

@@ -21,7 +21,8 @@ def find_common(init: CheckedProgram, before: Layout, names: Collection[str]) ->
 
     A half-precision tensor there also matches a float32 one here.
     """
-    made, halves = state_layout(init), find_halves(before).items()
+    made = state_layout(init)
+    halves = find_halves(before).items()
     there = {**before, **{name: ("f32", before[join_name(name, suffix)][1][:-1]) for name, suffix in halves}}
     return frozenset(name for name in names if there.get(name) == made[name])
 
@@ -36,11 +37,13 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
     state = tuple(Input("state", name, dtype, tuple(shape)) for name, (dtype, shape) in sorted(before.items()))
     read = {source.name: len(own) + place for place, source in enumerate(state)}
     numbers = {value: place for place, value in enumerate(own)}
-    following, nodes = len(own) + len(state), list[Node]()
+    following = len(own) + len(state)
+    nodes = list[Node]()
     for name, suffix in find_halves(before).items():
         if name in taken:
             nodes.append(Node(f"widen_{suffix}", (), (read[join_name(name, suffix)],)))
-            read[name], following = following, following + 1
+            read[name] = following
+            following = following + 1
     ends = (*init.node_starts[1:], len(init.values))
     needed = _needed_nodes(init, {entry.value for entry in program.state if entry.name not in taken}, ends)
     for index in needed:
@@ -48,7 +51,8 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
             replace(program.nodes[index], inputs=tuple(numbers[operand] for operand in program.nodes[index].inputs))
         )
         for value in range(init.node_starts[index], ends[index]):
-            numbers[value], following = following, following + 1
+            numbers[value] = following
+            following = following + 1
     left = (
         Named(entry.name, read[entry.name] if entry.name in taken else numbers[entry.value]) for entry in program.state
     )

@@ -97,7 +97,8 @@ def emit_update(
         total = total if factor is None else line.step(MUL, total, line.read(factor))
         if ENDS not in inputs:
             return line.finish(total)[0]
-        total, zero = line.step(ADD, line.read(inputs[name]), total), line.number(0.0)
+        total = line.step(ADD, line.read(inputs[name]), total)
+        zero = line.number(0.0)
         ends = line.step(Opcode.LESS_F32, zero, line.read(inputs[ENDS]))
         so_far, sums[name] = line.finish(total, line.step(Opcode.SELECT_F32, ends, zero, total))
         return so_far
@@ -109,7 +110,9 @@ def emit_update(
             for name, gradient in gradients.items()
         }
     if ENDS in inputs:
-        loss, one, zero = builder.emit("mul", [loss, inputs[SCALE]]), builder.constant(1.0), builder.constant(0.0)
+        loss = builder.emit("mul", [loss, inputs[SCALE]])
+        one = builder.constant(1.0)
+        zero = builder.constant(0.0)
         counts = {name: add(f"{USES}.{name}", builder.emit("select", [uses[name], one, zero]), None) for name in uses}
         uses = {name: builder.step(Opcode.LESS_F32, zero, count) for name, count in counts.items()}
     state = settings.emit(builder, inputs, dict(gradients), untouched)

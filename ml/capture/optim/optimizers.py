@@ -103,7 +103,8 @@ class Optimizer:
         factor = None if self.clip_norm is None else _clip_factor(builder, list(gradients.values()), self.clip_norm)
         state: dict[str, int] = {}
         for name in self.trained:
-            group, prefixes = self.groups[name], self._kept(name)
+            group = self.groups[name]
+            prefixes = self._kept(name)
             if name in untouched:
                 state |= {f"{kept}.{name}": numbers[f"{kept}.{name}"].value for kept in ("model", *prefixes)}
                 continue

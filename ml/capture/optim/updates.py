@@ -127,7 +127,8 @@ def _in_one_node(formula: Callable[[Formula, Operand, Operand, list[Operand]], l
         builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
     ) -> list[Ref]:
         if len(tensors) + len(group.columns) >= MAX_INPUTS:
-            tensors, factor = _clipped(builder, tensors, factor), None
+            tensors = _clipped(builder, tensors, factor)
+            factor = None
         line = builder.line()
         p, g, *kept = (line.read(ref) for ref in tensors)
         if factor is not None:
@@ -168,7 +169,9 @@ def _sgd(
     """Return the `sgd` operator, whose momentum is fixed, and may be 0; or a formula."""
     if MOMENTUM in group.columns or SHARE in group.columns or group.options["maximize"]:
         return _in_one_node(_sgd_by_formula)(builder, group, tensors, numbers, factor)
-    options, has_momentum, tensors = group.options, len(tensors) == 3, _clipped(builder, tensors, factor)
+    options = group.options
+    has_momentum = len(tensors) == 3
+    tensors = _clipped(builder, tensors, factor)
     if not has_momentum:
         tensors = [*tensors, builder.constant(0.0, builder.shape(tensors[0]))]
     attributes = float_bits(options["momentum"]), float_bits(options["weight_decay"]), int(options["nesterov"])
@@ -178,7 +181,8 @@ def _sgd(
 
 def _sgd_by_formula(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
     """SGD whose momentum changes from step to step, or has dampening."""
-    step, momentum = formula.line.step, formula.option("momentum")
+    step = formula.line.step
+    momentum = formula.option("momentum")
     p, g = formula.decay(p, g)
     if not kept:
         return [step(SUB, p, step(MUL, formula.scalar(RATE), g))]
@@ -216,7 +220,8 @@ def _adam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list
     squares so far (Reddi et al. 2018)."""
     step, (m, v, *rest), (beta1, beta2) = formula.line.step, kept, formula.group.options["betas"]
     p, g = formula.decay(p, g)
-    m, v = formula.mean(m, g, beta1), formula.mean_square(v, g, beta2)
+    m = formula.mean(m, g, beta1)
+    v = formula.mean_square(v, g, beta2)
     largest = [step(MAX, before, v) for before in rest]
     root = step(DIV, step(SQRT, largest[0] if largest else v), formula.scalar(ROOT))
     direction = step(DIV, m, step(ADD, root, formula.option("eps")))
@@ -240,14 +245,18 @@ def _adamax(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> li
 
 def nadam_momenta(options: Options, steps: int) -> np.ndarray:
     """NAdam's momentum at each of the first steps, which nears beta1."""
-    decay, beta1 = float(options["momentum_decay"]), float(options["betas"][0])
+    decay = float(options["momentum_decay"])
+    beta1 = float(options["betas"][0])
     return beta1 * (1 - 0.5 * 0.96 ** (np.arange(1, steps + 1) * decay))
 
 
 def _nadam_columns(options: Options, rates: np.ndarray) -> Columns:
     """Return the rates of the gradient and of its mean, 1 - beta2^t, and the decay; t counts from 1."""
-    momenta, times = nadam_momenta(options, len(rates) + 1), np.arange(1, len(rates) + 1)
-    now, following, products = momenta[:-1], momenta[1:], np.cumprod(momenta)
+    momenta = nadam_momenta(options, len(rates) + 1)
+    times = np.arange(1, len(rates) + 1)
+    now = momenta[:-1]
+    following = momenta[1:]
+    products = np.cumprod(momenta)
     columns = {
         RATE: rates * (1 - now) / (1 - products[:-1]),
         AHEAD: rates * following / (1 - products[1:]),
@@ -260,7 +269,8 @@ def _nadam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
     """NAdam, which is Adam with Nesterov momentum (Dozat 2016)."""
     step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
     p, g = formula.decay(p, g)
-    m, v = formula.mean(kept[0], g, beta1), formula.mean_square(kept[1], g, beta2)
+    m = formula.mean(kept[0], g, beta1)
+    v = formula.mean_square(kept[1], g, beta2)
     root = step(ADD, step(SQRT, step(DIV, v, formula.scalar(CORRECTION))), formula.option("eps"))
     p = step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))
     return [m, v, step(SUB, p, step(DIV, step(MUL, formula.scalar(AHEAD), m), root))]
@@ -270,9 +280,11 @@ def _radam_columns(options: Options, rates: np.ndarray) -> Columns:
     """lr / (1 - beta1^t), and sqrt(1 - beta2^t) times the rectification, 0 where the variance is not to be used yet; t
     counts from 1."""
     times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
-    limit, correction = 2 / (1 - beta2) - 1, 1 - beta2**times
+    limit = 2 / (1 - beta2) - 1
+    correction = 1 - beta2**times
     length = limit - 2 * times * beta2**times / correction
-    root, known = np.zeros(len(rates)), length > 5
+    root = np.zeros(len(rates))
+    known = length > 5
     rho = length[known]
     rectified = (rho - 4) * (rho - 2) * limit / ((limit - 4) * (limit - 2) * rho)
     root[known] = np.sqrt(correction[known]) * np.sqrt(rectified)
@@ -283,8 +295,10 @@ def _radam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
     """RAdam (Liu et al. 2020), which leaves the variance out until it is known well enough."""
     step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
     p, g = formula.decay(p, g)
-    m, v = formula.mean(kept[0], g, beta1), formula.mean_square(kept[1], g, beta2)
-    root, one = formula.scalar(ROOT), formula.line.number(1.0)
+    m = formula.mean(kept[0], g, beta1)
+    v = formula.mean_square(kept[1], g, beta2)
+    root = formula.scalar(ROOT)
+    one = formula.line.number(1.0)
     scale = step(DIV, root, step(ADD, step(SQRT, v), formula.option("eps")))
     scale = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, formula.line.number(0.0), root), scale, one)
     return [m, v, step(SUB, p, step(MUL, step(MUL, formula.scalar(RATE), m), scale))]
@@ -295,10 +309,12 @@ def _rmsprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> l
     step, options, (v, *rest) = formula.line.step, formula.group.options, kept
     p, g = formula.decay(p, g)
     v = formula.mean_square(v, g, options["alpha"])
-    after, spread = [v], v
+    after = [v]
+    spread = v
     if options["centered"]:
         m = formula.mean(rest.pop(0), g, options["alpha"])
-        after, spread = [v, m], step(SUB, v, step(MUL, m, m))
+        after = [v, m]
+        spread = step(SUB, v, step(MUL, m, m))
     root = step(ADD, step(SQRT, spread), formula.option("eps"))
     if not np.any(options["momentum"]):
         return [*after, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))]
@@ -322,9 +338,11 @@ def _adagrad(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> l
 
 def _adadelta(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
     """Adadelta (Zeiler 2012), which scales a step by the root of the mean of the squares of former ones."""
-    step, rho = formula.line.step, formula.group.options["rho"]
+    step = formula.line.step
+    rho = formula.group.options["rho"]
     p, g = formula.decay(p, g)
-    v, eps = formula.mean_square(kept[0], g, rho), formula.option("eps")
+    v = formula.mean_square(kept[0], g, rho)
+    eps = formula.option("eps")
     former, spread = (step(SQRT, step(ADD, square, eps)) for square in (kept[1], v))
     moved = step(MUL, step(DIV, former, spread), g)
     return [v, formula.mean_square(kept[1], moved, rho), step(SUB, p, step(MUL, formula.scalar(RATE), moved))]
@@ -349,10 +367,13 @@ def _asgd(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list
 def _rprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
     """Rprop (Riedmiller and Braun 1993): each element has a step size of its own, which is kept as 0 before the first
     step and begins as the learning rate."""
-    step, line, options = formula.line.step, formula.line, formula.group.options
+    step = formula.line.step
+    line = formula.line
+    options = formula.group.options
     (smaller, larger), (least, most), zero = options["etas"], options["step_sizes"], line.number(0.0)
     product = step(MUL, g, kept[0])
-    turned, goes_on = step(Opcode.LESS_F32, product, zero), step(Opcode.LESS_F32, zero, product)
+    turned = step(Opcode.LESS_F32, product, zero)
+    goes_on = step(Opcode.LESS_F32, zero, product)
     size = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, zero, kept[1]), kept[1], formula.scalar(RATE))
     factor = step(Opcode.SELECT_F32, goes_on, line.number(larger), line.number(1.0))
     factor = step(Opcode.SELECT_F32, turned, line.number(smaller), factor)

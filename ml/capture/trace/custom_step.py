@@ -89,7 +89,8 @@ class Updates:
             in_a_step = loop.updates(place)
             groups_by_update: list[dict[str, Group]] = [{} for _ in range(in_a_step)]
             if in_a_step:
-                count, momenta = (steps * in_a_step, in_a_step), course.changing_momenta
+                count = (steps * in_a_step, in_a_step)
+                momenta = course.changing_momenta
                 for name, parameter_group in read_groups(
                     optimizer, loop.model, updates.columns, count, course.rates, momenta, conditional
                 ):
@@ -148,7 +149,8 @@ def _train_program(
     loop: Loop, fields: Sequence[Field], batch_size: int, updates: Updates, settings: Optimizer
 ) -> tuple[Program, set[str]]:
     """Build the program of a step. Also returns the parameters that a condition may keep it from updating."""
-    tensors, shapes = loop.tensors, settings.buffers()
+    tensors = loop.tensors
+    shapes = settings.buffers()
     batch = [batch_input(spec, batch_size) for spec in fields if spec.name in loop.built.fields]
     scalars = [Input(kind="scalar", name=name, dtype="f32", shape=()) for name in settings.columns]
     builder = UpdatingBuilder([*state_inputs(tensors, shapes), *batch, *scalars, KEY])

@@ -55,7 +55,8 @@ def build_start(captured: CapturedTask, tensors: Mapping[str, Tensor], halves: H
     """Return the tensors to upload: the ``halves`` as bytes, and all other floats as float32."""
     start = {join_name(name, SUFFIXES[half.dtype]): as_state_array(half) for name, half in halves.items()}
     for name in captured.brought.keys() - halves.keys():
-        own, array = captured.model_tensors.get(name), captured.brought[name]
+        own = captured.model_tensors.get(name)
+        array = captured.brought[name]
         stored = None if own is None else find_stored(tensors[own])  # an optimizer's tensor is float32
         is_half = stored is not None and stored.dtype in SUFFIXES
         start[name] = widen_halves(array, SUFFIXES[stored.dtype]) if stored is not None and is_half else array

@@ -208,7 +208,8 @@ def _train_program(
     tensors: Mapping[str, Tensor],
 ) -> tuple[Program, set[str]]:
     """Build the program of a step. Also returns the parameters that a condition may keep it from using."""
-    trained, parameters = settings.trained, dict(model.named_parameters())
+    trained = settings.trained
+    parameters = dict(model.named_parameters())
     untouched: set[str] = set()
     conditional: list[str] = []
     buffers = sorted(name for name, _ in model.named_buffers())

@@ -198,7 +198,8 @@ def _trace_quickly(
     Raises `UnsupportedOperator` for cases that only `trace_function` can decide.
     """
     _, flags, examples = _arguments(tensors, trained, batch)
-    flat, written = _flatten(function, tensors), False
+    flat = _flatten(function, tensors)
+    written = False
 
     def functional(*arguments: Tensor) -> list[Any]:
         nonlocal written

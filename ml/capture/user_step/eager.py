@@ -292,7 +292,8 @@ def restoring_state(training: Trainable) -> Iterator[None]:
     groups = [[dict(group) for group in optimizer.param_groups] for optimizer in training.optimizers]
     # A scheduler writes into a learning rate that is a tensor.
     rates = [(group["lr"], group["lr"].clone()) for own in groups for group in own if torch.is_tensor(group.get("lr"))]
-    drawn, writes = torch.get_rng_state(), tuple(tensor._version for tensor in tensors.values())
+    drawn = torch.get_rng_state()
+    writes = tuple(tensor._version for tensor in tensors.values())
     try:
         for tensor in tensors.values():
             tensor.grad = None

@@ -208,7 +208,8 @@ class Loop(Trainable):
 
 def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> Loop:
     """Express the standard training as a custom step, so that its optimizer's hooks are traced too."""
-    model, optimizer = training.model, training.optimizer
+    model = training.model
+    optimizer = training.optimizer
 
     def step(model: nn.Module, optimizer: torch.optim.Optimizer, batch: Mapping[str, Tensor]) -> Tensor:
         optimizer.zero_grad()

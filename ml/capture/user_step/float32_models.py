@@ -63,13 +63,15 @@ def _widening(objects: Any, seen: FoundWrappers) -> Iterator[bool]:
 
 
 def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
-    tensor.grad, tensor.data = None, data
+    tensor.grad = None
+    tensor.data = data
     tensor.grad = gradient
 
 
 def _make_stand_ins(tensors: Iterable[Tensor], seen: FoundWrappers) -> dict[int, Tensor]:
     """Return what replaces some of the tensors, by their identity."""
-    tensors, stand_ins = list(tensors), {}
+    tensors = list(tensors)
+    stand_ins = {}
     unknown = max((tensor.numel() * 8 for tensor in tensors if tensor.is_meta), default=0)
     unreserved = mmap.mmap(-1, max(unknown, 8), flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
     zeros = torch.frombuffer(unreserved, dtype=torch.uint8)  # never written, so it takes no memory

@@ -11,7 +11,8 @@ from torch import nn
 @contextmanager
 def keeping_modes(model: nn.Module) -> Iterator[None]:
     """Restore every layer's training or evaluation mode after this block."""
-    before, modes = model.training, [(layer, layer.training) for layer in model.modules()]
+    before = model.training
+    modes = [(layer, layer.training) for layer in model.modules()]
     try:
         yield
     finally:
@@ -27,6 +28,7 @@ def training_mode(model: nn.Module) -> Iterator[None]:
         layers = list(model.modules())
         frozen = [layer for layer in layers if not layer.training]
         model.train()  # a model's own may freeze some layers
-        for layer in frozen if len(frozen) < len(layers) else ():
-            layer.training = False
+        if len(frozen) < len(layers):
+            for layer in frozen:
+                layer.training = False
         yield

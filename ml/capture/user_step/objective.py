@@ -197,7 +197,10 @@ def find_logits(output: Any) -> Tensor | None:
     named = output.get("logits") if isinstance(output, Mapping) else getattr(output, "logits", None)
     if isinstance(named, Tensor):
         return named
-    values = output.values() if isinstance(output, Mapping) else output if isinstance(output, tuple | list) else ()
+    if isinstance(output, Mapping):
+        values = list(output.values())
+    else:
+        values = list(output) if isinstance(output, tuple | list) else []
     return next((value for value in values if isinstance(value, Tensor) and value.ndim), None)
 
 
@@ -235,7 +238,8 @@ def _takes_any(model: nn.Module) -> bool:
 
 def _read_forward(model: nn.Module, fields: Sequence[str]) -> _Taker:
     """Return what a model takes. A wrapper that names no argument, as some of `peft`'s, takes what its inside does."""
-    takes, inside = _Taker.of(model.forward), list(model.children())
+    takes = _Taker.of(model.forward)
+    inside = list(model.children())
     if not takes.names and len(inside) == 1:
         return _read_forward(inside[0], fields)
     if not _takes_any(model):
@@ -347,7 +351,8 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
         input_arguments = tuple(Argument(name, name) for name in inputs)
     else:
         count = len(rest) - len(open_places)
-        input_arguments, rest = tuple(map(Argument, rest[: max(0, count)])), rest[max(0, count) :]
+        input_arguments = tuple(map(Argument, rest[: max(0, count)]))
+        rest = rest[max(0, count) :]
         if not len(takes.needed) <= count <= takes.most:
             input_arguments = ()
     if not input_arguments or len(rest) != len(open_places):

@@ -52,7 +52,8 @@ class _Log(TorchDispatchMode):
 
     def __init__(self, known: Mapping[str, Tensor]) -> None:
         super().__init__()  # type: ignore[no-untyped-call]
-        self.digest, self.is_complete = hashlib.blake2b(digest_size=32), True
+        self.digest = hashlib.blake2b(digest_size=32)
+        self.is_complete = True
         self._names = {_storage_of(tensor): name for name, tensor in known.items()}
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:

@@ -183,7 +183,8 @@ class TraceableSideEffects(TorchFunctionMode):
             return UnreadItem(args[0].detach())
         name = getattr(func, "__name__", "")
         if name.startswith("_foreach_"):
-            single_op, count = getattr(Tensor, name.removeprefix("_foreach_")), len(args[0])
+            single_op = getattr(Tensor, name.removeprefix("_foreach_"))
+            count = len(args[0])
             rows = zip(
                 *(argument if isinstance(argument, tuple | list) else [argument] * count for argument in args),
                 strict=True,

@@ -164,7 +164,8 @@ def disabling_wrappers() -> Iterator[FoundWrappers]:
 
     def enter_disabled(context: autocast) -> Any:
         if context._enabled:
-            seen.is_widened, context._enabled = True, False
+            seen.is_widened = True
+            context._enabled = False
         return enter(context)  # type: ignore[no-untyped-call]
 
     set_default = torch.set_default_dtype

@@ -67,11 +67,12 @@ class Blocks:
         self.count += 1
         before = {name: (buffer, buffer._version) for name, buffer in self.model.named_buffers()}
         yield
-        for name, buffer in self.model.named_buffers() if torch.is_grad_enabled() else ():
-            earlier, version = before.get(name, (buffer, buffer._version))
-            if earlier is not buffer or version != buffer._version:
-                is_count = name.endswith("num_batches_tracked")  # batch norm's other writes have no version
-                self.rewritten.append(name.replace("num_batches_tracked", "running_mean") if is_count else name)
+        if torch.is_grad_enabled():
+            for name, buffer in self.model.named_buffers():
+                earlier, version = before.get(name, (buffer, buffer._version))
+                if earlier is not buffer or version != buffer._version:
+                    is_count = name.endswith("num_batches_tracked")  # batch norm's other writes have no version
+                    self.rewritten.append(name.replace("num_batches_tracked", "running_mean") if is_count else name)
 
 
 def describe_checkpointing(training: Trainable, batch: Dataset) -> str:

@@ -42,7 +42,8 @@ def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset
     if unread := find_unread(training, train.take(slice(size))):
         train, test = (split.select(train.fields.keys() - unread) for split in (train, test))
         training = begin(train)
-    fits, first = list(_find_fits(training, train)), train.take(slice(size))
+    fits = list(_find_fits(training, train))
+    first = train.take(slice(size))
     for count in range(len(fits) + 1 if fits else 0):
         for chosen in combinations(fits, count):
             tried = _apply(chosen, first)
@@ -58,7 +59,8 @@ def _apply(fits: tuple[Fit, ...], data: Dataset) -> Dataset:
 
 
 def _find_fits(training: Training, data: Dataset) -> Iterator[Fit]:
-    objective, loss = training.objective, training.objective.loss
+    objective = training.objective
+    loss = training.objective.loss
     if len(objective.inputs) != 1 or len(objective.targets) != 1:
         return
     input_field, target = objective.inputs[0].field, objective.targets[0].field

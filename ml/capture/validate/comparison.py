@@ -472,7 +472,8 @@ def _copy(state: Mapping[str, Tensor], spare_bytes: int) -> dict[str, Tensor]:
     size = sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values())
     allocate = np.empty if size <= spare_bytes else allocate_array
     room = torch.from_numpy(allocate((size,), np.uint8))
-    copies, start = dict[str, Tensor](), 0
+    copies = dict[str, Tensor]()
+    start = 0
     for name, tensor in state.items():
         copies[name] = room[start : start + tensor.nbytes].view(tensor.dtype).view(tensor.shape).copy_(tensor)
         start += -(-tensor.nbytes // 8) * 8
@@ -602,7 +603,8 @@ def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
 
 def _choose_steps(captured: CapturedTask, training: Trainable, data: Dataset) -> ComparisonInputs:
     """Return the first steps, and those at the highest rate."""
-    total, checked = len(captured.scalars), check_program(captured.train)
+    total = len(captured.scalars)
+    checked = check_program(captured.train)
     first, top = (1, 1) if step_time(checked) > LONG_STEP else (FIRST_STEPS, STEPS_AT_THE_TOP)
     rates = [0.0] * total if training.rates is None else [np.max(row) for row in training.rates]
     highest = int(np.argmax(rates))
@@ -638,7 +640,8 @@ def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:
         metrics=tuple(Named(name=f"{number:06}", value=1 + number) for number in range(len(nodes))),
     )
     checked = check_program(alone)
-    executor, job = Executor(checked), standalone_job(checked)
+    executor = Executor(checked)
+    job = standalone_job(checked)
     drawn = [executor.run_step({}, job, step, {}, ()).metrics for step in steps]
     return [[metrics[name] for name in sorted(metrics)] for metrics in drawn]
 

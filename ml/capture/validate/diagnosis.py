@@ -347,7 +347,8 @@ class MistakeDetector(TorchFunctionMode):
         if not args or not isinstance(result, Tensor) or name not in (*CASTS, *VIEWS, "sub", "mul", "div"):
             return result
         first, second = (*args, None)[:2]
-        field, number = self._field(first), second if isinstance(second, int | float) else None
+        field = self._field(first)
+        number = second if isinstance(second, int | float) else None
         if id(first) in self.scaled:
             self._follow_bytes(name, first, number, result)
         elif field and name in CASTS:
@@ -430,7 +431,8 @@ def find_python_state(
         return fingerprint != baseline and (fingerprint == fingerprint or baseline == baseline)
 
     with trying(training):
-        before, chances = take_snapshot(), state.read_chances()
+        before = take_snapshot()
+        chances = state.read_chances()
         with watching:
             baseline = training.fingerprint(batch, draws)
         if requires_finite and not math.isfinite(baseline):
@@ -462,7 +464,8 @@ def find_python_state(
 
 def find_state_between_steps(training: Trainable, batch: Batch, draws: Draws) -> str | None:
     """Find a tensor or flag that a step leaves for the next one: a likely cause of a mismatch."""
-    state, kept = PythonState(training.objects), set(map(id, training.tensors.values()))
+    state = PythonState(training.objects)
+    kept = set(map(id, training.tensors.values()))
     with trying(training):
         before = state.read()
         training.fingerprint(batch, draws)

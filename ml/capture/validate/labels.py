@@ -34,7 +34,8 @@ def find_unlabelled(
         for label_arrays in label_batches
     )
     is_masked = np.concatenate([np.logical_and.reduce(mask) for mask in masks])
-    rows, what = np.flatnonzero(is_masked), f"{' and '.join(names)} is {ignored}"
+    rows = np.flatnonzero(is_masked)
+    what = f"{' and '.join(names)} is {ignored}"
     advice = "If truncation cut off the answers, allow longer samples."
     if len(rows) == len(is_masked):
         yield f"{NOTHING_LEARNED}, because every value of {what}. {advice}"

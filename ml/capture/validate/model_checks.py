@@ -65,7 +65,8 @@ def find_suspicious_settings(training: Trainable, data: Dataset, recording: Reco
     if not isinstance(training, Training):
         yield from find_unlabelled(samples, [])
         return
-    group, objective = training.optimizer.param_groups[0], training.objective
+    group = training.optimizer.param_groups[0]
+    objective = training.objective
     labels = [argument.field for argument in objective.targets] or [
         argument.field for argument in objective.inputs if argument.parameter in LABELS
     ]

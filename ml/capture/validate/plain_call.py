@@ -52,7 +52,9 @@ class PlainCall:
         if len(batch) == 2:
             if next(iter(batch)) in LABELS:
                 raise NoPlainCall
-            places, keywords, by_name = [batch.popitem()[1]], {}, False
+            places = [batch.popitem()[1]]
+            keywords = {}
+            by_name = False
         else:
             keywords, places = (
                 {parameter.name: batch.pop(parameter.name) for parameter in wanted if parameter.name in batch},
@@ -110,7 +112,9 @@ class PlainCall:
 
 def _as_tensor(array: np.ndarray) -> Tensor:
     tensor = torch.from_numpy(np.array(array))
-    return tensor.float() if tensor.is_floating_point() else tensor.long() if tensor.dtype == torch.int32 else tensor
+    if tensor.is_floating_point():
+        return tensor.float()
+    return tensor.long() if tensor.dtype == torch.int32 else tensor
 
 
 def _list_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
@@ -123,7 +127,10 @@ def _list_parameters(function: Callable[..., Any]) -> list[inspect.Parameter]:
 def _pick_loss(output: Any) -> Tensor:
     """Return what a loop would call ``backward`` on: ``loss``, or the first scalar with a gradient."""
     loss = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
-    outputs = output.values() if isinstance(output, Mapping) else output if isinstance(output, Sequence) else [output]
+    if isinstance(output, Mapping):
+        outputs = list(output.values())
+    else:
+        outputs = list(output) if isinstance(output, Sequence) else [output]
     for candidate in outputs if loss is None else [loss]:
         if isinstance(candidate, Tensor) and candidate.requires_grad and not candidate.ndim:
             return candidate

@@ -37,7 +37,8 @@ class _Reads(TorchFunctionMode):
 
 def find_unread(training: Training, batch: Dataset) -> frozenset[str]:
     """Return the offered fields that a forward pass in training mode does not touch; none if the pass fails."""
-    offered, reads = training.objective.offered, _Reads()
+    offered = training.objective.offered
+    reads = _Reads()
     if not offered or any(map(is_unknown, training.tensors.values())):
         return frozenset()
     read = set[str]()

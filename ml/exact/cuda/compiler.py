@@ -108,8 +108,9 @@ def _library() -> tuple[Any, Any]:
     for name in find_libraries("nvrtc", "cuda_nvrtc"):
         try:
             # NVRTC opens its builtins by name, and the wheel of CUDA 13 does not say where they are.
-            for builtins in Path(name).parent.glob("libnvrtc-builtins.so.*") if Path(name).is_absolute() else ():
-                ffi.dlopen(str(builtins), ffi.RTLD_NOW | ffi.RTLD_NODELETE)
+            if Path(name).is_absolute():
+                for builtins in Path(name).parent.glob("libnvrtc-builtins.so.*"):
+                    ffi.dlopen(str(builtins), ffi.RTLD_NOW | ffi.RTLD_NODELETE)
             return ffi, ffi.dlopen(name)
         except OSError:
             continue

@@ -98,6 +98,7 @@ def release_idle_runners(but: GradientHost | None = None) -> None:
     """Free the buffers that this process keeps between steps, except those of one host."""
     with _LOCK:
         for host in _HOSTS:
-            for runner in host.idle if host is not but else ():
-                runner.executor.release()
-                runner.loaded = None
+            if host is not but:
+                for runner in host.idle:
+                    runner.executor.release()
+                    runner.loaded = None

@@ -262,9 +262,10 @@ class LightningLoop(LibraryLoop):
         stack.callback(self._metrics.end_replay, trainer)
         self._surround_callbacks(stack, trainer.callbacks)
         stack.enter_context(surrounding(trainer.fit_loop, "on_run_end", self._part_ends.ending))
-        for owner in (self.module, *self.data) if trainer.strategy.root_device.type != "cpu" else ():
-            if hasattr(owner, "on_after_batch_transfer") and is_users_hook(owner, "on_after_batch_transfer"):
-                stack.enter_context(self._transforming_on_cpu(owner))
+        if trainer.strategy.root_device.type != "cpu":
+            for owner in (self.module, *self.data):
+                if hasattr(owner, "on_after_batch_transfer") and is_users_hook(owner, "on_after_batch_transfer"):
+                    stack.enter_context(self._transforming_on_cpu(owner))
         bar = trainer.progress_bar_callback
         if bar is not None and not is_users(type(bar).__module__) and bar.is_enabled:
             # It would stand still while the network trains.
