@@ -6,13 +6,13 @@ killed in between loses nothing.
 
 from __future__ import annotations
 
-from functools import partial
 from itertools import product
 
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.workers.audit.magnitude_checks import Misstated
 from solvent.ml.workers.audit.result_cache import ResultCache, proof_note
+from solvent.ml.workers.service.open_disputes import has_opened_dispute
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
@@ -196,12 +196,7 @@ def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile
 
 def has_challenges(session: Session, task_id: bytes) -> bool:
     """Return whether this account has a commitment to reveal, or an open dispute, as a challenger of a task."""
-    read = session.chain.read
-    numbers = disputes.walk(read(disputes.LINES, task_id), partial(read, disputes.LINKS))
-    if _own_commitments(session, task_id):
-        return True
-    open_disputes = (read(disputes.DISPUTES, number) for number in numbers)
-    return any(dispute and dispute.challenger == session.account for dispute in open_disputes)
+    return has_opened_dispute(session, task_id) or bool(_own_commitments(session, task_id))
 
 
 def _has_committed(session: Session, task_id: bytes, commitment: bytes) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.workers.service.open_disputes import list_open_disputes
+from solvent.ml.workers.service.open_disputes import has_opened_dispute
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import profiles, proofs, tasks
 from solvent.runtime.pallets.profiles.storage import AT_WORK
@@ -17,7 +17,7 @@ def has_accepted(session: Session, task_id: bytes) -> bool:
         return False
     if task.solver == session.account and task.status not in (ASSIGNED, *OVER):
         return True
-    return _audits(session, task_id) or _profiles(session, task_id) or _challenges(session, task_id)
+    return _audits(session, task_id) or _profiles(session, task_id) or has_opened_dispute(session, task_id)
 
 
 def _audits(session: Session, task_id: bytes) -> bool:
@@ -29,7 +29,3 @@ def _audits(session: Session, task_id: bytes) -> bool:
 def _profiles(session: Session, task_id: bytes) -> bool:
     profile = session.chain.read(profiles.PROFILES, profiles.ProfileKey(task_id, session.account))
     return profile is not None and profile.status in AT_WORK and profile.status != profiles.DRAWN
-
-
-def _challenges(session: Session, task_id: bytes) -> bool:
-    return any(dispute.challenger == session.account for dispute in list_open_disputes(session, task_id))

@@ -16,3 +16,8 @@ def list_open_disputes(session: Session, task_id: bytes) -> Iterator[disputes.Di
         dispute: disputes.Dispute | None = read(disputes.DISPUTES, number)
         if dispute is not None:
             yield dispute
+
+
+def has_opened_dispute(session: Session, task_id: bytes) -> bool:
+    """Return whether this account is the challenger in one of a task's open disputes."""
+    return any(dispute.challenger == session.account for dispute in list_open_disputes(session, task_id))
