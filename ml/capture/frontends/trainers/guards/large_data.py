@@ -1,4 +1,4 @@
-"""`LargeData`: a record of the lists, dictionaries and arrays of a dataset that are too large for a `SavedVariables`."""
+"""`LargeData`: a record of the lists, dictionaries and arrays of a dataset that are too large for `SavedVariables`."""
 
 from __future__ import annotations
 
