@@ -1,1 +1,1 @@
-"""Transformations of a program or its model: fusion, the quick GELU, and first layers that run locally."""
+"""Transformations of a program or its model. `solvent.ml.capture.stages.passes` lists those of a program in order."""
