@@ -1,7 +1,7 @@
 /* tanh, sigmoid, erf, GELU, its slope, rsqrt, sine, cosine: the f64 programs of runtime/vm/approximations.py, operation for operation,
  * each result rounded once to float. Loops are plain so that the compiler widens them; a NaN stays one throughout. */
 
-INLINE double growth_of(double x, double *scale) {
+INLINE double reduced_expm1(double x, double *scale) {
     double k = x * 0x1.71547652b82fep0 + 0x1.8p52;
     *scale = from_bits64((to_bits64(k) + 1023) << 52);
     k -= 0x1.8p52;
@@ -21,8 +21,8 @@ INLINE double growth_of(double x, double *scale) {
 }
 
 INLINE double exp_program(double x) {
-    double scale, growth = growth_of(x, &scale);
-    return (growth + 1.0) * scale;
+    double scale, expm1_r = reduced_expm1(x, &scale);
+    return (expm1_r + 1.0) * scale;
 }
 
 /* Phi(-a) exp(a^2 / 2) for 0 <= a <= 16. */
@@ -61,7 +61,7 @@ INLINE double erf_program(double s) {
     return y * s + 0x1.20dd750429b6dp+0;
 }
 
-INLINE double limited(float x, double limit) {
+INLINE double clamped(float x, double limit) {
     double y = (double)x;
     y = y > limit ? limit : y;
     return y < -limit ? -limit : y;
@@ -72,43 +72,43 @@ INLINE float with_sign(double magnitude, float x) {
 }
 
 INLINE float tanh_one(float x) {
-    double a = limited(from_bits(to_bits(x) & 0x7fffffffu), 20.0), scale, growth = growth_of(a + a, &scale);
-    double e = growth * scale + (scale - 1.0);
+    double a = clamped(from_bits(to_bits(x) & 0x7fffffffu), 20.0), scale, expm1_r = reduced_expm1(a + a, &scale);
+    double e = expm1_r * scale + (scale - 1.0);
     return with_sign(e / (e + 2.0), x);
 }
 
-INLINE float sigmoid_one(float x) { return (float)(1.0 / (1.0 + exp_program(-limited(x, 104.0)))); }
+INLINE float sigmoid_one(float x) { return (float)(1.0 / (1.0 + exp_program(-clamped(x, 104.0)))); }
 
 INLINE float erf_one(float x) {
-    double a = limited(from_bits(to_bits(x) & 0x7fffffffu), 6.0), square = a * a;
+    double a = clamped(from_bits(to_bits(x) & 0x7fffffffu), 6.0), square = a * a;
     double tail = exp_program(-square) * tail_program(a * 0x1.6a09e667f3bcdp+0);
     double near = a * erf_program(square), far = 1.0 - (tail + tail);
     return with_sign(a < 1.0 ? near : far, x);
 }
 
-INLINE double normal_program(double x, double *bell) {
-    *bell = exp_program(x * x * -0.5);
-    double tail = *bell * tail_program(x < 0.0 ? -x : x);
+INLINE double normal_program(double x, double *gaussian) {
+    *gaussian = exp_program(x * x * -0.5);
+    double tail = *gaussian * tail_program(x < 0.0 ? -x : x);
     return x < 0.0 ? tail : 1.0 - tail;
 }
 
 INLINE float gelu_one(float x) {
-    double bell, below = normal_program(limited(x, 16.0), &bell), y = (double)x;
+    double gaussian, cdf = normal_program(clamped(x, 16.0), &gaussian), y = (double)x;
     y = y < -16.0 ? -16.0 : y;
-    return (float)(y * below);
+    return (float)(y * cdf);
 }
 
 INLINE float gelu_slope_one(float x) {
-    double bell, near = limited(x, 16.0), below = normal_program(near, &bell);
-    return (float)(below + near * (bell * 0x1.9884533d43651p-2));
+    double gaussian, bounded = clamped(x, 16.0), cdf = normal_program(bounded, &gaussian);
+    return (float)(cdf + bounded * (gaussian * 0x1.9884533d43651p-2));
 }
 
 INLINE float rsqrt_one(float x) { return (float)(1.0 / sqrt((double)x)); }
 
 /* sin(x + quarters pi/2), for sin_one and cos_one. */
-INLINE float turned_one(float x, uint64_t quarters) {
-    double a = (double)x, size = a < 0.0 ? -a : a;
-    a = size < 0x1p31 ? a : from_bits64(0x7ff8000000000000ull);
+INLINE float shifted_sin(float x, uint64_t quarters) {
+    double a = (double)x, magnitude = a < 0.0 ? -a : a;
+    a = magnitude < 0x1p31 ? a : from_bits64(0x7ff8000000000000ull);
     double k = a * 0x1.45f306dc9c883p-1 + 0x1.8p52;
     uint64_t quadrant = to_bits64(k) + quarters;
     k -= 0x1.8p52;
@@ -131,47 +131,47 @@ INLINE float turned_one(float x, uint64_t quarters) {
     return (float)(quadrant & 2 ? -result : result);
 }
 
-INLINE float sin_one(float x) { return turned_one(x, 0); }
+INLINE float sin_one(float x) { return shifted_sin(x, 0); }
 
-INLINE float cos_one(float x) { return turned_one(x, 1); }
+INLINE float cos_one(float x) { return shifted_sin(x, 1); }
 
 /* The f32 programs of runtime/vm/quick_gelu.py. Magnitudes are ordered as their bits are, which takes one instruction. */
-INLINE float quick_size(float x) {
-    uint32_t size = to_bits(x) & 0x7fffffffu, reach = to_bits(6.25f);
-    return from_bits(size < reach ? size : reach);
+INLINE float quick_magnitude(float x) {
+    uint32_t magnitude = to_bits(x) & 0x7fffffffu, limit = to_bits(6.25f);
+    return from_bits(magnitude < limit ? magnitude : limit);
 }
 
-INLINE float quick_tail(float a, float above, float below) {
+INLINE float quick_tail(float a, float numerator, float denominator) {
     float rest = 6.25f - a, square = rest * rest;
-    return above * (square * square) / below;
+    return numerator * (square * square) / denominator;
 }
 
 INLINE float quick_gelu_one(float x) {
-    float a = quick_size(x), above = 0x1.a20110p-12f, below = a + -0x1.c8f8ccp+2f;
-    above = above * a + -0x1.185b34p-7f;
-    above = above * a + 0x1.1f134ep-4f;
-    above = above * a + -0x1.0a2f3cp-2f;
-    above = above * a + 0x1.7a0eb6p-2f;
-    below = below * a + 0x1.504ebep+5f;
-    below = below * a + -0x1.065a7cp+7f;
-    below = below * a + 0x1.93a666p+8f;
-    below = below * a + -0x1.33b3bap+9f;
-    below = below * a + 0x1.19acbep+10f;
-    return (x <= 0.0f ? 0.0f : x) - a * quick_tail(a, above, below);
+    float a = quick_magnitude(x), numerator = 0x1.a20110p-12f, denominator = a + -0x1.c8f8ccp+2f;
+    numerator = numerator * a + -0x1.185b34p-7f;
+    numerator = numerator * a + 0x1.1f134ep-4f;
+    numerator = numerator * a + -0x1.0a2f3cp-2f;
+    numerator = numerator * a + 0x1.7a0eb6p-2f;
+    denominator = denominator * a + 0x1.504ebep+5f;
+    denominator = denominator * a + -0x1.065a7cp+7f;
+    denominator = denominator * a + 0x1.93a666p+8f;
+    denominator = denominator * a + -0x1.33b3bap+9f;
+    denominator = denominator * a + 0x1.19acbep+10f;
+    return (x <= 0.0f ? 0.0f : x) - a * quick_tail(a, numerator, denominator);
 }
 
 INLINE float quick_gelu_slope_one(float x) {
-    float a = quick_size(x), above = -0x1.82cccap-4f, below = a + -0x1.1e2a78p+3f;
-    above = above * a + 0x1.1195b0p+0f;
-    above = above * a + -0x1.c1516ap+1f;
-    above = above * a + 0x1.099da0p+1f;
-    below = below * a + 0x1.b17db6p+5f;
-    below = below * a + -0x1.a40d0ep+7f;
-    below = below * a + 0x1.61afacp+9f;
-    below = below * a + -0x1.a13912p+10f;
-    below = below * a + 0x1.c8e900p+11f;
-    below = below * a + -0x1.233fd0p+12f;
-    below = below * a + 0x1.8bcc5cp+12f;
-    float left = quick_tail(a, above, below);
+    float a = quick_magnitude(x), numerator = -0x1.82cccap-4f, denominator = a + -0x1.1e2a78p+3f;
+    numerator = numerator * a + 0x1.1195b0p+0f;
+    numerator = numerator * a + -0x1.c1516ap+1f;
+    numerator = numerator * a + 0x1.099da0p+1f;
+    denominator = denominator * a + 0x1.b17db6p+5f;
+    denominator = denominator * a + -0x1.a40d0ep+7f;
+    denominator = denominator * a + 0x1.61afacp+9f;
+    denominator = denominator * a + -0x1.a13912p+10f;
+    denominator = denominator * a + 0x1.c8e900p+11f;
+    denominator = denominator * a + -0x1.233fd0p+12f;
+    denominator = denominator * a + 0x1.8bcc5cp+12f;
+    float left = quick_tail(a, numerator, denominator);
     return x != x ? x : x < 0.0f ? left : 1.0f - left;
 }

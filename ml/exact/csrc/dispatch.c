@@ -63,7 +63,7 @@ int solvent_fpu_fault(void) {
 }
 
 /* Below this, waking a sleeping thread costs more than it saves. */
-enum { WORTH_A_THREAD = 24000 };
+enum { MIN_PARALLEL_NANOSECONDS = 24000 };
 
 /* Execute plan[first..last) in order. Returns 0, or the FPU fault that made it refuse. */
 int solvent_run(struct solvent_pool *pool, int instruction_set, const struct solvent_instruction *plan, int64_t first,
@@ -74,7 +74,7 @@ int solvent_run(struct solvent_pool *pool, int instruction_set, const struct sol
     if (kernels == NULL) return -1;
     int threads = solvent_pool_threads(pool);
     for (int64_t i = first; i < last; i++) {
-        int parts = plan[i].work >= WORTH_A_THREAD ? threads : 1;
+        int parts = plan[i].work >= MIN_PARALLEL_NANOSECONDS ? threads : 1;
         solvent_pool_run(pool, kernels, &plan[i], step, parts);
     }
     return 0;

@@ -20,8 +20,8 @@ ELEMENT(iota) { return (uint32_t)attribute(in, 0) + (uint32_t)attribute(in, 1) *
 /* A label outside of the columns reads NaN. */
 ELEMENT(nll) {
     int64_t label = ((const int32_t *)in->in[1])[at], columns = columns_of(in, 0);
-    int known = label >= 0 && label < columns;
-    return known ? to_bits(((const float *)in->in[0])[at * columns + label]) ^ 0x80000000u : 0x7fc00000u;
+    int is_valid = label >= 0 && label < columns;
+    return is_valid ? to_bits(((const float *)in->in[0])[at * columns + label]) ^ 0x80000000u : 0x7fc00000u;
 }
 
 /* Number `at` of a half-precision tensor, widened. A float16 subnormal is an integer times 2^-24, which is exact. */
@@ -42,18 +42,18 @@ ELEMENT(widen_bf16) { return bf16_at(in->in[0], at); }
 ELEMENT(widen_f16) { return f16_at(in->in[0], at); }
 
 /* Which number of the table an element of the looked-up rows is; -1 for a row outside of it, which reads NaN. */
-INLINE int64_t looked_up(const struct solvent_instruction *in, int64_t at) {
+INLINE int64_t table_index(const struct solvent_instruction *in, int64_t at) {
     int64_t rows = in->stride[0][SOLVENT_RANK - 3], columns = in->stride[0][SOLVENT_RANK - 2];
     int64_t row = ((const int32_t *)in->in[1])[at / columns];
     return row >= 0 && row < rows ? row * columns + at % columns : -1;
 }
 
 ELEMENT(take_rows_bf16) {
-    int64_t place = looked_up(in, at);
-    return place < 0 ? 0x7fc00000u : bf16_at(in->in[0], place);
+    int64_t index = table_index(in, at);
+    return index < 0 ? 0x7fc00000u : bf16_at(in->in[0], index);
 }
 
 ELEMENT(take_rows_f16) {
-    int64_t place = looked_up(in, at);
-    return place < 0 ? 0x7fc00000u : f16_at(in->in[0], place);
+    int64_t index = table_index(in, at);
+    return index < 0 ? 0x7fc00000u : f16_at(in->in[0], index);
 }

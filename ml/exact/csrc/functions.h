@@ -10,13 +10,13 @@ typedef void function_run(const float *x, float *out, int64_t n);
     FUNCTION(MAP_LOG_F32, log, log_one, (x > 0.0f) & (x < INFINITY), 0.0f) \
     FUNCTION(MAP_SIGMOID_F32, sigmoid, sigmoid_one, x == x, 104.0f) \
     FUNCTION(MAP_TANH_F32, tanh, tanh_one, x == x, 20.0f) \
-    FUNCTION(MAP_SIN_F32, sin, sin_one, magnitudes(x) < TURNS_REACH, 0.0f) \
-    FUNCTION(MAP_COS_F32, cos, cos_one, magnitudes(x) < TURNS_REACH, 0.0f) \
-    FUNCTION(MAP_ERF_F32, erf, erf_one, x == x, BELL_REACH) \
-    FUNCTION(MAP_GELU_F32, gelu, gelu_one, magnitudes(x) < BELL_REACH, 0.0f) \
-    FUNCTION(MAP_GELU_SLOPE_F32, gelu_slope, gelu_slope_one, magnitudes(x) < BELL_REACH, 0.0f)
+    FUNCTION(MAP_SIN_F32, sin, sin_one, magnitudes(x) < TRIG_DOMAIN, 0.0f) \
+    FUNCTION(MAP_COS_F32, cos, cos_one, magnitudes(x) < TRIG_DOMAIN, 0.0f) \
+    FUNCTION(MAP_ERF_F32, erf, erf_one, x == x, GAUSSIAN_DOMAIN) \
+    FUNCTION(MAP_GELU_F32, gelu, gelu_one, magnitudes(x) < GAUSSIAN_DOMAIN, 0.0f) \
+    FUNCTION(MAP_GELU_SLOPE_F32, gelu_slope, gelu_slope_one, magnitudes(x) < GAUSSIAN_DOMAIN, 0.0f)
 
-#define DEFINED(code, name, defined, reached, limit) case code: return defined(x);
+#define DEFINED(code, name, defined, in_domain, limit) case code: return defined(x);
 INLINE float as_defined(const int code, float x) {
     switch (code) {
         FUNCTIONS(DEFINED)
@@ -24,55 +24,55 @@ INLINE float as_defined(const int code, float x) {
     }
 }
 
-#define REACHED(code, name, defined, reached, limit) case code: return reached;
-INLINE lane_bits is_reached(const int code, lanes x) {
+#define IN_DOMAIN(code, name, defined, in_domain, limit) case code: return in_domain;
+INLINE lane_bits is_in_domain(const int code, lanes x) {
     switch (code) {
-        FUNCTIONS(REACHED)
+        FUNCTIONS(IN_DOMAIN)
         default: __builtin_unreachable();
     }
 }
 
-#define ESTIMATE(code, name, defined, reached, limit) case code: widen_span(x, limit, near), estimate_##name(near, y); break;
-INLINE void widen_span(const float *x, const float limit, wide *to) {
+#define ESTIMATE(code, name, defined, in_domain, limit) case code: widen_span(x, limit, arguments), estimate_##name(arguments, y); break;
+INLINE void widen_span(const float *x, const float limit, doubles *to) {
     UNROLL
     for (int h = 0; h < SPAN / LANES; h++)
-        widen(limit > 0.0f ? within(load(x + h * LANES), limit) : load(x + h * LANES), to + 2 * h);
+        widen(limit > 0.0f ? clamp_magnitude(load(x + h * LANES), limit) : load(x + h * LANES), to + 2 * h);
 }
 
 /* Estimates of SPAN floats, and a bit for each that is sure. */
 INLINE uint64_t estimate_span(const int code, const float *x, lanes *out) {
-    wide near[PARALLEL];
-    struct interval y[PARALLEL];
-    uint64_t sure = 0;
+    doubles arguments[SPAN_VECTORS];
+    struct interval y[SPAN_VECTORS];
+    uint64_t decided = 0;
     switch (code) {
         FUNCTIONS(ESTIMATE)
         default: __builtin_unreachable();
     }
     UNROLL
     for (int h = 0; h < SPAN / LANES; h++) {
-        out[h] = rounded(y[2 * h].low, y[2 * h + 1].low);
-        lane_bits same = (lane_bits)out[h] == (lane_bits)rounded(y[2 * h].high, y[2 * h + 1].high);
-        sure |= signs_of(same & is_reached(code, load(x + h * LANES))) << h * LANES;
+        out[h] = narrow(y[2 * h].low, y[2 * h + 1].low);
+        lane_bits same = (lane_bits)out[h] == (lane_bits)narrow(y[2 * h].high, y[2 * h + 1].high);
+        decided |= sign_mask(same & is_in_domain(code, load(x + h * LANES))) << h * LANES;
     }
-    return sure;
+    return decided;
 }
 
 /* n <= RUN elements in whole spans. Those in doubt are collected, so that their definition runs in vectors where they are many. */
 INLINE void decide_spans(const int code, const float *x, float *out, int64_t n) {
-    float left[RUN];
-    int32_t place[RUN], count = 0;
+    float fallback[RUN];
+    int32_t index[RUN], count = 0;
     for (int32_t i = 0; i < n; i += SPAN) {
         lanes y[SPAN / LANES];
-        uint64_t doubts = estimate_span(code, x + i, y) ^ UINT64_MAX >> (64 - SPAN);
-        for (; __builtin_expect(doubts != 0, 0); doubts &= doubts - 1, count++) {
-            place[count] = i + __builtin_ctzll(doubts);
-            left[count] = x[place[count]];
+        uint64_t undecided = estimate_span(code, x + i, y) ^ UINT64_MAX >> (64 - SPAN);
+        for (; __builtin_expect(undecided != 0, 0); undecided &= undecided - 1, count++) {
+            index[count] = i + __builtin_ctzll(undecided);
+            fallback[count] = x[index[count]];
         }
         UNROLL
         for (int h = 0; h < SPAN / LANES; h++) store(out + i + h * LANES, y[h]);
     }
-    for (int32_t k = 0; k < count; k++) left[k] = canonical(as_defined(code, left[k]));
-    for (int32_t k = 0; k < count; k++) out[place[k]] = left[k];
+    for (int32_t k = 0; k < count; k++) fallback[k] = canonical(as_defined(code, fallback[k]));
+    for (int32_t k = 0; k < count; k++) out[index[k]] = fallback[k];
 }
 
 /* The last span is filled up. */
@@ -88,7 +88,7 @@ static void in_spans(function_run *spans, const float *x, float *out, int64_t n)
 }
 
 /* exp_run, log_run and so on: out = f(x) for n <= RUN elements. `out` may be x, and its NaN is canonical. */
-#define RUNNER(code, name, defined, reached, limit) \
+#define RUNNER(code, name, defined, in_domain, limit) \
     static __attribute__((noinline)) void name##_spans(const float *x, float *out, int64_t n) { decide_spans(code, x, out, n); } \
     static void name##_run(const float *x, float *out, int64_t n) { in_spans(name##_spans, x, out, n); }
 FUNCTIONS(RUNNER)
@@ -107,9 +107,9 @@ static void rsqrt_as_defined(const float *x, float *out, int64_t n) {
 
 #if defined(SOLVENT_FUSED)
 /* y near 1 / sqrt(x): |1 - x y^2| < 2^-20.6. A processor's guess is its own, but within 1.5 * 2^-12; one step of Newton's follows. */
-INLINE lanes near_rsqrt(lanes x) {
-#if defined(SOLVENT_RSQRT_GUESS)
-    lanes y = SOLVENT_RSQRT_GUESS(x);
+INLINE lanes approximate_rsqrt(lanes x) {
+#if defined(SOLVENT_RSQRT_ESTIMATE)
+    lanes y = SOLVENT_RSQRT_ESTIMATE(x);
     return fused(0.5f * y, fused(-(x * y), y, broadcast(1.0f)), y);
 #else
     for (int l = 0; l < LANES; l++) x[l] = 1.0f / sqrtf(x[l]);
@@ -122,15 +122,15 @@ INLINE lanes near_rsqrt(lanes x) {
 static void rsqrt_spans(const float *x, float *out, int64_t n) {
     for (int64_t i = 0; i < n; i += SPAN) {
         lanes low[SPAN / LANES];
-        lane_bits doubts = {0};
+        lane_bits undecided = {0};
         UNROLL
         for (int h = 0; h < SPAN / LANES; h++) {
-            lanes given = load(x + i + h * LANES), y = near_rsqrt(given), root = given * y, lost = fused(given, y, -root);
-            lanes e = fused(-lost, y, fused(-root, y, broadcast(1.0f)));
+            lanes given = load(x + i + h * LANES), y = approximate_rsqrt(given), root = given * y, residual = fused(given, y, -root);
+            lanes e = fused(-residual, y, fused(-root, y, broadcast(1.0f)));
             low[h] = fused(0.5f * y, e - 0x1p-40f, y);
-            doubts |= low[h] != fused(0.5f * y, e + 0x1p-40f, y);
+            undecided |= low[h] != fused(0.5f * y, e + 0x1p-40f, y);
         }
-        if (signs_of(doubts) != 0) {
+        if (sign_mask(undecided) != 0) {
             rsqrt_as_defined(x + i, out + i, SPAN);
             continue;
         }
@@ -156,7 +156,7 @@ PLAIN_RUNNER(quick_gelu)
 PLAIN_RUNNER(quick_gelu_slope)
 
 /* The function that has a code of a map's line; NULL for other operations. */
-#define RUN_OF(code, name, defined, reached, limit) case code: return name##_run;
+#define RUN_OF(code, name, defined, in_domain, limit) case code: return name##_run;
 INLINE function_run *function_of(int code) {
     switch (code) {
         FUNCTIONS(RUN_OF)

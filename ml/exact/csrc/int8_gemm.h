@@ -12,7 +12,7 @@
 /* Columns of a tile; words of an unpacked group of a panel, with the start of its sums; terms, and bytes of B, that are
  * unpacked at a time. Slower dot products can afford to read B from the third-level cache. */
 enum { TILE_COLUMNS = INT8_VECTORS * LANES, TILE_PANELS = TILE_COLUMNS / PANEL };
-enum { UNPACKED = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_DEPTH = 2048, INT8_BYTES = (1 << 21) / INT8_TERMS };
+enum { UNPACKED_GROUP = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_KC = 2048, INT8_BLOCK_BYTES = (1 << 21) / INT8_TERMS };
 
 INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
 #if INT8_TERMS > 1
@@ -40,9 +40,9 @@ INLINE void unpack_terms(lane_bits x, float *to) {
 
 /* `depth` terms of a panel, group by group. */
 INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, float *to) {
-    for (int64_t start = 0; start < depth; start += INT8_GROUP, to += UNPACKED) {
+    for (int64_t start = 0; start < depth; start += INT8_GROUP, to += UNPACKED_GROUP) {
         lane_bits excess[PANEL / LANES] = {{0}};
-        for (int64_t k = 0; k < at_most(INT8_GROUP, depth - start); k += 4, words += PANEL) {
+        for (int64_t k = 0; k < min_i64(INT8_GROUP, depth - start); k += 4, words += PANEL) {
             UNROLL
             for (int v = 0; v < PANEL / LANES; v++) {
                 lane_bits x = (lane_bits)load(words + v * LANES);
@@ -61,10 +61,10 @@ INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, floa
 #define EACH_DOT UNROLL for (int i = 0; i < INT8_ROWS; i++) UNROLL for (int v = 0; v < INT8_VECTORS; v++)
 
 /* An operand from some group on: unpacked words and scales, and the floats from one panel to the next in each. */
-struct unpacked { const float *words, *scales; int64_t words_apart, scales_apart; };
+struct unpacked { const float *words, *scales; int64_t words_stride, scales_stride; };
 
 /* Where vector v of a tile lies, if its panels are `apart`. */
-INLINE int64_t vector_at(int v, int64_t apart) { return v * LANES / PANEL * apart + v * LANES % PANEL; }
+INLINE int64_t vector_at(int v, int64_t stride) { return v * LANES / PANEL * stride + v * LANES % PANEL; }
 
 /* Add one group to the sums of INT8_ROWS rows. */
 INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float *sums) {
@@ -74,11 +74,11 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
 #else
     EACH_DOT s[i][v] = (lane_bits){0};
 #endif
-    TWICE
+    UNROLL_TWICE
     for (int64_t k = PANEL; k <= words * PANEL; k += PANEL) {
         lane_bits right[INT8_VECTORS];
         UNROLL
-        for (int v = 0; v < INT8_VECTORS; v++) right[v] = (lane_bits)load(b.words + k + vector_at(v, b.words_apart));
+        for (int v = 0; v < INT8_VECTORS; v++) right[v] = (lane_bits)load(b.words + k + vector_at(v, b.words_stride));
         EACH_DOT {
 #if defined(INT8_DOT_LANE)
             s[i][v] = INT8_DOT_LANE(s[i][v], load(a.words + k), i, right[v]);
@@ -89,7 +89,7 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
     }
     EACH_DOT {
         lanes dot = INT8_TERMS == 1 ? (lanes)s[i][v] : __builtin_convertvector(s[i][v], lanes);
-        lanes scale = a.scales[i] * load(b.scales + vector_at(v, b.scales_apart));
+        lanes scale = a.scales[i] * load(b.scales + vector_at(v, b.scales_stride));
         float *sum = sums + i * TILE_COLUMNS + v * LANES;
         store(sum, fused(dot, scale, load(sum)));
     }
@@ -97,55 +97,55 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
 
 /* A panel of A against TILE_PANELS of B, over `depth` terms, added to what `out` holds unless these are the first. */
 static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct unpacked b, int64_t depth, int first, float *out,
-                                                      int64_t out_row, int64_t rows, int64_t columns) {
+                                                      int64_t out_stride, int64_t rows, int64_t columns) {
     float sums[PANEL * TILE_COLUMNS] __attribute__((aligned(64)));
     for (int i = 0; i < PANEL * TILE_COLUMNS; i += LANES) store(sums + i, (lanes){0});
     for (int64_t i = 0; i < rows; i++) {
-        float *line = out + i * out_row;
-        for (int c = 0; c <= TILE_COLUMNS; c += PANEL) __builtin_prefetch(line + TILE_COLUMNS + c, 1, 2);
+        float *row = out + i * out_stride;
+        for (int c = 0; c <= TILE_COLUMNS; c += PANEL) __builtin_prefetch(row + TILE_COLUMNS + c, 1, 2);
         if (first) continue;
-        if (columns < TILE_COLUMNS) memcpy(sums + i * TILE_COLUMNS, line, (size_t)columns * sizeof(float));
-        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(sums + i * TILE_COLUMNS + c, load(line + c));
+        if (columns < TILE_COLUMNS) memcpy(sums + i * TILE_COLUMNS, row, (size_t)columns * sizeof(float));
+        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(sums + i * TILE_COLUMNS + c, load(row + c));
     }
     for (int64_t k = 0; k < depth; k += INT8_GROUP) {
         for (int64_t i = 0; i < rows; i += INT8_ROWS) {
-            struct unpacked some = {a.words + i, a.scales + i, 0, 0};
-            add_group(some, b, at_most(INT8_GROUP, depth - k) / INT8_TERMS, sums + i * TILE_COLUMNS);
+            struct unpacked a_rows = {a.words + i, a.scales + i, 0, 0};
+            add_group(a_rows, b, min_i64(INT8_GROUP, depth - k) / INT8_TERMS, sums + i * TILE_COLUMNS);
         }
-        a.words += UNPACKED, b.words += UNPACKED, a.scales += PANEL, b.scales += PANEL;
+        a.words += UNPACKED_GROUP, b.words += UNPACKED_GROUP, a.scales += PANEL, b.scales += PANEL;
     }
     for (int64_t i = 0; i < rows; i++) {
-        float *sum = sums + i * TILE_COLUMNS, *line = out + i * out_row;
-        if (columns < TILE_COLUMNS) for (int64_t c = 0; c < columns; c++) line[c] = canonical(sum[c]);
-        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(line + c, canonical_lanes(load(sum + c)));
+        float *sum = sums + i * TILE_COLUMNS, *row = out + i * out_stride;
+        if (columns < TILE_COLUMNS) for (int64_t c = 0; c < columns; c++) row[c] = canonical(sum[c]);
+        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(row + c, canonical_lanes(load(sum + c)));
     }
 }
 
 /* size: m, n, padded k. Parts share the panels of the longer side. A block of B stays unpacked while all of A passes. */
 static void matmul_int8(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     const float *a_scales = in->in[0], *a_words = in->in[1], *b_scales = in->in[2], *b_words = in->in[3];
-    int64_t m = in->size[0], n = in->size[1], inner = in->size[2], groups = units_of(inner, INT8_GROUP);
-    struct share down = {0, units_of(m, PANEL)}, across = {0, units_of(n, TILE_COLUMNS)};
-    if (n >= m) across = share_of(across.last, part, parts);
-    else down = share_of(down.last, part, parts);
-    if (down.first == down.last) return;
-    int64_t step = units_of(groups, units_of(inner, INT8_DEPTH)) * INT8_GROUP, apart = step / INT8_GROUP * UNPACKED;
-    int64_t tiles = units_of(INT8_BYTES, apart * TILE_PANELS * (int64_t)sizeof(float));
-    float *block = scratch + apart;
-    for (int64_t tile = across.first; tile < across.last; tile += tiles) {
-        int64_t first = tile * TILE_PANELS, last = at_most(at_most(tile + tiles, across.last) * TILE_PANELS, units_of(n, PANEL));
+    int64_t m = in->size[0], n = in->size[1], inner = in->size[2], groups = ceil_div(inner, INT8_GROUP);
+    struct range row_panels = {0, ceil_div(m, PANEL)}, column_tiles = {0, ceil_div(n, TILE_COLUMNS)};
+    if (n >= m) column_tiles = partition(column_tiles.last, part, parts);
+    else row_panels = partition(row_panels.last, part, parts);
+    if (row_panels.first == row_panels.last) return;
+    int64_t step = ceil_div(groups, ceil_div(inner, INT8_KC)) * INT8_GROUP, stride = step / INT8_GROUP * UNPACKED_GROUP;
+    int64_t tiles = ceil_div(INT8_BLOCK_BYTES, stride * TILE_PANELS * (int64_t)sizeof(float));
+    float *block = scratch + stride;
+    for (int64_t tile = column_tiles.first; tile < column_tiles.last; tile += tiles) {
+        int64_t first = tile * TILE_PANELS, last = min_i64(min_i64(tile + tiles, column_tiles.last) * TILE_PANELS, ceil_div(n, PANEL));
         for (int64_t k = 0; k < inner; k += step) {
-            int64_t depth = at_most(step, inner - k), group = k / INT8_GROUP;
-            for (int64_t q = first; q < last; q++) unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * apart);
-            for (int64_t p = down.first; p < down.last; p++) {
+            int64_t depth = min_i64(step, inner - k), group = k / INT8_GROUP;
+            for (int64_t q = first; q < last; q++) unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * stride);
+            for (int64_t p = row_panels.first; p < row_panels.last; p++) {
                 unpack_panel(0, a_words + (p * inner + k) * 4, depth, scratch);
                 struct unpacked a = {scratch, a_scales + (p * groups + group) * PANEL, 0, 0};
                 for (int64_t q = first; q < last; q += TILE_PANELS) {
-                    int64_t more = q + 1 < last; /* or else a tile of two panels repeats this one */
-                    struct unpacked b = {block + (q - first) * apart, b_scales + (q * groups + group) * PANEL, more * apart,
-                                         more * groups * PANEL};
+                    int64_t has_next = q + 1 < last; /* or else a tile of two panels repeats this one */
+                    struct unpacked b = {block + (q - first) * stride, b_scales + (q * groups + group) * PANEL, has_next * stride,
+                                         has_next * groups * PANEL};
                     multiply_panels(a, b, depth, k == 0, (float *)in->out[0] + (p * n + q) * PANEL, n,
-                                    at_most(PANEL, m - p * PANEL), at_most(TILE_COLUMNS, n - q * PANEL));
+                                    min_i64(PANEL, m - p * PANEL), min_i64(TILE_COLUMNS, n - q * PANEL));
                 }
             }
         }

@@ -4,7 +4,7 @@
  * A group of a panel is staged as floats, [k][row]. The first three rounds are done on the way there, the others in place. */
 
 /* Values of k that the first rounds mix; panels of a transposed input that are staged together, so that reads are long. */
-enum { NEAR_TERMS = 8, FAR_TERMS = ROTATION / NEAR_TERMS, STRIP = 16, STAGED = (INT8_GROUP + 1) * PANEL };
+enum { NEAR_TERMS = 8, FAR_TERMS = ROTATION / NEAR_TERMS, STRIP = 16, STAGED_STRIDE = (INT8_GROUP + 1) * PANEL };
 
 INLINE void butterflies(const int count, lanes *x) {
     UNROLL
@@ -39,20 +39,20 @@ INLINE void stage_terms(lanes x[NEAR_TERMS], const float *signs, float *to) {
 #endif
 
 /* Four floats from each of LANES / 4 places. */
-INLINE lanes load_fours(const float *from, int64_t apart) {
-#if defined(SOLVENT_FOURS)
-    return SOLVENT_FOURS(from, apart);
+INLINE lanes load_quads(const float *from, int64_t stride) {
+#if defined(SOLVENT_LOAD_QUADS)
+    return SOLVENT_LOAD_QUADS(from, stride);
 #else
     lanes x;
-    for (int i = 0; i < LANES; i++) x[i] = from[i / 4 * apart + i % 4];
+    for (int i = 0; i < LANES; i++) x[i] = from[i / 4 * stride + i % 4];
     return x;
 #endif
 }
 
 /* x[k] gets term k of LANES rows, for four values of k. */
-INLINE void load_turned(lanes x[4], const float *from, int64_t row) {
-    lanes a = load_fours(from, 4 * row), b = load_fours(from + row, 4 * row);
-    lanes c = load_fours(from + 2 * row, 4 * row), d = load_fours(from + 3 * row, 4 * row);
+INLINE void load_transposed(lanes x[4], const float *from, int64_t row_stride) {
+    lanes a = load_quads(from, 4 * row_stride), b = load_quads(from + row_stride, 4 * row_stride);
+    lanes c = load_quads(from + 2 * row_stride, 4 * row_stride), d = load_quads(from + 3 * row_stride, 4 * row_stride);
     lanes ab_low = __builtin_shufflevector(a, b, EACH_FOUR(PAIRS_AT, 0, 0, 1, 1));
     lanes ab_high = __builtin_shufflevector(a, b, EACH_FOUR(PAIRS_AT, 2, 2, 3, 3));
     lanes cd_low = __builtin_shufflevector(c, d, EACH_FOUR(PAIRS_AT, 0, 0, 1, 1));
@@ -64,14 +64,14 @@ INLINE void load_turned(lanes x[4], const float *from, int64_t row) {
 }
 
 /* (row r, term k) is at[r*row + k*next]. */
-struct unquantized { const float *at; int64_t rows, terms, row, next; };
+struct unquantized { const float *at; int64_t rows, terms, row_stride, k_stride; };
 
 /* The eight terms from k on of the panel that begins at row r, at an edge of the matrix: what is beyond it is zero. */
 static __attribute__((noinline)) void stage_edge(const struct unquantized *m, int64_t r, int64_t k, const float *signs,
                                                  float *to) {
     memset(to, 0, NEAR_TERMS * PANEL * sizeof(float));
-    for (int64_t i = 0; i < at_most(NEAR_TERMS, m->terms - k); i++)
-        for (int64_t l = 0; l < at_most(PANEL, m->rows - r); l++) to[i * PANEL + l] = m->at[(r + l) * m->row + (k + i) * m->next];
+    for (int64_t i = 0; i < min_i64(NEAR_TERMS, m->terms - k); i++)
+        for (int64_t l = 0; l < min_i64(PANEL, m->rows - r); l++) to[i * PANEL + l] = m->at[(r + l) * m->row_stride + (k + i) * m->k_stride];
     for (int l = 0; l < PANEL; l += LANES) {
         lanes x[NEAR_TERMS];
         for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(to + i * PANEL + l);
@@ -85,22 +85,22 @@ INLINE void stage_panel(const int transposed, const struct unquantized *m, int64
         stage_edge(m, r, k, signs, to);
         return;
     }
-    const int64_t apart = transposed ? m->next : m->row;
-    const float *from = transposed ? m->at + k * apart + r : m->at + r * apart + k;
-    const float *ahead = transposed ? from + NEAR_TERMS * apart
-                         : k + INT8_GROUP < m->terms ? from + (k & 8) * apart + INT8_GROUP
-                                                     : from + (PANEL + (k & 8)) * apart + INT8_GROUP - m->terms;
+    const int64_t stride = transposed ? m->k_stride : m->row_stride;
+    const float *from = transposed ? m->at + k * stride + r : m->at + r * stride + k;
+    const float *ahead = transposed ? from + NEAR_TERMS * stride
+                         : k + INT8_GROUP < m->terms ? from + (k & 8) * stride + INT8_GROUP
+                                                     : from + (PANEL + (k & 8)) * stride + INT8_GROUP - m->terms;
     UNROLL
-    for (int i = 0; i < NEAR_TERMS; i++) __builtin_prefetch(ahead + i * apart, 0, 2);
+    for (int i = 0; i < NEAR_TERMS; i++) __builtin_prefetch(ahead + i * stride, 0, 2);
     UNROLL
     for (int l = 0; l < PANEL; l += LANES) {
         lanes x[NEAR_TERMS];
         if (transposed) {
             UNROLL
-            for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(from + i * apart + l);
+            for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(from + i * stride + l);
         } else {
-            load_turned(x, from + l * apart, apart);
-            load_turned(x + 4, from + l * apart + 4, apart);
+            load_transposed(x, from + l * stride, stride);
+            load_transposed(x + 4, from + l * stride + 4, stride);
         }
         stage_terms(x, signs, to + l);
     }
@@ -108,7 +108,7 @@ INLINE void stage_panel(const int transposed, const struct unquantized *m, int64
 
 /* The last rounds of LANES staged rows. Returns their largest magnitudes: as integers, those of NaN are above all others. */
 INLINE lanes finish_rotation(float *staged, int64_t depth) {
-    lane_bits top = {0};
+    lane_bits largest = {0};
     for (float *run = staged; run < staged + depth * PANEL; run += ROTATION * PANEL)
         for (int k = 0; k < NEAR_TERMS; k++) {
             lanes x[FAR_TERMS];
@@ -118,10 +118,10 @@ INLINE lanes finish_rotation(float *staged, int64_t depth) {
             UNROLL
             for (int i = 0; i < FAR_TERMS; i++) {
                 store(run + (k + i * NEAR_TERMS) * PANEL, x[i]);
-                top = larger_integers(top, (lane_bits)magnitudes(x[i]));
+                largest = max_i32(largest, (lane_bits)magnitudes(x[i]));
             }
         }
-    return (lanes)top;
+    return (lanes)largest;
 }
 
 /* Scales and bytes of a staged group. Adding 1.5 * 2^23 rounds to the nearest integer, and leaves it in the lowest bits.
@@ -146,19 +146,19 @@ static void quantize_group(float *staged, int64_t depth, float *scales, float *w
 /* Parts share the groups of strips of panels, in the order in which they lie in the input. */
 INLINE void quantize_matrix(const int transposed, const struct unquantized *m, float *scales, float *words, int part, int parts,
                             float *scratch) {
-    const int64_t strip = transposed ? STRIP : 1, padded = units_of(m->terms, ROTATION) * ROTATION;
-    int64_t panels = units_of(m->rows, PANEL), strips = units_of(panels, strip), groups = units_of(padded, INT8_GROUP);
+    const int64_t strip = transposed ? STRIP : 1, padded = ceil_div(m->terms, ROTATION) * ROTATION;
+    int64_t panels = ceil_div(m->rows, PANEL), strips = ceil_div(panels, strip), groups = ceil_div(padded, INT8_GROUP);
     float signs[ROTATION];
     for (int i = 0; i < ROTATION; i++) signs[i] = __builtin_parity(i & i >> 1) ? -0.0f : 0.0f;
-    struct share mine = share_of(strips * groups, part, parts);
-    for (int64_t at = mine.first; at < mine.last; at++) {
+    struct range assigned = partition(strips * groups, part, parts);
+    for (int64_t at = assigned.first; at < assigned.last; at++) {
         int64_t first = (transposed ? at % strips : at / groups) * strip, group = transposed ? at / strips : at % groups;
-        int64_t count = at_most(strip, panels - first), start = group * INT8_GROUP, depth = at_most(INT8_GROUP, padded - start);
+        int64_t count = min_i64(strip, panels - first), start = group * INT8_GROUP, depth = min_i64(INT8_GROUP, padded - start);
         for (int64_t k = 0; k < depth; k += NEAR_TERMS)
             for (int64_t p = 0; p < count; p++)
-                stage_panel(transposed, m, (first + p) * PANEL, start + k, signs + k % ROTATION, scratch + p * STAGED + k * PANEL);
+                stage_panel(transposed, m, (first + p) * PANEL, start + k, signs + k % ROTATION, scratch + p * STAGED_STRIDE + k * PANEL);
         for (int64_t p = 0; p < count; p++)
-            quantize_group(scratch + p * STAGED, depth, scales + ((first + p) * groups + group) * PANEL,
+            quantize_group(scratch + p * STAGED_STRIDE, depth, scales + ((first + p) * groups + group) * PANEL,
                            words + ((first + p) * padded + start) / 4 * PANEL);
     }
 }

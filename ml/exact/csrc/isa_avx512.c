@@ -7,18 +7,18 @@
 #endif
 #include <immintrin.h>
 #define LANES 16
-#define ROWS 8
-#define COLUMNS 2
+#define MR 8
+#define NR_VECTORS 2
 #define KERNELS solvent_avx512
 #define SET_NAME "avx512"
 #define SOLVENT_FUSED(a, b, c) (lanes) _mm512_fmadd_ps((__m512)(a), (__m512)(b), (__m512)(c))
-#define SOLVENT_LINKED(a, b, c) (wide) _mm512_fmadd_pd((__m512d)(a), (__m512d)(b), (__m512d)(c))
-#define SOLVENT_BETWEEN(low, x, high) (lanes) _mm512_max_ps(_mm512_min_ps((__m512)(x), (__m512)(high)), (__m512)(low))
-#define SOLVENT_SIGNS(x) _mm512_movepi32_mask((__m512i)(x))
-#define SOLVENT_LARGER(a, b) (lane_bits) _mm512_max_epi32((__m512i)(a), (__m512i)(b))
-#define SOLVENT_FOURS(p, apart) \
-    (lanes) _mm512_insertf32x8(_mm512_castps256_ps512(_mm256_loadu2_m128(p + apart, p)), \
-                               _mm256_loadu2_m128(p + 3 * apart, p + 2 * apart), 1)
+#define SOLVENT_FUSED_DOUBLE(a, b, c) (doubles) _mm512_fmadd_pd((__m512d)(a), (__m512d)(b), (__m512d)(c))
+#define SOLVENT_CLAMP(low, x, high) (lanes) _mm512_max_ps(_mm512_min_ps((__m512)(x), (__m512)(high)), (__m512)(low))
+#define SOLVENT_SIGN_MASK(x) _mm512_movepi32_mask((__m512i)(x))
+#define SOLVENT_MAX_I32(a, b) (lane_bits) _mm512_max_epi32((__m512i)(a), (__m512i)(b))
+#define SOLVENT_LOAD_QUADS(p, stride) \
+    (lanes) _mm512_insertf32x8(_mm512_castps256_ps512(_mm256_loadu2_m128(p + stride, p)), \
+                               _mm256_loadu2_m128(p + 3 * stride, p + 2 * stride), 1)
 #define INT8_TERMS 2
 #define INT8_ROWS 8
 #define INT8_VECTORS 2

@@ -1,4 +1,4 @@
-/* The body of every instruction set: included once per translation unit, after LANES, ROWS, COLUMNS and KERNELS are set. */
+/* The body of every instruction set: included once per translation unit, after LANES, MR, NR_VECTORS and KERNELS are set. */
 #include "solvent.h"
 #include "vectors.h"
 #include "operations.h"
@@ -13,8 +13,8 @@
 #include "rows.h"
 #include "adam.h"
 #include "map.h"
-#include "places.h"
-#include "normal.h"
+#include "indexing.h"
+#include "normalization.h"
 #include "window.h"
 #include "window_packing.h"
 #include "convolution.h"
@@ -26,10 +26,10 @@
 #define ELEMENT_LOOP(code, name) \
     case code: \
         for (int k = 0; k < in->outputs; k++) { \
-            struct share mine = share_of(in->size[k], part, parts); \
+            struct range assigned = partition(in->size[k], part, parts); \
             const struct solvent_instruction node = *in; \
             uint32_t *out = node.out[k]; \
-            for (int64_t at = mine.first; at < mine.last; at++) { \
+            for (int64_t at = assigned.first; at < assigned.last; at++) { \
                 uint32_t bits = element_##name(&node, k, at, step); \
                 out[at] = node.scalar[k] && (bits & 0x7fffffffu) > 0x7f800000u ? 0x7fc00000u : bits; \
             } \
@@ -57,7 +57,7 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_UNIFORM: uniform(in, step, part, parts); break;
         case OP_DITHER: dither(in, part, parts); break;
         case OP_MOVE_F32: case OP_MOVE_WORD: case OP_MOVE_BYTE: move_strided(in, part, parts); break;
-        case OP_MAP: map_line(in, part, parts, scratch); break;
+        case OP_MAP: map_fused(in, part, parts, scratch); break;
         case OP_BATCH_MATMUL: batch_matmul(in, part, parts, scratch); break;
         case OP_BLOCK_SQUARE_SUM: block_square_sum(in, part, parts); break;
         case OP_PAD: pad(in, part, parts); break;

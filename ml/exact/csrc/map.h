@@ -71,7 +71,7 @@ static void map_step(int code, const void *const read[3], void *to, int64_t n) {
 }
 
 /* Whether an input is as large as the output and lies like it: then it is read where it is. */
-static int lies_plainly(const struct solvent_instruction *in, int input) {
+static int is_contiguous(const struct solvent_instruction *in, int input) {
     int64_t step = 1;
     for (int d = in->rank - 1; d >= 0; d--) {
         if (in->size[d] != 1 && in->stride[input][d] != step) return 0;
@@ -81,24 +81,24 @@ static int lies_plainly(const struct solvent_instruction *in, int input) {
 }
 
 /* Outputs are written when a block is done, so that one may take the place of an input. */
-static void map_line(const struct solvent_instruction *in, int part, int parts, float *scratch) {
+static void map_fused(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     int slots = in->code[0], constants = in->code[1], steps = in->code[2], inputs = in->inputs;
-    const int32_t *bits = in->code + 3, *outputs = bits + constants, *line = outputs + 2 * in->outputs;
-    int64_t total = 1, all_zero[SOLVENT_INPUTS], plain[SOLVENT_INPUTS];
+    const int32_t *bits = in->code + 3, *outputs = bits + constants, *program = outputs + 2 * in->outputs;
+    int64_t total = 1, is_scalar[SOLVENT_INPUTS], contiguous[SOLVENT_INPUTS];
     for (int d = 0; d < in->rank; d++) total *= in->size[d];
-    struct share mine = share_of((total + 15) / 16, part, parts);
-    int64_t first = mine.first * 16, end = mine.last * 16 < total ? mine.last * 16 : total;
+    struct range assigned = partition((total + 15) / 16, part, parts);
+    int64_t first = assigned.first * 16, end = assigned.last * 16 < total ? assigned.last * 16 : total;
     const void *slot[MAP_SLOTS];
     int32_t operands[ADAM_OPERANDS];
-    int plain_steps = ends_as_adam(line, steps, outputs, in->outputs, operands) ? steps - ADAM_STEPS : steps;
+    int generic_steps = matches_adam(program, steps, outputs, in->outputs, operands) ? steps - ADAM_STEPS : steps;
     /* A function that ends the line, and makes its only output, writes that where it belongs. */
-    int direct = steps > 0 && in->outputs == 1 && outputs[0] == line[5 * steps - 4] && function_of(line[5 * steps - 5]) != NULL;
+    int direct = steps > 0 && in->outputs == 1 && outputs[0] == program[5 * steps - 4] && function_of(program[5 * steps - 5]) != NULL;
     for (int k = 0; k < slots; k++) slot[k] = scratch + k * RUN;
     for (int k = 0; k < inputs; k++) {
-        plain[k] = lies_plainly(in, k);
-        all_zero[k] = 1;
-        for (int d = 0; d < in->rank; d++) all_zero[k] &= in->stride[k][d] == 0 || in->size[d] == 1;
-        if (all_zero[k] && !plain[k])
+        contiguous[k] = is_contiguous(in, k);
+        is_scalar[k] = 1;
+        for (int d = 0; d < in->rank; d++) is_scalar[k] &= in->stride[k][d] == 0 || in->size[d] == 1;
+        if (is_scalar[k] && !contiguous[k])
             for (int i = 0; i < RUN; i++) ((uint32_t *)slot[k])[i] = *(const uint32_t *)in->in[k];
     }
     for (int k = 0; k < constants; k++)
@@ -106,15 +106,15 @@ static void map_line(const struct solvent_instruction *in, int part, int parts, 
     for (int64_t at = first; at < end; at += RUN) {
         int64_t n = end - at < RUN ? end - at : RUN;
         for (int k = 0; k < inputs; k++) {
-            if (plain[k]) slot[k] = (const uint32_t *)in->in[k] + at;
-            else if (!all_zero[k]) gather(in, k, at, n, (uint32_t *)slot[k]);
+            if (contiguous[k]) slot[k] = (const uint32_t *)in->in[k] + at;
+            else if (!is_scalar[k]) gather(in, k, at, n, (uint32_t *)slot[k]);
         }
-        for (int s = 0; s < plain_steps; s++) {
-            const int32_t *step = line + 5 * s;
+        for (int s = 0; s < generic_steps; s++) {
+            const int32_t *step = program + 5 * s;
             const void *read[3] = {slot[step[2]], slot[step[3]], slot[step[4]]};
             map_step(step[0], read, direct && s == steps - 1 ? (float *)in->out[0] + at : (void *)slot[step[1]], n);
         }
-        if (plain_steps < steps) adam(slot, operands, n);
+        if (generic_steps < steps) adam(slot, operands, n);
         for (int k = 0; k < in->outputs && !direct; k++) {
             if (!outputs[2 * k + 1]) {
                 memcpy((uint32_t *)in->out[k] + at, slot[outputs[2 * k]], (size_t)n * 4);

@@ -6,7 +6,7 @@
  * again changes nothing. So each block of k ends with the first of the terms that repeat. */
 
 /* How many of the last of `count` lines of n floats have the bits of the line before them. */
-static int64_t count_repeated_lines(const float *x, int64_t count, int64_t n) {
+static int64_t count_repeated_rows(const float *x, int64_t count, int64_t n) {
     int64_t distinct = count;
     while (distinct > 1 && memcmp(x + (distinct - 1) * n, x + (distinct - 2) * n, (size_t)n * sizeof(float)) == 0) distinct--;
     return count - distinct;
@@ -16,11 +16,11 @@ static int64_t count_repeated_lines(const float *x, int64_t count, int64_t n) {
 static int64_t count_repeated_terms(const float *a, int64_t m, const float *b, int64_t n, int64_t inner) {
     if (inner < 2) return 0;
     if (!are_zeros(a + (inner - 1) * m, m) && !are_zeros(b + (inner - 1) * n, n)) return 0;
-    int64_t in_a = count_repeated_lines(a, inner, m), in_b = count_repeated_lines(b, inner, n);
+    int64_t in_a = count_repeated_rows(a, inner, m), in_b = count_repeated_rows(b, inner, n);
     return in_a < in_b ? in_a : in_b;
 }
 
 /* Copy n floats to the same place in each of the `copies` rows that follow, `row` floats apart. */
-static void repeat_row(float *from, int64_t n, int64_t row, int64_t copies) {
-    for (int64_t i = 1; i <= copies; i++) memcpy(from + i * row, from, (size_t)n * sizeof(float));
+static void repeat_row(float *from, int64_t n, int64_t row_stride, int64_t copies) {
+    for (int64_t i = 1; i <= copies; i++) memcpy(from + i * row_stride, from, (size_t)n * sizeof(float));
 }

@@ -20,11 +20,11 @@ INLINE void add_to_lanes(float sums[16], const float *x, int64_t n) {
 INLINE float row_total(const float *x, int64_t n) {
     float sums[16] = {0};
     add_to_lanes(sums, x, n);
-    return fold(sums);
+    return reduce_lanes(sums);
 }
 
 /* Rows of two to four elements, as of heads that share their keys, side by side in vectors. The other lanes only add +0. */
-INLINE void sum_short_rows(const int n, const float *x, float *out, struct share rows) {
+INLINE void sum_short_rows(const int n, const float *x, float *out, struct range rows) {
     for (int64_t r = rows.first; r < rows.last; r++) {
         const float *row = x + r * n;
         out[r] = canonical(((row[0] + (n > 2 ? row[2] : 0.0f)) + (row[1] + (n > 3 ? row[3] : 0.0f))) + 0.0f);
@@ -32,24 +32,24 @@ INLINE void sum_short_rows(const int n, const float *x, float *out, struct share
 }
 
 static void row_sum(const struct solvent_instruction *in, int part, int parts) {
-    struct share mine = share_of(in->size[0], part, parts);
+    struct range assigned = partition(in->size[0], part, parts);
     const float *x = in->in[0];
     float *out = in->out[0];
     int64_t n = in->size[1];
-    if (n == 2) sum_short_rows(2, x, out, mine);
-    else if (n == 3) sum_short_rows(3, x, out, mine);
-    else if (n == 4) sum_short_rows(4, x, out, mine);
-    else for (int64_t r = mine.first; r < mine.last; r++) out[r] = row_total(x + r * n, n);
+    if (n == 2) sum_short_rows(2, x, out, assigned);
+    else if (n == 3) sum_short_rows(3, x, out, assigned);
+    else if (n == 4) sum_short_rows(4, x, out, assigned);
+    else for (int64_t r = assigned.first; r < assigned.last; r++) out[r] = row_total(x + r * n, n);
 }
 
 /* Blocks of 256 rows; in a block s = +0, s = s + x; the blocks' sums are added in order. */
 static void col_sum(const struct solvent_instruction *in, int part, int parts) {
     enum { STRIP = 128 };
     int64_t rows = in->size[0], columns = in->size[1];
-    struct share mine = share_of(columns, part, parts);
+    struct range assigned = partition(columns, part, parts);
     float *out = in->out[0];
-    for (int64_t c = mine.first; c < mine.last; c += STRIP) {
-        int64_t width = mine.last - c < STRIP ? mine.last - c : STRIP;
+    for (int64_t c = assigned.first; c < assigned.last; c += STRIP) {
+        int64_t width = assigned.last - c < STRIP ? assigned.last - c : STRIP;
         float total[STRIP] = {0}, sum[STRIP];
         for (int64_t start = 0; start < rows; start += 256) {
             int64_t end = start + 256 < rows ? start + 256 : rows;
@@ -66,20 +66,20 @@ static void col_sum(const struct solvent_instruction *in, int part, int parts) {
 }
 
 static void block_sum(const struct solvent_instruction *in, int part, int parts) {
-    enum { SPAN = 4096 };
+    enum { FLAT_BLOCK = 4096 };
     int64_t n = in->size[0];
-    struct share mine = share_of((n + SPAN - 1) / SPAN, part, parts);
-    for (int64_t b = mine.first; b < mine.last; b++)
-        ((float *)in->out[0])[b] = row_total((const float *)in->in[0] + b * SPAN, n - b * SPAN < SPAN ? n - b * SPAN : SPAN);
+    struct range assigned = partition((n + FLAT_BLOCK - 1) / FLAT_BLOCK, part, parts);
+    for (int64_t b = assigned.first; b < assigned.last; b++)
+        ((float *)in->out[0])[b] = row_total((const float *)in->in[0] + b * FLAT_BLOCK, n - b * FLAT_BLOCK < FLAT_BLOCK ? n - b * FLAT_BLOCK : FLAT_BLOCK);
 }
 
 static void block_square_sum(const struct solvent_instruction *in, int part, int parts) {
-    enum { SPAN = 4096, PIECE = 256 };
+    enum { FLAT_BLOCK = 4096, PIECE = 256 };
     int64_t n = in->size[0];
-    struct share mine = share_of((n + SPAN - 1) / SPAN, part, parts);
-    for (int64_t b = mine.first; b < mine.last; b++) {
-        int64_t end = n - b * SPAN < SPAN ? n - b * SPAN : SPAN;
-        const float *x = (const float *)in->in[0] + b * SPAN;
+    struct range assigned = partition((n + FLAT_BLOCK - 1) / FLAT_BLOCK, part, parts);
+    for (int64_t b = assigned.first; b < assigned.last; b++) {
+        int64_t end = n - b * FLAT_BLOCK < FLAT_BLOCK ? n - b * FLAT_BLOCK : FLAT_BLOCK;
+        const float *x = (const float *)in->in[0] + b * FLAT_BLOCK;
         float sums[16] = {0}, squares[PIECE];
         for (int64_t i = 0; i < end; i += PIECE) {
             int64_t count = end - i < PIECE ? end - i : PIECE;
@@ -87,7 +87,7 @@ static void block_square_sum(const struct solvent_instruction *in, int part, int
             for (int64_t j = 0; j < count; j++) squares[j] = x[i + j] * x[i + j];
             add_to_lanes(sums, squares, count);
         }
-        ((float *)in->out[0])[b] = fold(sums);
+        ((float *)in->out[0])[b] = reduce_lanes(sums);
     }
 }
 
@@ -108,16 +108,16 @@ INLINE float row_maximum(const float *x, int64_t n) {
 /* out: max[R], log of the total[R], log-probabilities[R, C]. */
 static void log_softmax(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *x = (const float *)in->in[0] + r * columns;
-        float *out = (float *)in->out[2] + r * columns, largest = row_maximum(x, columns), sums[16] = {0}, powers[RUN];
+        float *out = (float *)in->out[2] + r * columns, largest = row_maximum(x, columns), sums[16] = {0}, exponentials[RUN];
         for (int64_t i = 0; i < columns; i += RUN) {
             int64_t count = columns - i < RUN ? columns - i : RUN;
-            shifted_exp_run(x + i, largest, powers, count);
-            add_to_lanes(sums, powers, count);
+            shifted_exp_run(x + i, largest, exponentials, count);
+            add_to_lanes(sums, exponentials, count);
         }
-        float total = log_one(fold(sums));
+        float total = log_one(reduce_lanes(sums));
         ((float *)in->out[0])[r] = largest;
         ((float *)in->out[1])[r] = total;
         INDEPENDENT
@@ -128,16 +128,16 @@ static void log_softmax(const struct solvent_instruction *in, int part, int part
 /* in: grad, out; out: total[R] of grad, main = grad - exp(out) * total. */
 static void log_softmax_backward(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *grad = (const float *)in->in[0] + r * columns, *log_p = (const float *)in->in[1] + r * columns;
-        float *out = (float *)in->out[1] + r * columns, total = row_total(grad, columns), powers[RUN];
+        float *out = (float *)in->out[1] + r * columns, total = row_total(grad, columns), exponentials[RUN];
         ((float *)in->out[0])[r] = total;
         for (int64_t i = 0; i < columns; i += RUN) {
             int64_t count = columns - i < RUN ? columns - i : RUN;
-            exp_run(log_p + i, powers, count);
+            exp_run(log_p + i, exponentials, count);
             INDEPENDENT
-            for (int64_t c = 0; c < count; c++) out[i + c] = canonical(grad[i + c] - powers[c] * total);
+            for (int64_t c = 0; c < count; c++) out[i + c] = canonical(grad[i + c] - exponentials[c] * total);
         }
     }
 }
@@ -145,10 +145,10 @@ static void log_softmax_backward(const struct solvent_instruction *in, int part,
 /* size: R, C. */
 static void nll_backward(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
-    struct share mine = share_of(in->size[0], part, parts);
+    struct range assigned = partition(in->size[0], part, parts);
     const int32_t *labels = in->in[1];
     float value = canonical(from_bits(to_bits(*(const float *)in->in[0]) ^ 0x80000000u));
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         float *out = (float *)in->out[0] + r * columns;
         memset(out, 0, (size_t)columns * sizeof(float));
         if (labels[r] >= 0 && labels[r] < columns) out[labels[r]] = value;

@@ -39,7 +39,7 @@ INLINE int32_t truncate(float x) {
 
 
 /* l += l+8, +4, +2, +1 over the 16 lanes of a row's sum. */
-INLINE float fold(const float s[16]) {
+INLINE float reduce_lanes(const float s[16]) {
     float a[8], b[4];
     for (int i = 0; i < 8; i++) a[i] = s[i] + s[i + 8];
     for (int i = 0; i < 4; i++) b[i] = a[i] + a[i + 4];
@@ -88,9 +88,9 @@ INLINE float uniform_of(uint32_t word, float low, float width) {
 
 /* a * b + c on the way to a result with a tolerance: rounded once or twice, as it is cheaper. */
 #if defined(SOLVENT_FUSED)
-#define LINKED(a, b, c) __builtin_fma(a, b, c)
+#define MULTIPLY_ADD(a, b, c) __builtin_fma(a, b, c)
 #else
-#define LINKED(a, b, c) ((a) * (b) + (c))
+#define MULTIPLY_ADD(a, b, c) ((a) * (b) + (c))
 #endif
 
 INLINE double from_bits64(uint64_t bits) {
@@ -113,19 +113,19 @@ INLINE double exp_double(float x) {
     k -= 0x1.8p52;
     double r = ((double)x - k * 0x1.62e42fefa3800p-1) - k * 0x1.ef35793c76730p-45;
     double y = 1.0 / 6227020800.0;
-    y = LINKED(y, r, 1.0 / 479001600.0);
-    y = LINKED(y, r, 1.0 / 39916800.0);
-    y = LINKED(y, r, 1.0 / 3628800.0);
-    y = LINKED(y, r, 1.0 / 362880.0);
-    y = LINKED(y, r, 1.0 / 40320.0);
-    y = LINKED(y, r, 1.0 / 5040.0);
-    y = LINKED(y, r, 1.0 / 720.0);
-    y = LINKED(y, r, 1.0 / 120.0);
-    y = LINKED(y, r, 1.0 / 24.0);
-    y = LINKED(y, r, 1.0 / 6.0);
-    y = LINKED(y, r, 0.5);
-    y = LINKED(y, r, 1.0);
-    y = LINKED(y, r, 1.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 479001600.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 39916800.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 3628800.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 362880.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 40320.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 5040.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 720.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 120.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 24.0);
+    y = MULTIPLY_ADD(y, r, 1.0 / 6.0);
+    y = MULTIPLY_ADD(y, r, 0.5);
+    y = MULTIPLY_ADD(y, r, 1.0);
+    y = MULTIPLY_ADD(y, r, 1.0);
     return y * from_bits64(scale);
 }
 
@@ -137,17 +137,17 @@ INLINE double log_double(float x) {
     double f = from_bits64(bits - ((biased - 1024) << 52)) - 1.0;
     double s = f / (2.0 + f), z = s * s;
     double y = 2.0 / 25.0;
-    y = LINKED(y, z, 2.0 / 23.0);
-    y = LINKED(y, z, 2.0 / 21.0);
-    y = LINKED(y, z, 2.0 / 19.0);
-    y = LINKED(y, z, 2.0 / 17.0);
-    y = LINKED(y, z, 2.0 / 15.0);
-    y = LINKED(y, z, 2.0 / 13.0);
-    y = LINKED(y, z, 2.0 / 11.0);
-    y = LINKED(y, z, 2.0 / 9.0);
-    y = LINKED(y, z, 2.0 / 7.0);
-    y = LINKED(y, z, 2.0 / 5.0);
-    y = LINKED(y, z, 2.0 / 3.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 23.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 21.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 19.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 17.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 15.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 13.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 11.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 9.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 7.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 5.0);
+    y = MULTIPLY_ADD(y, z, 2.0 / 3.0);
     return e * 0x1.62e42fefa3800p-1 + (2.0 * s + (s * z * y + e * 0x1.ef35793c76730p-45));
 }
 

@@ -5,7 +5,7 @@
  * zeros at the beginning never matter. Zeros at the end do where rounding has made a -0; then the tile is computed with them.
  *
  * MASKED: of the result nobody reads what is above the diagonal (ml/exact/masks.py). */
-enum { WHOLE, LOWER, UPPER, MASKED };
+enum { DENSE, LOWER, UPPER, MASKED };
 
 /* Whether all n floats are zeros of any sign. The last vector may overlap the one before. */
 INLINE int are_zeros(const float *x, int64_t n) {
@@ -13,28 +13,28 @@ INLINE int are_zeros(const float *x, int64_t n) {
     for (int64_t i = 0; i + LANES <= n; i += LANES) found |= (lane_bits)load(x + i);
     if (n >= LANES) found |= (lane_bits)load(x + n - LANES);
     else for (int64_t i = 0; i < n; i++) found |= (int32_t)to_bits(x[i]);
-    return signs_of((lanes)found != 0.0f) == 0;
+    return sign_mask((lanes)found != 0.0f) == 0;
 }
 
 /* Whether `count` lines of n floats are finite: only then is x - x a zero. */
-static int are_finite(const float *x, int64_t count, int64_t line, int64_t n) {
+static int are_finite(const float *x, int64_t count, int64_t row_stride, int64_t n) {
     lane_bits found = {0};
     for (int64_t r = 0; r < count; r++) {
-        const float *at = x + r * line;
+        const float *at = x + r * row_stride;
         int64_t i = 0;
         for (; i + LANES <= n; i += LANES) found |= (lane_bits)(load(at + i) - load(at + i));
         for (; i < n; i++) found |= (int32_t)to_bits(at[i] - at[i]);
     }
-    return signs_of(found != 0) == 0;
+    return sign_mask(found != 0) == 0;
 }
 
-/* LOWER where a square matrix has only zeros for k > i, UPPER where it has them for k < i; WHOLE where it has neither, or where
+/* LOWER where a square matrix has only zeros for k > i, UPPER where it has them for k < i; DENSE where it has neither, or where
  * the other matrix, with lines of n floats, is not finite. */
-static int triangle_of(struct side a, int64_t inner, const float *b, int64_t line, int64_t n) {
-    if (a.count != inner || inner < 2 || (a.next != 1 && a.row != 1)) return WHOLE;
-    int64_t apart = a.next == 1 ? a.row : a.next;
+static int triangle_of(struct operand a, int64_t inner, const float *b, int64_t row_stride, int64_t n) {
+    if (a.count != inner || inner < 2 || (a.k_stride != 1 && a.row_stride != 1)) return DENSE;
+    int64_t stride = a.k_stride == 1 ? a.row_stride : a.k_stride;
     for (int64_t r = 0; r < inner - 1; r++)
-        if (!are_zeros(a.at + r * apart + r + 1, inner - 1 - r)) return WHOLE;
-    if (!are_finite(b, inner, line, n)) return WHOLE;
-    return a.next == 1 ? LOWER : UPPER;
+        if (!are_zeros(a.data + r * stride + r + 1, inner - 1 - r)) return DENSE;
+    if (!are_finite(b, inner, row_stride, n)) return DENSE;
+    return a.k_stride == 1 ? LOWER : UPPER;
 }

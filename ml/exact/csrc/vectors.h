@@ -1,5 +1,5 @@
 /* One vector of floats in the width of the instruction set that this translation unit is compiled for.
- * LANES, ROWS (rows of a matmul tile) and COLUMNS (vectors across it) are set by the including file. */
+ * LANES, MR (rows of a matmul tile) and NR_VECTORS (vectors across it) are set by the including file. */
 #include <math.h>
 #include <string.h>
 
@@ -7,28 +7,28 @@
 #if defined(__clang__)
 #define INDEPENDENT _Pragma("clang loop vectorize(assume_safety)")
 #define UNROLL _Pragma("clang loop unroll(full)")
-#define TWICE _Pragma("clang loop unroll_count(2)")
+#define UNROLL_TWICE _Pragma("clang loop unroll_count(2)")
 #else
 #define INDEPENDENT _Pragma("GCC ivdep")
 #define UNROLL _Pragma("GCC unroll 16")
-#define TWICE _Pragma("GCC unroll 2")
+#define UNROLL_TWICE _Pragma("GCC unroll 2")
 #endif
 
 #include "scalars.h"
 
 typedef float lanes __attribute__((vector_size(LANES * 4)));
 typedef int32_t lane_bits __attribute__((vector_size(LANES * 4)));
-typedef float loose_lanes __attribute__((vector_size(LANES * 4), aligned(4), may_alias));
-typedef float four __attribute__((vector_size(16)));
-typedef float loose_four __attribute__((vector_size(16), aligned(4), may_alias));
+typedef float unaligned_lanes __attribute__((vector_size(LANES * 4), aligned(4), may_alias));
+typedef float quad __attribute__((vector_size(16)));
+typedef float unaligned_quad __attribute__((vector_size(16), aligned(4), may_alias));
 
-struct share { int64_t first, last; };
-INLINE struct share share_of(int64_t count, int part, int parts) {
-    return (struct share){count * part / parts, count * (part + 1) / parts};
+struct range { int64_t first, last; };
+INLINE struct range partition(int64_t count, int part, int parts) {
+    return (struct range){count * part / parts, count * (part + 1) / parts};
 }
 
-INLINE lanes load(const float *p) { return *(const loose_lanes *)p; }
-INLINE void store(float *p, lanes v) { *(loose_lanes *)p = v; }
+INLINE lanes load(const float *p) { return *(const unaligned_lanes *)p; }
+INLINE void store(float *p, lanes v) { *(unaligned_lanes *)p = v; }
 INLINE lanes broadcast(float x) { return x - (lanes){0}; }
 
 INLINE lanes canonical_lanes(lanes v) {
@@ -39,18 +39,18 @@ INLINE lanes canonical_lanes(lanes v) {
 
 INLINE lanes magnitudes(lanes x) { return (lanes)((lane_bits)x & INT32_MAX); }
 
-INLINE lane_bits larger_integers(lane_bits a, lane_bits b) {
-#if defined(SOLVENT_LARGER)
-    return SOLVENT_LARGER(a, b);
+INLINE lane_bits max_i32(lane_bits a, lane_bits b) {
+#if defined(SOLVENT_MAX_I32)
+    return SOLVENT_MAX_I32(a, b);
 #else
     return (a & (a > b)) | (b & ~(a > b));
 #endif
 }
 
 /* x with a magnitude of at most `limit`; NaN becomes anything. */
-INLINE lanes within(lanes x, float limit) {
-#if defined(SOLVENT_BETWEEN)
-    return SOLVENT_BETWEEN(broadcast(-limit), x, broadcast(limit));
+INLINE lanes clamp_magnitude(lanes x, float limit) {
+#if defined(SOLVENT_CLAMP)
+    return SOLVENT_CLAMP(broadcast(-limit), x, broadcast(limit));
 #else
     lane_bits inside = magnitudes(x) < limit;
     return (lanes)(((lane_bits)x & (inside | INT32_MIN)) | ((lane_bits)broadcast(limit) & ~inside));
@@ -58,9 +58,9 @@ INLINE lanes within(lanes x, float limit) {
 }
 
 /* The highest bit of each lane, that of lane 0 lowest. */
-INLINE uint64_t signs_of(lane_bits x) {
-#if defined(SOLVENT_SIGNS)
-    return SOLVENT_SIGNS(x);
+INLINE uint64_t sign_mask(lane_bits x) {
+#if defined(SOLVENT_SIGN_MASK)
+    return SOLVENT_SIGN_MASK(x);
 #else
     uint64_t signs = 0;
     for (int l = 0; l < LANES; l++) signs |= (uint64_t)(x[l] < 0) << l;
@@ -97,24 +97,24 @@ INLINE lanes fused(lanes a, lanes b, lanes c) {
 }
 #endif
 
-/* Doubles, half as many to a vector as floats; LINKED for them. */
-typedef double wide __attribute__((vector_size(LANES * 4)));
-typedef uint64_t wide_bits __attribute__((vector_size(LANES * 4)));
-typedef double wide_pair __attribute__((vector_size(LANES * 8)));
-union halves { wide_pair both; wide half[2]; };
+/* Doubles, half as many to a vector as floats; MULTIPLY_ADD for them. */
+typedef double doubles __attribute__((vector_size(LANES * 4)));
+typedef uint64_t double_bits __attribute__((vector_size(LANES * 4)));
+typedef double doubles_pair __attribute__((vector_size(LANES * 8)));
+union halves { doubles_pair both; doubles half[2]; };
 
-INLINE void widen(lanes x, wide to[2]) {
-    union halves y = {__builtin_convertvector(x, wide_pair)};
+INLINE void widen(lanes x, doubles to[2]) {
+    union halves y = {__builtin_convertvector(x, doubles_pair)};
     to[0] = y.half[0], to[1] = y.half[1];
 }
-INLINE lanes rounded(wide first, wide second) {
+INLINE lanes narrow(doubles first, doubles second) {
     union halves x = {.half = {first, second}};
     return __builtin_convertvector(x.both, lanes);
 }
-INLINE wide everywhere(double x) { return (wide){0} + x; }
-INLINE wide linked(wide a, wide b, wide c) {
-#if defined(SOLVENT_LINKED)
-    return SOLVENT_LINKED(a, b, c);
+INLINE doubles broadcast_double(double x) { return (doubles){0} + x; }
+INLINE doubles multiply_add(doubles a, doubles b, doubles c) {
+#if defined(SOLVENT_FUSED_DOUBLE)
+    return SOLVENT_FUSED_DOUBLE(a, b, c);
 #else
     return a * b + c;
 #endif

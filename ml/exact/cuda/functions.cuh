@@ -10,42 +10,42 @@ __noinline__ float solvent_log_exact(float x);
 #include "approximations.h"
 
 enum { LANES = 2 };
-typedef double wide;
-INLINE wide everywhere(double x) { return x; }
-INLINE wide linked(wide a, wide b, wide c) { return __fma_rn(a, b, c); }
+typedef double doubles;
+INLINE doubles broadcast_double(double x) { return x; }
+INLINE doubles multiply_add(doubles a, doubles b, doubles c) { return __fma_rn(a, b, c); }
 
 /* Casts between the CPU's vector types keep the bits. */
-struct wide_bits {
+struct double_bits {
     uint64_t bits;
-    wide_bits(uint64_t given) : bits(given) {}
-    explicit wide_bits(wide x) : bits(to_bits64(x)) {}
-    explicit operator wide() const { return from_bits64(bits); }
-    wide_bits operator<<(int by) const { return bits << by; }
-    wide_bits operator>>(int by) const { return bits >> by; }
-    wide_bits operator+(wide_bits other) const { return bits + other.bits; }
-    wide_bits operator&(wide_bits other) const { return bits & other.bits; }
-    wide_bits operator|(wide_bits other) const { return bits | other.bits; }
-    wide_bits operator^(wide_bits other) const { return bits ^ other.bits; }
+    double_bits(uint64_t given) : bits(given) {}
+    explicit double_bits(doubles x) : bits(to_bits64(x)) {}
+    explicit operator doubles() const { return from_bits64(bits); }
+    double_bits operator<<(int by) const { return bits << by; }
+    double_bits operator>>(int by) const { return bits >> by; }
+    double_bits operator+(double_bits other) const { return bits + other.bits; }
+    double_bits operator&(double_bits other) const { return bits & other.bits; }
+    double_bits operator|(double_bits other) const { return bits | other.bits; }
+    double_bits operator^(double_bits other) const { return bits ^ other.bits; }
 };
 
 #include "estimates.h"
 
-/* Defines name_estimated. The arguments are those of FUNCTIONS in functions.h. Of the PARALLEL results, the compiler keeps one. */
-#define ESTIMATED(name, reached, limit) \
+/* Defines name_estimated. The arguments are those of FUNCTIONS in functions.h. Of the SPAN_VECTORS results, the compiler keeps one. */
+#define ESTIMATED(name, in_domain, limit) \
     static __noinline__ float name##_defined(float x) { return name##_one(x); } \
     INLINE float name##_estimated(float x) { \
-        wide near[PARALLEL]; \
-        struct interval y[PARALLEL]; \
-        EACH_VECTOR near[v] = limit > 0.0f ? fminf(fmaxf(x, -limit), limit) : x; \
-        estimate_##name(near, y); \
+        doubles arguments[SPAN_VECTORS]; \
+        struct interval y[SPAN_VECTORS]; \
+        EACH_VECTOR arguments[v] = limit > 0.0f ? fminf(fmaxf(x, -limit), limit) : x; \
+        estimate_##name(arguments, y); \
         float low = (float)y[0].low; \
-        return (reached) && to_bits(low) == to_bits((float)y[0].high) ? low : name##_defined(x); \
+        return (in_domain) && to_bits(low) == to_bits((float)y[0].high) ? low : name##_defined(x); \
     }
 
 ESTIMATED(exp, x == x, 104.0f)
 ESTIMATED(log, x > 0.0f && x <= 0x1.fffffep127f, 0.0f)
 ESTIMATED(sigmoid, x == x, 104.0f)
 ESTIMATED(tanh, x == x, 20.0f)
-ESTIMATED(erf, x == x, BELL_REACH)
-ESTIMATED(gelu, fabsf(x) < BELL_REACH, 0.0f)
-ESTIMATED(gelu_slope, fabsf(x) < BELL_REACH, 0.0f)
+ESTIMATED(erf, x == x, GAUSSIAN_DOMAIN)
+ESTIMATED(gelu, fabsf(x) < GAUSSIAN_DOMAIN, 0.0f)
+ESTIMATED(gelu_slope, fabsf(x) < GAUSSIAN_DOMAIN, 0.0f)

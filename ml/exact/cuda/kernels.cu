@@ -13,12 +13,12 @@ INLINE int64_t elements(const record &in) {
 }
 
 /* For grids that cover `columns` several times, each time with whole blocks: this thread's column, and which time it is. */
-struct repeat { int64_t column, number; };
-INLINE struct repeat repeat_of(int64_t columns) {
+struct grid_position { int64_t column, number; };
+INLINE struct grid_position locate_thread(int64_t columns) {
     uint32_t across = (columns + blockDim.x - 1) / blockDim.x;
     return {(int64_t)(blockIdx.x % across) * blockDim.x + threadIdx.x, blockIdx.x / across};
 }
 
 #include "elementwise.cuh"
-#include "places.cuh"
+#include "indexing.cuh"
 #include "rows.cuh"

@@ -15,7 +15,7 @@ ROWS, ROW_THREADS = 8, 128
 """As ``rows.cuh`` has them: rows of sixteen lanes."""
 SUM_SPAN = 4096
 SCATTER_SHARES = 256
-"""As in ``places.cuh``: the rows of a table are divided among so many threads for each column."""
+"""As in ``indexing.cuh``: the rows of a table are divided among so many threads for each column."""
 
 
 def launches(instruction: Instruction, offsets: Sequence[int]) -> tuple[Launch, ...]:

@@ -1,6 +1,6 @@
 """The launches of matmuls and convolutions on a GPU: the tile, how operands are read, and whether sums are split.
 
-No choice here changes a bit. ``products.cuh`` has the kernels.
+No choice here changes a bit. ``matmul.cuh`` has the kernels.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def build_kernel(function: str, tile: Tile, arguments: Sequence[str]) -> Kernel:
     name = "_".join(("solvent", function, f"{tile.rows}x{tile.columns}", *arguments)).lower()
     instance = f"{function}<{tile.rows}, {tile.columns}, {', '.join(arguments)}>"
     head = f"KERNEL __launch_bounds__({tile.threads}, 2) {name}(record in, pass on)"
-    return Kernel(name, f'#include "products.cuh"\n{head} {{ {instance}(in, on); }}')
+    return Kernel(name, f'#include "matmul.cuh"\n{head} {{ {instance}(in, on); }}')
 
 
 def build_product_launches(instruction: Instruction, starts: Sequence[int]) -> tuple[Launch, ...]:

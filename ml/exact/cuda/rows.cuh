@@ -1,6 +1,6 @@
 /* Sums in their fixed order. Sixteen neighbouring threads are the sixteen lanes of a row, a block has eight rows; threads of a
  * row that does not exist take part in the exchanges and write nothing. */
-enum { LANE_COUNT = 16, ROWS_OF_BLOCK = 8 };
+enum { LANE_COUNT = 16, ROWS_PER_BLOCK = 8 };
 
 struct lane { int64_t row, columns; int number, slot; bool exists; };
 
@@ -8,7 +8,7 @@ INLINE struct lane lane_of(int64_t rows, int64_t columns) {
     struct lane l;
     l.number = (int)(threadIdx.x % LANE_COUNT);
     l.slot = (int)(threadIdx.x / LANE_COUNT);
-    l.row = (int64_t)blockIdx.x * ROWS_OF_BLOCK + l.slot;
+    l.row = (int64_t)blockIdx.x * ROWS_PER_BLOCK + l.slot;
     l.exists = l.row < rows;
     l.columns = l.exists ? columns : 0;
     if (!l.exists) l.row = 0;
@@ -16,24 +16,24 @@ INLINE struct lane lane_of(int64_t rows, int64_t columns) {
 }
 
 /* The sum of the lanes, told to all of them. */
-INLINE float sum_lanes(struct lane l, float mine) {
-    __shared__ float sums[ROWS_OF_BLOCK][LANE_COUNT];
-    sums[l.slot][l.number] = mine;
+INLINE float sum_lanes(struct lane l, float partial) {
+    __shared__ float sums[ROWS_PER_BLOCK][LANE_COUNT];
+    sums[l.slot][l.number] = partial;
     __syncthreads();
-    float total = fold(sums[l.slot]);
+    float total = reduce_lanes(sums[l.slot]);
     __syncthreads();
     return total;
 }
 
 /* The largest of a row of at least one element; the order of comparisons does not matter. */
 INLINE float largest_of(struct lane l, const float *x, float scale, int64_t count) {
-    __shared__ float best[ROWS_OF_BLOCK][LANE_COUNT];
-    float mine = 0.0f;
+    __shared__ float best[ROWS_PER_BLOCK][LANE_COUNT];
+    float partial = 0.0f;
     if (l.exists) {
-        mine = x[l.number < count ? l.number : 0] * scale;
-        for (int64_t c = l.number + LANE_COUNT; c < count; c += LANE_COUNT) mine = maximum(mine, x[c] * scale);
+        partial = x[l.number < count ? l.number : 0] * scale;
+        for (int64_t c = l.number + LANE_COUNT; c < count; c += LANE_COUNT) partial = maximum(partial, x[c] * scale);
     }
-    best[l.slot][l.number] = mine;
+    best[l.slot][l.number] = partial;
     __syncthreads();
     float largest = best[l.slot][0];
     for (int i = 1; i < LANE_COUNT; i++) largest = maximum(largest, best[l.slot][i]);
@@ -68,7 +68,7 @@ KERNEL solvent_block_sum(record in, pass on) {
 /* A thread sums a column: blocks of 256 rows, their sums in order. If the sum is split, it has one block. */
 KERNEL solvent_col_sum(record in, pass on) {
     int64_t rows = in.size[0], columns = in.size[1];
-    auto [column, block] = repeat_of(columns);
+    auto [column, block] = locate_thread(columns);
     if (column >= columns) return;
     int64_t first = (on.first + block) * SUM_BLOCK, stop = on.blocks ? smaller(first + SUM_BLOCK, rows) : rows;
     float total = EMPTY_SUM;
@@ -96,10 +96,10 @@ KERNEL solvent_row_max(record in, pass on) {
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float largest = largest_of(l, x, 1.0f, in.size[1]);
     if (!l.exists || l.number != 0) return;
-    int64_t place = 0;
-    while (place < l.columns && x[place] != largest) place++;
+    int64_t index = 0;
+    while (index < l.columns && x[index] != largest) index++;
     output<float>(in, 0)[l.row] = largest;
-    output<int32_t>(in, 1)[l.row] = place < l.columns ? (int32_t)place : 0;
+    output<int32_t>(in, 1)[l.row] = index < l.columns ? (int32_t)index : 0;
 }
 
 /* out: max, log of the total, log-probabilities. */
@@ -131,16 +131,16 @@ KERNEL solvent_softmax(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float *out = output<float>(in, 2) + l.row * in.size[1], scale = from_bits(in.scalar[0]), sum = 0.0f;
-    int64_t seen = in.scalar[1] ? (in.offset[0] + l.row) % in.size[2] + 1 : l.columns;
-    if (seen > l.columns) seen = l.columns;
-    float largest = largest_of(l, x, scale, seen);
-    for (int64_t c = l.number; c < seen; c += LANE_COUNT) {
-        float power = exp_estimated(x[c] * scale - largest);
-        sum = sum + power;
-        out[c] = power; /* out may be x itself: a lane writes only where it alone reads, after the exchange of the largest */
+    int64_t unmasked = in.scalar[1] ? (in.offset[0] + l.row) % in.size[2] + 1 : l.columns;
+    if (unmasked > l.columns) unmasked = l.columns;
+    float largest = largest_of(l, x, scale, unmasked);
+    for (int64_t c = l.number; c < unmasked; c += LANE_COUNT) {
+        float exponential = exp_estimated(x[c] * scale - largest);
+        sum = sum + exponential;
+        out[c] = exponential; /* out may be x itself: a lane writes only where it alone reads, after the exchange of the largest */
     }
     float total = sum_lanes(l, sum);
-    EACH_COLUMN(l) out[c] = c < seen ? canonical(out[c] / total) : 0.0f;
+    EACH_COLUMN(l) out[c] = c < unmasked ? canonical(out[c] / total) : 0.0f;
     if (!l.exists || l.number != 0) return;
     output<float>(in, 0)[l.row] = largest;
     output<float>(in, 1)[l.row] = total;

@@ -2,17 +2,17 @@
 
 /* stride[0]: elements before; stride[1]: distance of neighbours; stride[2]: input shape. scalar: fill bits, 1 for f32. */
 KERNEL solvent_pad(record in, pass on) {
-    int64_t at = element(), rest = at, place = 0, wide = 1;
+    int64_t at = element(), rest = at, offset = 0, stride = 1;
     if (at >= elements(in)) return;
     bool inside = true;
     for (int d = in.rank - 1; d >= 0; d--) {
         int64_t index = rest % in.size[d] - in.stride[0][d];
         rest /= in.size[d];
         if (index < 0 || index % in.stride[1][d] != 0 || index / in.stride[1][d] >= in.stride[2][d]) inside = false;
-        else place += index / in.stride[1][d] * wide;
-        wide *= in.stride[2][d];
+        else offset += index / in.stride[1][d] * stride;
+        stride *= in.stride[2][d];
     }
-    output<uint32_t>(in, 0)[at] = inside ? word_of(input<uint32_t>(in, 0)[place], in.scalar[1]) : in.scalar[0];
+    output<uint32_t>(in, 0)[at] = inside ? word_of(input<uint32_t>(in, 0)[offset], in.scalar[1]) : in.scalar[0];
 }
 
 /* size: rows; stride[k][0]: elements of a row of input k. scalar: 1 for f32. */
@@ -31,8 +31,8 @@ KERNEL solvent_take_rows(record in, pass on) {
     int64_t at = element(), columns = in.size[1];
     if (at >= in.size[0] * columns) return;
     int64_t row = input<int32_t>(in, 1)[at / columns];
-    bool known = row >= 0 && row < in.size[2];
-    output<float>(in, 0)[at] = known ? canonical(input<float>(in, 0)[row * columns + at % columns]) : from_bits(0x7fc00000u);
+    bool is_valid = row >= 0 && row < in.size[2];
+    output<float>(in, 0)[at] = is_valid ? canonical(input<float>(in, 0)[row * columns + at % columns]) : from_bits(0x7fc00000u);
 }
 
 KERNEL solvent_clear_rows(record in, pass on) {
@@ -45,7 +45,7 @@ KERNEL solvent_clear_rows(record in, pass on) {
 enum { SCATTER_SHARES = 256 };
 KERNEL solvent_scatter_rows(record in, pass on) {
     int64_t columns = in.size[1];
-    auto [column, share] = repeat_of(columns);
+    auto [column, share] = locate_thread(columns);
     if (column >= columns) return;
     for (int64_t p = 0; p < in.size[0]; p++) {
         int32_t row = input<int32_t>(in, 1)[p];
@@ -73,10 +73,10 @@ KERNEL solvent_max_pool(record in, pass on) {
 }
 
 /* The windows [first, last] along one axis that reach a pixel. */
-struct reach { int64_t first, last; };
-INLINE struct reach windows_over(int64_t pixel, int64_t count, const int64_t *axis) {
+struct window_range { int64_t first, last; };
+INLINE struct window_range windows_over(int64_t pixel, int64_t count, const int64_t *axis) {
     int64_t high = pixel + axis[1], low = high - (axis[2] - 1) * axis[3];
-    struct reach windows = {low <= 0 ? 0 : (low + axis[0] - 1) / axis[0], high / axis[0]};
+    struct window_range windows = {low <= 0 ? 0 : (low + axis[0] - 1) / axis[0], high / axis[0]};
     if (windows.last >= count) windows.last = count - 1;
     return windows;
 }
@@ -85,14 +85,14 @@ INLINE struct reach windows_over(int64_t pixel, int64_t count, const int64_t *ax
 KERNEL solvent_max_pool_backward(record in, pass on) {
     int64_t at = element(), plane = in.size[1] * in.size[2], rows = in.stride[0][0], columns = in.stride[0][1];
     if (at >= elements(in)) return;
-    int64_t place = at % plane, from = at / plane * rows * columns;
-    struct reach down = windows_over(place / in.size[2], rows, in.stride[2]);
-    struct reach along = windows_over(place % in.size[2], columns, in.stride[3]);
+    int64_t index = at % plane, from = at / plane * rows * columns;
+    struct window_range vertical = windows_over(index / in.size[2], rows, in.stride[2]);
+    struct window_range horizontal = windows_over(index % in.size[2], columns, in.stride[3]);
     float sum = 0.0f;
-    for (int64_t i = down.first; i <= down.last; i++)
-        for (int64_t j = along.first; j <= along.last; j++) {
+    for (int64_t i = vertical.first; i <= vertical.last; i++)
+        for (int64_t j = horizontal.first; j <= horizontal.last; j++) {
             int64_t window = from + i * columns + j;
-            if (input<int32_t>(in, 1)[window] == place) sum = canonical(sum + input<float>(in, 0)[window]);
+            if (input<int32_t>(in, 1)[window] == index) sum = canonical(sum + input<float>(in, 0)[window]);
         }
     output<float>(in, 0)[at] = sum;
 }

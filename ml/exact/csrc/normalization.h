@@ -4,32 +4,32 @@
  * out: max, total, probabilities. A row is computed up to the end of the
  * span in which its mask begins. Each stage takes several rows, so that the processor can go on with one while another ends. */
 static void softmax(const struct solvent_instruction *in, int part, int parts) {
-    enum { TOGETHER = 8 };
+    enum { ROW_BLOCK = 8 };
     int64_t columns = in->size[1];
     float scale = from_bits(in->scalar[0]);
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t first = mine.first; first < mine.last; first += TOGETHER) {
-        int64_t rows = between(0, mine.last - first, TOGETHER), seen[TOGETHER], whole[TOGETHER];
-        float *largest = (float *)in->out[0] + first, *total = (float *)in->out[1] + first, *out[TOGETHER];
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t first = assigned.first; first < assigned.last; first += ROW_BLOCK) {
+        int64_t rows = clamp(0, assigned.last - first, ROW_BLOCK), unmasked[ROW_BLOCK], padded[ROW_BLOCK];
+        float *largest = (float *)in->out[0] + first, *total = (float *)in->out[1] + first, *out[ROW_BLOCK];
         for (int r = 0; r < rows; r++) {
             const float *x = (const float *)in->in[0] + (first + r) * columns;
             float *to = out[r] = (float *)in->out[2] + (first + r) * columns, filler = x[0] * scale;
-            seen[r] = in->scalar[1] ? between(0, (in->offset[0] + first + r) % in->size[2] + 1, columns) : columns;
-            whole[r] = between(0, (seen[r] + SPAN - 1) / SPAN * SPAN, columns);
+            unmasked[r] = in->scalar[1] ? clamp(0, (in->offset[0] + first + r) % in->size[2] + 1, columns) : columns;
+            padded[r] = clamp(0, (unmasked[r] + SPAN - 1) / SPAN * SPAN, columns);
             INDEPENDENT
-            for (int64_t c = 0; c < whole[r]; c++) to[c] = x[c] * scale;
-            for (int64_t c = seen[r]; c < whole[r]; c++) to[c] = filler;
+            for (int64_t c = 0; c < padded[r]; c++) to[c] = x[c] * scale;
+            for (int64_t c = unmasked[r]; c < padded[r]; c++) to[c] = filler;
         }
-        for (int r = 0; r < rows; r++) largest[r] = row_maximum(out[r], whole[r]);
+        for (int r = 0; r < rows; r++) largest[r] = row_maximum(out[r], padded[r]);
         for (int r = 0; r < rows; r++) {
-            for (int64_t c = 0; c < whole[r]; c += RUN)
-                shifted_exp_run(out[r] + c, largest[r], out[r] + c, between(0, whole[r] - c, RUN));
-            for (int64_t c = seen[r]; c < columns; c++) out[r][c] = 0.0f;
+            for (int64_t c = 0; c < padded[r]; c += RUN)
+                shifted_exp_run(out[r] + c, largest[r], out[r] + c, clamp(0, padded[r] - c, RUN));
+            for (int64_t c = unmasked[r]; c < columns; c++) out[r][c] = 0.0f;
         }
-        for (int r = 0; r < rows; r++) total[r] = row_total(out[r], whole[r]);
+        for (int r = 0; r < rows; r++) total[r] = row_total(out[r], padded[r]);
         for (int r = 0; r < rows; r++) {
             float *to = out[r], sum = total[r];
-            int64_t end = sum == sum ? whole[r] : seen[r]; /* a total is NaN, or at least 1 and leaves zeros as they are */
+            int64_t end = sum == sum ? padded[r] : unmasked[r]; /* a total is NaN, or at least 1 and leaves zeros as they are */
             for (int64_t c = 0; c < end; c++) to[c] = canonical(to[c] / sum);
         }
     }
@@ -39,8 +39,8 @@ static void softmax(const struct solvent_instruction *in, int part, int parts) {
 static void softmax_backward(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
     float scale = from_bits(in->scalar[0]);
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *grad = (const float *)in->in[0] + r * columns, *p = (const float *)in->in[1] + r * columns;
         float *out = (float *)in->out[1] + r * columns, sums[16] = {0}, products[RUN];
         for (int64_t c = 0; c < columns; c += RUN) {
@@ -49,7 +49,7 @@ static void softmax_backward(const struct solvent_instruction *in, int part, int
             for (int64_t i = 0; i < count; i++) products[i] = grad[c + i] * p[c + i];
             add_to_lanes(sums, products, count);
         }
-        float dot = fold(sums);
+        float dot = reduce_lanes(sums);
         ((float *)in->out[0])[r] = dot;
         INDEPENDENT
         for (int64_t c = 0; c < columns; c++) out[c] = canonical(((grad[c] - dot) * p[c]) * scale);
@@ -61,8 +61,8 @@ static void layer_norm(const struct solvent_instruction *in, int part, int parts
     int64_t columns = in->size[1];
     float epsilon = from_bits(in->scalar[0]), count = (float)columns;
     const float *weight = in->in[1], *bias = in->in[2];
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *x = (const float *)in->in[0] + r * columns;
         float *out = (float *)in->out[2] + r * columns, sums[16] = {0}, squares[RUN];
         float mean = canonical(row_total(x, columns) / count);
@@ -72,7 +72,7 @@ static void layer_norm(const struct solvent_instruction *in, int part, int parts
             for (int64_t i = 0; i < n; i++) squares[i] = (x[c + i] - mean) * (x[c + i] - mean);
             add_to_lanes(sums, squares, n);
         }
-        float variance = fold(sums) / count, rstd = canonical(rsqrt_one(variance + epsilon));
+        float variance = reduce_lanes(sums) / count, rstd = canonical(rsqrt_one(variance + epsilon));
         ((float *)in->out[0])[r] = mean;
         ((float *)in->out[1])[r] = rstd;
         if (in->scalar[1] == 3) {
@@ -94,8 +94,8 @@ static void layer_norm_backward(const struct solvent_instruction *in, int part, 
     int weighted = in->scalar[0] == 5;
     float count = (float)columns;
     const float *weight = in->in[4];
-    struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++) {
+    struct range assigned = partition(in->size[0], part, parts);
+    for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *grad = (const float *)in->in[0] + r * columns, *x = (const float *)in->in[1] + r * columns;
         float mean = ((const float *)in->in[2])[r], rstd = ((const float *)in->in[3])[r];
         float *out = (float *)in->out[2] + r * columns, g_sums[16] = {0}, product_sums[16] = {0}, g[RUN], products[RUN];
@@ -109,7 +109,7 @@ static void layer_norm_backward(const struct solvent_instruction *in, int part, 
             add_to_lanes(g_sums, g, n);
             add_to_lanes(product_sums, products, n);
         }
-        float g_mean = canonical(fold(g_sums) / count), product_mean = canonical(fold(product_sums) / count);
+        float g_mean = canonical(reduce_lanes(g_sums) / count), product_mean = canonical(reduce_lanes(product_sums) / count);
         ((float *)in->out[0])[r] = g_mean;
         ((float *)in->out[1])[r] = product_mean;
         INDEPENDENT
