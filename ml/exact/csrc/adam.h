@@ -1,8 +1,23 @@
-/* The end of a map's line as Adam has it (ml/capture/updates.py), in one pass: step by step, a line takes twice as long. */
+/* A fast path for maps that end with Adam's update (ml/capture/optim/updates.py). It is twice as fast as running the
+ * steps one by one.
+ *
+ * Blocking: that of map.h. Order: the 13 operations of ADAM, each rounded separately. There is no reduction. */
 enum { ADAM_STEPS = 13 };
 
-/* What the steps do: code, and the two operands, either a step of this list (its number) or what is read from elsewhere. */
-enum { GRADIENT = ADAM_STEPS, MEAN, VARIANCE, PARAMETER, ONE_MINUS_BETA1, ONE_MINUS_BETA2, BETA2, BIAS_CORRECTION, EPSILON, STEP_SIZE, ADAM_OPERANDS };
+/* A row of ADAM is an opcode and its operands. An operand is the number of an earlier row, or one of these inputs. */
+enum {
+    GRADIENT = ADAM_STEPS,
+    MEAN,
+    VARIANCE,
+    PARAMETER,
+    ONE_MINUS_BETA1,
+    ONE_MINUS_BETA2,
+    BETA2,
+    BIAS_CORRECTION, /* sqrt(1 - beta2^t) */
+    EPSILON,
+    STEP_SIZE, /* lr / (1 - beta1^t) */
+    ADAM_OPERANDS,
+};
 static const int8_t ADAM[ADAM_STEPS][3] = {
     {MAP_SUB_F32, GRADIENT, MEAN},
     {MAP_MUL_F32, ONE_MINUS_BETA1, 0},
@@ -19,7 +34,8 @@ static const int8_t ADAM[ADAM_STEPS][3] = {
     {MAP_SUB_F32, PARAMETER, 11},
 };
 
-/* Whether the last steps of a line are Adam's, and its outputs theirs; then slot[] has the slot of every operand above. */
+/* Whether a program ends with ADAM, and outputs only its moments or parameter. If so, slot[] has each operand's
+ * slot. */
 static int matches_adam(const int32_t *program, int steps, const int32_t *outputs, int count, int32_t slot[ADAM_OPERANDS]) {
     if (steps < ADAM_STEPS) return 0;
     for (int k = 0; k < ADAM_OPERANDS; k++) slot[k] = -1;

@@ -1,5 +1,6 @@
-/* tanh, sigmoid, erf, GELU, its slope, rsqrt, sine, cosine: the f64 programs of runtime/vm/approximations.py, operation for operation,
- * each result rounded once to float. Loops are plain so that the compiler widens them; a NaN stays one throughout. */
+/* tanh, sigmoid, erf, GELU, its derivative, rsqrt, sine and cosine: the f64 programs of runtime/vm/approximations.py,
+ * operation for operation. Polynomials use Horner's rule without FMA, and each result is rounded once to float. The
+ * code is scalar, for the compiler to vectorize. NaN propagates. */
 
 INLINE double reduced_expm1(double x, double *scale) {
     double k = x * 0x1.71547652b82fep0 + 0x1.8p52;
@@ -135,7 +136,8 @@ INLINE float sin_one(float x) { return shifted_sin(x, 0); }
 
 INLINE float cos_one(float x) { return shifted_sin(x, 1); }
 
-/* The f32 programs of runtime/vm/quick_gelu.py. Magnitudes are ordered as their bits are, which takes one instruction. */
+/* The f32 programs of runtime/vm/quick_gelu.py. Magnitudes are ordered as their bits are, which takes one
+ * instruction. */
 INLINE float quick_magnitude(float x) {
     uint32_t magnitude = to_bits(x) & 0x7fffffffu, limit = to_bits(6.25f);
     return from_bits(magnitude < limit ? magnitude : limit);

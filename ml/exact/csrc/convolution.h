@@ -1,8 +1,15 @@
-/* Convolution as a product of weights [O, K] with a matrix [K, columns] that is packed panel by panel straight from the
- * image: a column is one output position of one image, a row k = (channel, kernel row, kernel column). Elements outside the
- * image or between its spread pixels are +0. The order of additions is that of gemm.h. */
+/* conv2d as an implicit matmul of the weights [O, K] with the im2col matrix [K, output positions].
+ *
+ * Summation order: that of gemm.h, with k = (channel, kernel row, kernel column). A tap in the padding, or between the
+ * pixels of a dilated input, multiplies +0 and is not skipped.
+ *
+ * Blocking: MR x NR register tiles, and KC values of k at a time. conv2d takes the first path that suits the shape:
+ *   multiply_windows   one window per image: a plain matmul
+ *   convolve_channels  short rows: lanes run over output channels
+ *   convolve_direct    lanes run over an output row, and read a padded copy of the image
+ *   convolve_packed    gemm.h, on panels that window_packing.h packs from the image */
 
-/* Columns of all images of one group against the weights of rows [rows.first, rows.last). */
+/* Compute a range of output positions (`columns`) and output channels (`rows`) of one group. */
 static void convolve_packed(const struct convolution *c, const float *weights, int64_t group, struct range columns,
                             struct range rows, float *out, float *scratch) {
     int64_t positions = c->out_height * c->out_width, inner = c->group_channels * c->kernel_height * c->kernel_width;
@@ -12,13 +19,14 @@ static void convolve_packed(const struct convolution *c, const float *weights, i
     gemm(p, (struct panel_source){&from, pack_image, NULL, 0}, columns, inner, to, scratch);
 }
 
-/* -- Without packing: a line of outputs as lanes -------------------------------------------------------------------------
- * The image of one group is spread out once, with its padding, its lines split into as many phases as the horizontal stride, so
- * that neighbouring outputs always read neighbouring floats. Then a tile reads it in place: row k of the matrix begins
- * shift[k] floats after where the vector's outputs begin. Lanes beyond the end of a line compute what nobody stores. */
+/* -- Direct convolution: lanes run over an output row.
+ *
+ * One group of an image is copied once, with its padding. Each row is split into as many phases as the horizontal
+ * stride, so that adjacent outputs read adjacent floats. The micro-kernel finds term k at tap_offset[k]. Lanes beyond
+ * the end of a row are computed and discarded. */
 enum { MAX_TAPS = 8192 };
 
-/* All of k, in blocks. */
+/* Accumulate a tile over all of k, in blocks of KC. */
 #define SUM_PRODUCTS(inner, right, left, sums) \
     for (int64_t start = 0; start < (inner); start += KC) { \
         int64_t end = (inner) - start < KC ? (inner) : start + KC; \
@@ -58,7 +66,7 @@ static __attribute__((noinline)) void dispatch_direct(int rows, int vectors, int
     }
 }
 
-/* How the spread image lies in memory: lines of `phases` runs of `run` floats. */
+/* The layout of the padded image: [channel][row][phase][column]. */
 struct padded_layout { int64_t rows, phase_stride, row_stride, size; };
 
 static struct padded_layout padded_layout_of(const struct convolution *c) {
@@ -77,7 +85,7 @@ static int fits_direct(const struct convolution *c) {
            padded_layout_of(c).size <= SCRATCH_FLOATS;
 }
 
-/* One line of pixels to where its phases lie, without dividing: at most two additions a pixel. */
+/* Scatter one row of pixels into its phases, without a division for each pixel. */
 INLINE void pad_row(const struct convolution *c, struct padded_layout s, const float *in, float *out) {
     int64_t stride = c->h.stride, x = c->h.padding < 0 ? (c->h.input_dilation - 1 - c->h.padding) / c->h.input_dilation : 0;
     int64_t at = x * c->h.input_dilation + c->h.padding, phase = at % stride, index = at / stride;
@@ -103,7 +111,7 @@ static void pad_image(const struct convolution *c, struct padded_layout s, int64
         }
 }
 
-/* For each row k of the matrix, how far after the first pixel of an output's window its pixel lies. */
+/* For each k, the offset of its pixel from the first pixel of the window. */
 static void find_tap_offsets(const struct convolution *c, struct padded_layout s, int32_t *tap_offset) {
     for (int64_t channel = 0; channel < c->group_channels; channel++)
         for (int64_t i = 0; i < c->kernel_height; i++)
@@ -147,9 +155,10 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
     }
 }
 
-/* -- Outputs as lanes --------------------------------------------------------------------------------------------------
- * Where lines are short (gradients of weights, small images) the lanes are output channels: the weights are packed once, [K,
- * channels], and each pixel of the spread image is broadcast from where it lies. */
+/* -- Lanes run over output channels.
+ *
+ * This suits short rows, as in weight gradients and small images. The weights are packed once as [K, channels], and
+ * pixels are broadcast from the padded image. */
 INLINE void channels_micro_kernel(const int rows, const int vectors, int64_t inner, const float *const *from, const int32_t *tap_offset,
                          const float *weights, float *sums) {
     SUM_PRODUCTS(inner, weights + (k * vectors + v) * LANES, from[i][tap_offset[k]], sums)
@@ -175,20 +184,20 @@ static __attribute__((noinline)) void dispatch_channels(int rows, int vectors, i
     }
 }
 
-/* Floats of scratch: packed weights, shifts, the spread image. */
+/* The scratch size in floats: packed weights, tap offsets and the padded image. */
 static int64_t channels_scratch(const struct convolution *c) {
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width;
     int64_t padded_channels = c->outputs <= LANES ? LANES : (c->outputs + NR - 1) / NR * NR;
     return inner * (padded_channels + 1) + LANES + padded_layout_of(c).size;
 }
 
-/* Whether fewer lanes are wasted on channels than on the ends of lines. */
+/* Whether vectors over channels waste fewer lanes than vectors over rows. */
 static int prefers_channels(const struct convolution *c) {
     int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES, padded_channels = (c->outputs + LANES - 1) / LANES * LANES;
     return c->groups == 1 && c->out_width * padded_channels < c->outputs * padded_width && channels_scratch(c) <= SCRATCH_FLOATS;
 }
 
-/* Units are tiles of output places; a part takes neighbouring ones. Tiles of an image are of nearly equal height. */
+/* Each thread takes consecutive tiles of output positions. The tiles of an image have nearly equal heights. */
 static void convolve_channels(const struct convolution *c, const float *weights, int part, int parts, float *out,
                              float *scratch) {
     struct padded_layout s = padded_layout_of(c);
@@ -228,8 +237,8 @@ static void convolve_channels(const struct convolution *c, const float *weights,
     }
 }
 
-/* Where each image has one window, as in gradients of the weights of strided windows of one pixel, the windows are the rows of a
- * matrix: the images as they lie, or their pixels side by side. */
+/* One window per image, as in the weight gradient of a strided 1 x 1 convolution. The windows are the rows of a matmul.
+ * They are read in place if they are whole images, and otherwise gathered. */
 static void multiply_windows(const struct convolution *c, const float *weights, int part, int parts, float *out, float *scratch) {
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, plane = c->height * c->width;
     int whole = c->kernel_height == c->height && c->kernel_width == c->width && c->v.padding == 0 && c->h.padding == 0 &&
@@ -252,7 +261,7 @@ static void multiply_windows(const struct convolution *c, const float *weights, 
     }
 }
 
-/* Rough cycles of reading the image in place, where lanes at the ends of lines are lost, against packing every window. */
+/* Compare the estimated cycles of packing with those of direct convolution, which wastes lanes at the ends of rows. */
 static int prefers_packing(const struct convolution *c) {
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, products = inner * c->outputs / (2 * LANES);
     int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES, phases = c->h.stride > 1 || c->h.input_dilation > 1 ? 2 : 0;

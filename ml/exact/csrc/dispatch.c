@@ -1,4 +1,4 @@
-/* Which kernels run: the best instruction set that this processor has, unless the caller names another. */
+/* Dispatch to the best instruction set of this CPU, unless the caller names another. */
 #define _GNU_SOURCE
 #include "solvent.h"
 
@@ -41,7 +41,8 @@ const char *solvent_instruction_set(int index) {
 #endif
 const char *solvent_sources(void) { return SOLVENT_SOURCES; }
 
-/* 0 when subnormals are kept and rounding is to nearest, ties to even; else what is wrong (see FPU_FAULTS in kernels.py). */
+/* 0 when subnormals are kept and rounding is to nearest, ties to even; else what is wrong (see FPU_FAULTS in
+ * kernels.py). */
 int solvent_fpu_fault(void) {
 #if defined(__x86_64__)
     unsigned int control = _mm_getcsr();

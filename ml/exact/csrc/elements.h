@@ -1,9 +1,9 @@
-/* Operators whose kernel is one function: bits of element `at` of an output, whoever computes it. Shared by the CPU's kernels,
- * which loop over it, and the graphics card's, where a thread has one element. An operator without another kernel (see
- * ml/exact/instructions.py) needs its function here, under its name; a NaN that it returns as a float becomes canonical.
+/* Untuned operators: one function returns the bits of element `at` of an output. There is no blocking: the CPU loops
+ * over the elements, and the GPU gives each a thread. An operator without a tuned kernel (ml/exact/instructions.py)
+ * needs a function of its name here. The caller makes a float NaN canonical.
  *
- * The node as ELEMENT functions see it: in->in and in->out are whole tensors, earlier outputs complete; size[k] has the elements
- * of output k, stride[k] the shape of input k, the last dimension at SOLVENT_RANK - 1 and 1 where there is none. */
+ * in->in and in->out are whole tensors, and earlier outputs are complete. size[k] is the element count of output k.
+ * stride[k] is the shape of input k, padded with leading 1s to SOLVENT_RANK dimensions. */
 #define ELEMENT(name) \
     INLINE uint32_t element_##name(const struct solvent_instruction *in, int output, int64_t at, uint32_t step)
 
@@ -24,7 +24,7 @@ ELEMENT(nll) {
     return is_valid ? to_bits(((const float *)in->in[0])[at * columns + label]) ^ 0x80000000u : 0x7fc00000u;
 }
 
-/* Number `at` of a half-precision tensor, widened. A float16 subnormal is an integer times 2^-24, which is exact. */
+/* Element `at` of a half-precision tensor, widened. A float16 subnormal is an integer times 2^-24, which is exact. */
 INLINE uint32_t half_at(const void *tensor, int64_t at) {
     uint16_t half;
     memcpy(&half, (const char *)tensor + 2 * at, 2); /* bytes in a mapped file need not be aligned */
@@ -34,14 +34,15 @@ INLINE uint32_t bf16_at(const void *tensor, int64_t at) { return half_at(tensor,
 INLINE uint32_t f16_at(const void *tensor, int64_t at) {
     uint32_t half = half_at(tensor, at), size = half & 0x7fffu;
     uint32_t small = to_bits((float)(int32_t)size * 0x1p-24f), large = (size << 13) + (size >= 0x7c00u ? 0x70000000u : 0x38000000u);
-    uint32_t is_small = 0u - (size < 0x400u); /* a mask, since compilers do not vectorize a branch around a float operation */
+    /* a mask, since compilers do not vectorize a branch around a float operation */
+    uint32_t is_small = 0u - (size < 0x400u);
     return (half & 0x8000u) << 16 | (small & is_small) | (large & ~is_small);
 }
 
 ELEMENT(widen_bf16) { return bf16_at(in->in[0], at); }
 ELEMENT(widen_f16) { return f16_at(in->in[0], at); }
 
-/* Which number of the table an element of the looked-up rows is; -1 for a row outside of it, which reads NaN. */
+/* The table index of output element `at`; -1 if its row is out of range, which reads NaN. */
 INLINE int64_t table_index(const struct solvent_instruction *in, int64_t at) {
     int64_t rows = in->stride[0][SOLVENT_RANK - 3], columns = in->stride[0][SOLVENT_RANK - 2];
     int64_t row = ((const int32_t *)in->in[1])[at / columns];

@@ -1,7 +1,11 @@
-/* One rounded operation per element, with NumPy broadcasting. The loops are plain: the compiler widens them for the
- * instruction set of the translation unit. An output may be the very buffer of an input (same index, so INDEPENDENT). */
+/* Element-wise operators with NumPy broadcasting, strided copies, random numbers and SGD.
+ *
+ * Order: each operation is rounded separately. There is no reduction.
+ *
+ * Blocking: threads take contiguous ranges of the output, and the compiler vectorizes the inner loops. Transposes go in
+ * square tiles. An output may alias an input at the same index, which INDEPENDENT allows. */
 
-/* The four ways the innermost dimension can be laid out each get a loop of their own. */
+/* One loop for each layout of the innermost dimension: contiguous, either operand broadcast, or strided. */
 #define BINARY_LOOPS(code, type, expression) \
     case code: if (a_stride == 1 && b_stride == 1) { \
         INDEPENDENT \
@@ -26,7 +30,7 @@ static void binary_run(int op, int64_t n, const float *a, int64_t a_stride, cons
     }
 }
 
-/* Walk the outer dimensions of a broadcast, innermost runs at a time. A one-dimensional one is split along its run. */
+/* A position in the outer dimensions of a broadcast, with the offset of each input. */
 struct cursor { int64_t index[SOLVENT_RANK], offset[2]; };
 
 static struct cursor seek(const struct solvent_instruction *in, int64_t row) {
@@ -122,9 +126,9 @@ static void select_where(const struct solvent_instruction *in, int part, int par
     }
 }
 
-/* reshape, transpose and broadcast_to: out is contiguous, in[0] is read through strides. Where lines are short, as in the two
- * halves of every pair that a strided convolution's gradient is put together from, the loop goes across them. A matrix that lies
- * transposed is read in squares, so that a line of the cache is used whole. */
+/* reshape, transpose and broadcast_to: copy a strided input to a contiguous output. If rows are short, as in the
+ * gradient of a strided convolution, the inner loop runs down the columns. A transposed matrix is read in square tiles,
+ * to use whole cache lines. */
 enum { TRANSPOSE_TILE = 16 };
 #define MOVE_TRANSPOSED(type, expression) \
     for (int64_t top = 0; top < rows; top += TRANSPOSE_TILE) \
@@ -158,7 +162,8 @@ enum { TRANSPOSE_TILE = 16 };
         break; \
     }
 static void move_strided(const struct solvent_instruction *in, int part, int parts) {
-    int flat = in->rank == 1, outer = flat ? 0 : in->rank - 2; /* one line is as many lines of one element */
+    /* a vector is treated as one column */
+    int flat = in->rank == 1, outer = flat ? 0 : in->rank - 2;
     int64_t columns = flat ? 1 : in->size[outer + 1], stride = flat ? 0 : in->stride[0][outer + 1], step = in->stride[0][outer], rows;
     struct range assigned = partition(flat ? in->size[0] : row_count(in), part, parts);
     struct cursor at = seek(in, assigned.first);
@@ -184,8 +189,8 @@ static void fill(const struct solvent_instruction *in, int part, int parts) {
     for (int64_t i = assigned.first; i < assigned.last; i++) out[i] = bits;
 }
 
-/* The random words of RANDOM_BLOCK elements from `first` on, a multiple of 4: element e has word e mod 4 of counter (e div 4, stream,
- * step). Counters lie side by side, for the vectors' sake. */
+/* The Philox words of RANDOM_BLOCK elements, starting at `first`, a multiple of 4. Element e has word e mod 4 of the
+ * counter (e div 4, stream, step). The counters are a structure of arrays, so that the rounds vectorize. */
 enum { RANDOM_BLOCK = 256 };
 static void philox_block(int64_t first, uint32_t stream, uint32_t step, const uint32_t *key, uint32_t *words) {
     uint32_t a[RANDOM_BLOCK / 4], b[RANDOM_BLOCK / 4], c[RANDOM_BLOCK / 4], d[RANDOM_BLOCK / 4], k0 = key[0], k1 = key[1];
@@ -218,7 +223,7 @@ static void philox_block(int64_t first, uint32_t stream, uint32_t step, const ui
     }
 }
 
-/* scalar: stream, low, high. offset: the first element's place in the stream, which may be inside a counter's four. */
+/* scalar: stream, low, high. offset: the first element's index in the stream, which need not be a multiple of 4. */
 static void uniform(const struct solvent_instruction *in, uint32_t step, int part, int parts) {
     int64_t skipped = in->offset[0] % 4, end = skipped + in->size[0];
     struct range assigned = partition((end + RANDOM_BLOCK - 1) / RANDOM_BLOCK, part, parts);

@@ -1,11 +1,15 @@
-/* Quick estimates of the functions of one argument: for each argument two doubles, between which lies what the definition has
- * before it rounds to float. functions.h says how far each estimate reaches, and what is done with it.
+/* Fast estimates of unary functions. Each gives an interval of doubles that contains the definition's value before it
+ * is rounded to float. functions.h has each estimate's domain, and the rounding test.
  *
- * Nothing here is a definition, so products and sums may be fused or not. Terms are minimax or Chebyshev fits, highest
- * power first; errors are relative unless a comment says otherwise. `solvent bench exhaustive` tries every float. */
+ * Blocking: SPAN arguments at a time. Order: free, with or without FMA, because nothing here is a definition.
+ *
+ * Coefficients are minimax or Chebyshev fits, highest power first. Errors are relative unless a comment says otherwise.
+ * `solvent bench exhaustive` tries every float. */
 
-/* SPAN arguments at a time, in SPAN_VECTORS vectors: as many sums as a processor can take up while the first one is computed. */
-enum { SPAN_VECTORS = 8, SPAN = SPAN_VECTORS * LANES / 2 };
+enum {
+    SPAN_VECTORS = 8, /* independent vectors, to hide the latency of FMA */
+    SPAN = SPAN_VECTORS * LANES / 2, /* arguments in those vectors */
+};
 #define EACH_VECTOR UNROLL for (int v = 0; v < SPAN_VECTORS; v++)
 #define HALF_OF_VECTORS UNROLL for (int v = 0; v < SPAN_VECTORS / 2; v++)
 #define WITH_LENGTH(coefficients) coefficients, (int)(sizeof coefficients / sizeof *coefficients)
@@ -18,7 +22,7 @@ struct interval { doubles low, high; };
 
 INLINE struct interval around(doubles y, double error) { return (struct interval){y * (1.0 - error), y * (1.0 + error)}; }
 
-/* y = terms[0] u^(count-1) + ... + terms[count-1]. */
+/* y = coefficients[0] u^(count-1) + ... + coefficients[count-1]. */
 INLINE void polynomial(const double *coefficients, const int count, const doubles u[SPAN_VECTORS], doubles y[SPAN_VECTORS]) {
     EACH_VECTOR y[v] = broadcast_double(coefficients[0]);
     UNROLL
@@ -46,8 +50,8 @@ INLINE void estimate_exp(const doubles *x, struct interval *out) {
     EACH_VECTOR out[v].low = y[v] * scale[v], out[v].high = out[v].low * (1.0 + 0x1p-37);
 }
 
-/* exp(x) = scale (even + odd) / (even - odd), off by 2^-38.3: the Pade approximant of degree 4, for functions that have to
- * divide anyway. */
+/* exp(x) = scale (even + odd) / (even - odd), off by 2^-38.3: the Pade approximant of degree 4, for functions that have
+ * to divide anyway. */
 struct quotient { doubles scale, even, odd; };
 INLINE struct quotient exp_quotient(doubles x) {
     doubles scale, r = exp_reduced(x, &scale), s = r * r;
@@ -90,8 +94,8 @@ INLINE void estimate_log(const doubles *x, struct interval *out) {
     EACH_VECTOR out[v] = around(multiply_add(s[v], y[v], e[v] * LN_2), 0x1p-44);
 }
 
-/* sin(x + turn pi) = (-1)^k r P(r^2), r = x - (k - turn) pi, |r| <= pi / 2. P is off by 2^-43.5. The first part of pi has 33
- * bits, so that within TRIG_DOMAIN its multiples are exact. */
+/* sin(x + phase pi) = (-1)^k r P(r^2), r = x - (k - phase) pi, |r| <= pi / 2. P is off by 2^-43.5. The high part of pi
+ * has 33 bits, so its multiples are exact within TRIG_DOMAIN. */
 #define TRIG_DOMAIN 0x1p15f
 INLINE void estimate_shifted_sin(const double phase, const doubles *x, struct interval *out) {
     static const double coefficients[] = {
@@ -111,8 +115,8 @@ INLINE void estimate_shifted_sin(const double phase, const doubles *x, struct in
 INLINE void estimate_sin(const doubles *x, struct interval *out) { estimate_shifted_sin(0.0, x, out); }
 INLINE void estimate_cos(const doubles *x, struct interval *out) { estimate_shifted_sin(0.5, x, out); }
 
-/* y = P(x^2) / Q(x^2), for the functions of the bell curve. They are fitted up to GAUSSIAN_DOMAIN, and Q begins with 1. Half of
- * the vectors make enough sums here, and are divided while the other half is summed. */
+/* y = P(x^2) / Q(x^2), for erf and GELU. The fits hold up to GAUSSIAN_DOMAIN, and Q is monic. The vectors go in two
+ * halves, so that the divisions of the first overlap with the polynomials of the second. */
 #define GAUSSIAN_DOMAIN 4.0f
 INLINE void even_rational(const double *p, const int p_count, const double *q, const int q_count, const doubles *x, doubles *y) {
     UNROLL
@@ -145,7 +149,7 @@ INLINE void estimate_erf(const doubles *x, struct interval *out) {
     EACH_VECTOR out[v] = around(x[v] * y[v], 0x1p-37);
 }
 
-/* Of 1/2 + x P / Q, absolutely: half of it is for the fit, and half for the programs of GELU and its slope. */
+/* The absolute error of 1/2 + x P / Q: half for the fit, and half for the definitions of GELU and its derivative. */
 #define GAUSSIAN_ERROR 0x1p-39
 
 /* x (1/2 + x P / Q). */

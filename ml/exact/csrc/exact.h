@@ -1,9 +1,10 @@
 /* exp and log of a float, correctly rounded, by double-double arithmetic (Dekker 1971; Knuth's TwoSum).
  *
  * Slow and simple: only arguments whose double result lies within 2^-50 (relative) of a rounding boundary come here, a
- * few dozen of all 2^32. A double-double carries about 2^-104; with the series below the relative error of exp stays under
- * 2^-96 and that of log under 2^-72 (the worst case is near x = 1, where |log x| >= 2^-25). For binary32, exp and log are
- * never closer than about 2^-58 to a boundary, and hit one only at exp(0) = 1 and log(1) = 0, which are exact here. */
+ * few dozen of all 2^32. A double-double carries about 2^-104; with the series below the relative error of exp stays
+ * under 2^-96 and that of log under 2^-72 (the worst case is near x = 1, where |log x| >= 2^-25). For binary32, exp and
+ * log are never closer than about 2^-58 to a boundary, and hit one only at exp(0) = 1 and log(1) = 0, which are exact
+ * here. */
 
 typedef struct { double high, low; } pair;
 
@@ -61,7 +62,8 @@ static pair exp_pair(double x, int *exponent) {
     return sum;
 }
 
-/* Round to odd at double precision: a later rounding to float is then that of the exact sum (Boldo & Melquiond 2008). */
+/* Round to odd at double precision: a later rounding to float is then that of the exact sum (Boldo & Melquiond
+ * 2008). */
 static double round_to_odd(pair value) {
     uint64_t bits = to_bits64(value.high);
     if (value.low != 0.0 && (bits & 1) == 0) bits += (value.low > 0.0) == (value.high > 0.0) ? 1 : -(uint64_t)1;

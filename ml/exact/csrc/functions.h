@@ -1,10 +1,12 @@
-/* Functions of one argument over runs of floats. Their definitions are long (approximations.h, exact.h), and only the rounded
- * result counts. So a quick estimate comes first (estimates.h): where both ends of its interval round to one float, that is the
- * definition's (Ziv 1991). The few others, and arguments beyond the estimate's reach, are computed as defined. */
+/* Unary functions over arrays of floats. Their definitions are slow (approximations.h, exact.h), so a fast estimate
+ * comes first (estimates.h). If both ends of its interval round to the same float, that is the result (Ziv 1991). Other
+ * arguments, and those outside the estimate's domain, fall back to the definition.
+ *
+ * Blocking: up to RUN elements a call, estimated SPAN at a time. There is no reduction. */
 enum { RUN = 256 };
 typedef void function_run(const float *x, float *out, int64_t n);
 
-/* Code; name; the definition; for which x the estimate holds; the magnitude from which on the result stays as it is, or 0. */
+/* Columns: opcode, name, definition, the estimate's domain, and the magnitude at which the result saturates (or 0). */
 #define FUNCTIONS(FUNCTION) \
     FUNCTION(MAP_EXP_F32, exp, exp_one, x == x, 104.0f) \
     FUNCTION(MAP_LOG_F32, log, log_one, (x > 0.0f) & (x < INFINITY), 0.0f) \
@@ -39,7 +41,7 @@ INLINE void widen_span(const float *x, const float limit, doubles *to) {
         widen(limit > 0.0f ? clamp_magnitude(load(x + h * LANES), limit) : load(x + h * LANES), to + 2 * h);
 }
 
-/* Estimates of SPAN floats, and a bit for each that is sure. */
+/* Estimate SPAN floats. Returns a mask of those whose rounding is decided. */
 INLINE uint64_t estimate_span(const int code, const float *x, lanes *out) {
     doubles arguments[SPAN_VECTORS];
     struct interval y[SPAN_VECTORS];
@@ -57,7 +59,7 @@ INLINE uint64_t estimate_span(const int code, const float *x, lanes *out) {
     return decided;
 }
 
-/* n <= RUN elements in whole spans. Those in doubt are collected, so that their definition runs in vectors where they are many. */
+/* Compute n <= RUN elements, a multiple of SPAN. Undecided ones are gathered, so that their fallback can vectorize. */
 INLINE void decide_spans(const int code, const float *x, float *out, int64_t n) {
     float fallback[RUN];
     int32_t index[RUN], count = 0;
@@ -75,7 +77,7 @@ INLINE void decide_spans(const int code, const float *x, float *out, int64_t n) 
     for (int32_t k = 0; k < count; k++) out[index[k]] = fallback[k];
 }
 
-/* The last span is filled up. */
+/* Apply `spans` to any n <= RUN, by padding the last span. */
 static void in_spans(function_run *spans, const float *x, float *out, int64_t n) {
     int64_t whole = n / SPAN * SPAN;
     spans(x, out, whole);
@@ -106,7 +108,8 @@ static void rsqrt_as_defined(const float *x, float *out, int64_t n) {
 }
 
 #if defined(SOLVENT_FUSED)
-/* y near 1 / sqrt(x): |1 - x y^2| < 2^-20.6. A processor's guess is its own, but within 1.5 * 2^-12; one step of Newton's follows. */
+/* Approximate 1 / sqrt(x), with |1 - x y^2| < 2^-20.6. The hardware estimate differs between CPUs, but is within 1.5 *
+ * 2^-12. One Newton step follows. */
 INLINE lanes approximate_rsqrt(lanes x) {
 #if defined(SOLVENT_RSQRT_ESTIMATE)
     lanes y = SOLVENT_RSQRT_ESTIMATE(x);
@@ -117,8 +120,8 @@ INLINE lanes approximate_rsqrt(lanes x) {
 #endif
 }
 
-/* Floats are enough where products are fused. With e = 1 - x y^2 the result is y + y e / 2 to 2^-42. Of zeros, infinities and
- * negative numbers e is NaN, and so it is where the guess takes a subnormal for zero. */
+/* With FMA, single precision is enough. For e = 1 - x y^2, the result is y + y e / 2 to within 2^-42. e is NaN for
+ * zeros, infinities, negative numbers, and subnormals that the hardware estimate flushes to zero. */
 static void rsqrt_spans(const float *x, float *out, int64_t n) {
     for (int64_t i = 0; i < n; i += SPAN) {
         lanes low[SPAN / LANES];
@@ -143,7 +146,7 @@ static void rsqrt_run(const float *x, float *out, int64_t n) { in_spans(rsqrt_sp
 static void rsqrt_run(const float *x, float *out, int64_t n) { rsqrt_as_defined(x, out, n); }
 #endif
 
-/* Programs of floats are short enough to be run as they are defined. Only NaN makes NaN, which is known sooner of x than of y. */
+/* The f32 definitions are short enough to run directly. y is NaN only if x is, and testing x has less latency. */
 #define PLAIN_RUNNER(name) \
     static void name##_run(const float *x, float *out, int64_t n) { \
         INDEPENDENT \
@@ -155,7 +158,7 @@ static void rsqrt_run(const float *x, float *out, int64_t n) { rsqrt_as_defined(
 PLAIN_RUNNER(quick_gelu)
 PLAIN_RUNNER(quick_gelu_slope)
 
-/* The function that has a code of a map's line; NULL for other operations. */
+/* The array function for a map's opcode; NULL if it has none. */
 #define RUN_OF(code, name, defined, in_domain, limit) case code: return name##_run;
 INLINE function_run *function_of(int code) {
     switch (code) {

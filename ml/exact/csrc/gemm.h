@@ -1,28 +1,49 @@
-/* Matrix product, bit-exact: for each output, blocks of 256 along k; in a block s = fma(a_k, b_k, s) from +0, k ascending;
- * the blocks' sums are added in order. Vector lanes and registers run over different outputs, never over k.
+/* Bit-exact matmul.
  *
- * One operand (Q) is spread over vector lanes and packed into panels of NR columns; elements of the other (P) are
- * broadcast. fma(a, b, s) = fma(b, a, s), so either matrix may be Q: whichever is cheaper to pack, and wastes fewer lanes. */
-enum { NR = LANES * NR_VECTORS, KC = 256 };
+ * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block, s =
+ * fma(a_k, b_k, s) from +0, with k ascending. The blocks' sums are added in order. Lanes, registers and threads divide
+ * the outputs, never k.
+ *
+ * The micro-kernel broadcasts elements of one operand, P, and loads vectors of the other, Q. Since fma(a, b, s) =
+ * fma(b, a, s), either matrix may be Q: whichever is cheaper to pack and wastes fewer lanes.
+ *
+ * Blocking, as in BLIS:
+ *   for each NC columns of Q
+ *     for each KC values of k: pack Q into panels of NR columns
+ *       for each MC rows of P: pack P into panels of MR rows
+ *         for each panel of Q
+ *           for each panel of P: the micro-kernel updates an MR x NR tile
+ * An operand with little reuse is read in place instead of packed. */
+enum {
+    NR = LANES * NR_VECTORS, /* columns of a register tile; isa_*.c sets MR and NR_VECTORS */
+    KC = 256, /* fixed by the summation order: not a tuning parameter */
+};
 
-/* Floats of a packed row of k on the left; rows of P packed at a time (a part of the second-level cache); columns of Q (a part
- * of the third). */
-enum { PACK_MR = (MR + 3) / 4 * 4, MC = 96 / MR * MR, NC = 1024 };
+enum {
+    PACK_MR = (MR + 3) / 4 * 4, /* the k stride of packed P */
+    MC = 96 / MR * MR, /* rows of P in a packed block, sized for the L2 cache */
+    NC = 1024, /* columns of Q in a packed block, sized for the L3 cache */
+};
 
-/* Panels of Q from which on P is packed; floats from k to k up to which two panels read a turned P where it lies; floats of
- * scratch that a product takes. */
-enum { MIN_PANELS_TO_PACK = 10, MAX_UNPACKED_K_STRIDE = 128, GEMM_SCRATCH = (NC + MC / MR * PACK_MR) * KC };
+enum {
+    MIN_PANELS_TO_PACK = 10, /* pack a row-major P if Q has at least this many panels */
+    MAX_UNPACKED_K_STRIDE = 128, /* pack a transposed P above this stride, or if Q has over two panels */
+    GEMM_SCRATCH = (NC + MC / MR * PACK_MR) * KC, /* floats for both packed blocks */
+};
 
-/* (i, k) of P is p[i*row + k*next], (k, j) of Q is q[k*next + j*row], (i, j) of the output is out[i*out_stride + j*out_column].
- * A triangle (triangles.h) has its diagonal at k = diagonal + i, or at j where it is the result's. After its `count` rows
- * come `repeated_rows` like the last one, and its last `repeated_terms` values of k need no work (repeats.h). */
+/* A strided matrix. Element (i, k) is data[i * row_stride + k * k_stride], for i < count. i is a row of P, or a column
+ * of Q.
+ *
+ * A triangular operand (triangles.h) has its diagonal at k = diagonal + i; a masked output at j = diagonal + i.
+ * `repeated_rows` copies of the last row follow the `count` rows, and the last `repeated_terms` values of k can be
+ * skipped (repeats.h). */
 struct operand { const float *data; int64_t count, row_stride, k_stride, triangle, diagonal, repeated_rows, repeated_terms; };
 
 #include "triangles.h"
 #include "repeats.h"
 
-/* The one place where products are summed, over a block of k and for rows x (vectors * LANES) outputs. For each k, `right` is
- * vector v of the operand on the lanes and `left` the element that row i multiplies it with. */
+/* The inner loop of all f32 micro-kernels: accumulate rows x vectors registers over one block of k. `right` is the
+ * address of vector v of Q, and `left` the element of P in row i. Both are expressions in k. */
 #define SUM_BLOCK(s, start, end, right, left) \
     lanes s[MR][NR_VECTORS]; \
     UNROLL \
@@ -45,7 +66,7 @@ struct operand { const float *data; int64_t count, row_stride, k_stride, triangl
 
 #define EACH_SUM UNROLL for (int i = 0; i < rows; i++) UNROLL for (int v = 0; v < vectors; v++)
 
-/* For the rare tile whose sums add up to NaN, as they do if one of them is. */
+/* Make a tile's NaNs canonical. This runs only if the sum of its accumulators is NaN, which is rare. */
 static __attribute__((noinline)) void make_canonical(float *to, int64_t to_stride, int rows, int vectors) {
     for (int i = 0; i < rows; i++)
         for (int v = 0; v < vectors; v++) store(to + i * to_stride + v * LANES, canonical_lanes(load(to + i * to_stride + v * LANES)));
@@ -58,8 +79,11 @@ INLINE int has_negative_zero(const int rows, const int vectors, lanes s[MR][NR_V
     return sign_mask(found) != 0;
 }
 
-/* A tile over at most KC values of k, added to what `to` holds unless these are the first; after the last, NaN is canonical.
- * `rest`: values of k that follow, with zeros on the left. Where they matter, it says so and leaves `to` as it was. */
+/* Compute a tile over `depth` <= KC values of k. The first block stores it in `to`, and later ones add to it. The last
+ * block makes NaN canonical.
+ *
+ * `skipped` counts the following values of k at which P is zero. If they could change a sum (triangles.h), this returns
+ * 1 and writes nothing. */
 INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_t skipped, const float *p, const int64_t p_row_stride,
                 const int64_t p_k_stride, const float *q, const int64_t q_k_stride, float *to, int64_t to_stride, int first, int last) {
     for (int i = 0; i < rows; i++) __builtin_prefetch(to + i * to_stride, 1);
@@ -75,7 +99,7 @@ INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_
     return 0;
 }
 
-/* The broadcast operand is packed by pack_panels, or read where it lies. */
+/* Specialize the micro-kernel for the tile's size and for the common strides. */
 #define ROW_CASE(n) \
     case n: \
         if (p_row_stride == 1 && p_k_stride == PACK_MR && q_k_stride == NR) { \
@@ -106,7 +130,7 @@ static __attribute__((noinline)) void dispatch_micro_kernel(int rows, int vector
     if (needs_skipped) dispatch_micro_kernel(rows, vectors, depth + skipped, 0, p, p_row_stride, p_k_stride, q, q_k_stride, to, to_stride, first, last);
 }
 
-/* Columns [0, columns) x k [0, depth) of a matrix into a panel, `pitch` floats from k to k. Four lines at a time are turned. */
+/* Pack `columns` x `depth` elements into one panel [k][column]. If k is contiguous, use 4 x 4 transposes. */
 INLINE void pack_transposed(const int64_t panel_stride, float *panel, const float *q, int64_t columns, int64_t depth, int64_t row_stride,
                        int64_t k_stride) {
     int64_t j = 0, whole = k_stride == 1 ? depth - depth % 4 : 0;
@@ -130,15 +154,15 @@ INLINE void pack_transposed(const int64_t panel_stride, float *panel, const floa
         for (int64_t k = 0; k < depth; k++) panel[k * panel_stride + j] = q[j * row_stride + k * k_stride];
 }
 
-/* Compilers make a memcpy of halves of vectors. */
+/* Copy with full vectors where possible: compilers expand memcpy into half-width moves. */
 INLINE void copy_floats(float *to, const float *from, const int64_t n) {
     if (n % LANES != 0) memcpy(to, from, (size_t)n * sizeof(float));
     else for (int64_t i = 0; i < n; i += LANES) store(to + i, load(from + i));
 }
 
-/* Columns [0, count) x k [0, depth) of a matrix into panels of `width` columns, each pitch * depth floats; a wider pitch has
- * columns of the next panel, which nobody reads, for whole vectors are copied faster. Where columns are neighbours, some lines
- * of all panels are copied before the next ones, for so are long runs. */
+/* Pack `count` columns into panels [k][column] of `width` columns each. A panel_stride above `width` allows copies of
+ * whole vectors; the extra columns are never read. If columns are contiguous, K_STEP values of k are packed for all
+ * panels at a time, so that reads are sequential. */
 INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *to, const float *q, int64_t count, int64_t depth,
                         int64_t row_stride, int64_t k_stride) {
     enum { K_STEP = 8 };
@@ -166,15 +190,15 @@ INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *
     }
 }
 
-/* The operand on the lanes; missing columns of its last panel are +0. */
+/* Pack Q, and pad its last panel with +0. */
 static void pack_q(const void *from, int64_t first, int64_t count, int64_t k, int64_t depth, float *to) {
     const struct operand *q = from;
     if (count % NR != 0) memset(to + count / NR * NR * depth, 0, (size_t)(depth * NR) * sizeof(float));
     pack_panels(NR, NR, to, q->data + first * q->row_stride + k * q->k_stride, count, depth, q->row_stride, q->k_stride);
 }
 
-/* The operand on the lanes: `pack` copies columns [first, first + count) x k [start, start + depth) into panels. Where `at` is
- * set, the columns lie side by side there, `next` floats apart from k to k. */
+/* The source of Q. `pack` packs columns [first, first + count) for k in [start, start + depth). If `data` is set, the
+ * columns are contiguous there, and can also be read in place. */
 struct panel_source {
     const void *from;
     void (*pack)(const void *from, int64_t first, int64_t count, int64_t start, int64_t depth, float *to);
@@ -182,10 +206,11 @@ struct panel_source {
     int64_t k_stride;
 };
 
-/* (i, j) of the output is at[i*row + j%run*column + j/run*apart]. */
+/* Output (i, j) is data[i * row_stride + j % image_columns * column_stride + j / image_columns * image_stride]. A
+ * matmul's output is a single image. */
 struct output_view { float *data; int64_t row_stride, column_stride, image_columns, image_stride; };
 
-/* A tile whose outputs do not lie side by side: column c is offset[c] floats into `out`. */
+/* Update a partial or non-contiguous tile through a buffer. Column c is at offset[c] in `out`. */
 static void scattered_tile(int rows, int64_t columns, int64_t depth, int64_t skipped, struct operand p, const float *q,
                            int64_t q_k_stride, float *out, int64_t out_stride, const int64_t *offset, int first, int last) {
     float sums[MR * NR] __attribute__((aligned(64)));
@@ -199,7 +224,7 @@ static void scattered_tile(int rows, int64_t columns, int64_t depth, int64_t ski
 
 INLINE int64_t clamp(int64_t low, int64_t x, int64_t high) { return x < low ? low : x > high ? high : x; }
 
-/* Rows of P (at p.at, `count` of them) against one panel of Q at columns [j, j + columns) of the output. */
+/* Multiply a block of P by one panel of Q, into columns [j, j + columns) of the output. */
 static void multiply_panel(struct operand p, int64_t tile_stride, int64_t columns, int64_t depth, const float *q, int64_t q_k_stride,
                            struct output_view out, int64_t j, int first, int last) {
     int64_t image_column = j % out.image_columns, offset[NR];
@@ -224,7 +249,7 @@ static void multiply_panel(struct operand p, int64_t tile_stride, int64_t column
     }
 }
 
-/* All of P against columns [columns.first, columns.last) of Q. */
+/* Multiply P by a range of Q's columns: the outer loops of the blocking. */
 static void gemm(struct operand p, struct panel_source q, struct range columns, int64_t inner, struct output_view out, float *scratch) {
     float *packed_p = scratch + NC * KC;
     int64_t width = columns.last - columns.first;
@@ -256,14 +281,14 @@ static void gemm(struct operand p, struct panel_source q, struct range columns, 
     }
 }
 
-/* Rough cost in cycles of having Q on the lanes. */
+/* Estimate the cycles for this choice of P and Q. `transposed`: whether the output is then stored transposed. */
 static int64_t estimate_cycles(struct operand p, struct operand q, int64_t inner, int transposed) {
     int64_t vectors = (q.count + LANES - 1) / LANES, blocks = (inner + KC - 1) / KC;
     int64_t packing = q.row_stride == 1 ? vectors * inner : q.count * inner;
     return vectors * p.count * inner / 2 + packing + (transposed ? 2 * blocks * p.count * q.count : 0);
 }
 
-/* Rows of A against columns of B, whichever is cheaper on the lanes. `out`: element (i, j) lies at i*row + j*column. */
+/* Multiply A by B, with the cheaper one as Q. */
 static void gemm_oriented(struct operand a, struct operand b, int64_t inner, float *out, int64_t row_stride, int64_t column_stride,
                               float *scratch) {
     int swap = a.triangle == DENSE && estimate_cycles(b, a, inner, 1) < estimate_cycles(a, b, inner, 0);
@@ -273,7 +298,7 @@ static void gemm_oriented(struct operand a, struct operand b, int64_t inner, flo
     gemm(p, q_source, (struct range){0, q.count}, inner, to, scratch);
 }
 
-/* What a part has of a side: whole tiles. */
+/* One thread's rows of an operand, split at multiples of `unit`. Sets *first to the first of them. */
 INLINE struct operand partition_operand(struct operand whole, int64_t unit, int part, int parts, int64_t *first) {
     struct range assigned = partition((whole.count + unit - 1) / unit, part, parts);
     int64_t last = assigned.last * unit < whole.count ? assigned.last * unit : whole.count;
@@ -285,7 +310,7 @@ INLINE struct operand partition_operand(struct operand whole, int64_t unit, int 
     return operand;
 }
 
-/* Rows of A against columns of B, into a matrix that lies in order. Parts share the longer side. */
+/* One thread's part of A times B, into a row-major matrix. Threads split the longer dimension of the output. */
 static void gemm_part(struct operand a, struct operand b, int64_t inner, float *out, int part, int parts, float *scratch) {
     int64_t row = 0, column = 0, width = b.count;
     if (b.count >= a.count) b = partition_operand(b, NR, part, parts, &column);
@@ -296,7 +321,7 @@ static void gemm_part(struct operand a, struct operand b, int64_t inner, float *
     repeat_row(out + (a.count - 1) * width, b.count, width, a.repeated_rows);
 }
 
-/* size: m, n, k. scalar: ta, tb. */
+/* size: m, n, k. scalar: whether A is transposed, and whether B is. */
 static void matmul(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     int64_t m = in->size[0], n = in->size[1], inner = in->size[2];
     struct operand a = {in->in[0], m, in->scalar[0] ? 1 : inner, in->scalar[0] ? m : 1};
@@ -310,9 +335,9 @@ static void matmul(const struct solvent_instruction *in, int part, int parts, fl
     gemm_part(a, b, inner, in->out[0], part, parts, scratch);
 }
 
-/* size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for [B1, M, B2, N],
- * 1 where nobody reads what is above the diagonal. Parts share the products; where there are fewer of them than parts, the
- * rows of each. */
+/* size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K. stride[1]: B along B1, B2, K, N.
+ * scalar[0]: the output is [B1, M, B2, N]. scalar[1]: outputs above the diagonal are never read.
+ * Threads split the batch or, if it has fewer matrices than there are threads, the rows of each. */
 static void batch_matmul(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     int64_t inner_batches = in->size[1], m = in->size[2], n = in->size[3], inner = in->size[4], count = in->size[0] * inner_batches;
     const int64_t *a_stride = in->stride[0], *b_stride = in->stride[1];

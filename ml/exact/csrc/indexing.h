@@ -1,4 +1,9 @@
-/* Operators that put elements elsewhere: padding, joining, rows of tables. */
+/* Padding, concatenation, gather and scatter of rows, and row maxima.
+ *
+ * Summation order: only scatter_rows sums. Each output starts at +0, and adds its terms in the order of their
+ * positions.
+ *
+ * Blocking: none. Threads split the rows, or in scatter_rows the columns. */
 
 static void copy_words(void *to, const void *from, int64_t n, int is_float) {
     if (!is_float) {
@@ -11,7 +16,7 @@ static void copy_words(void *to, const void *from, int64_t n, int is_float) {
     for (int64_t i = 0; i < n; i++) out[i] = canonical(source[i]);
 }
 
-/* size: output shape; stride[0]: elements before, stride[1]: distance of neighbours, stride[2]: input shape.
+/* size: output shape. stride[0]: leading padding. stride[1]: dilation. stride[2]: input shape.
  * scalar: fill bits, 1 for f32. */
 static void pad(const struct solvent_instruction *in, int part, int parts) {
     int last = in->rank - 1, is_float = (int)in->scalar[1];
@@ -41,7 +46,7 @@ static void pad(const struct solvent_instruction *in, int part, int parts) {
     }
 }
 
-/* size: rows, and elements of a row of each input in turn. scalar: 1 for f32. */
+/* size: rows. stride[k][0]: the row length of input k. scalar: 1 for f32. */
 static void concat(const struct solvent_instruction *in, int part, int parts) {
     struct range assigned = partition(in->size[0], part, parts);
     int64_t width = 0, at = 0;
@@ -54,7 +59,7 @@ static void concat(const struct solvent_instruction *in, int part, int parts) {
     }
 }
 
-/* size: places, columns, rows of the table. */
+/* size: indices, columns, rows of the table. */
 static void take_rows(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
     struct range assigned = partition(in->size[0], part, parts);
@@ -69,7 +74,7 @@ static void take_rows(const struct solvent_instruction *in, int part, int parts)
     }
 }
 
-/* size: places, columns, rows of the table. Each part sums columns of its own, over all places in order. */
+/* size: indices, columns, rows of the table. */
 static void scatter_rows(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
     struct range assigned = partition(columns, part, parts);
@@ -86,7 +91,7 @@ static void scatter_rows(const struct solvent_instruction *in, int part, int par
     }
 }
 
-/* size: rows, columns. out: largest, and its first place (0 where the largest is NaN). */
+/* size: rows, columns. out: the maximum, and its first index (0 if it is NaN). */
 static void row_max(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
     struct range assigned = partition(in->size[0], part, parts);

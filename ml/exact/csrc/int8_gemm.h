@@ -1,18 +1,27 @@
-/* matmul_int8: for each output and each group in order, sum = fma(integer dot product, scale_a * scale_b, sum) from +0.
+/* Block-scaled int8 matmul.
  *
- * The dot products are exact, so each instruction set computes them in its own way. Rows of B are on the lanes, and words of
- * A are broadcast. The including file sets:
+ * Summation order (runtime/vm/operators_int8.py): from +0, for each group of 128 terms in order, sum = fma(integer dot
+ * product, scale_a * scale_b, sum). The dot products are exact, so their own order is free.
  *
- *   INT8_TERMS               terms in a 32-bit word: 4 bytes, 2 int16, or 1 float (sums stay below 2^24, so floats are exact)
+ * Blocking: a block of B, of about INT8_BLOCK_BYTES and at most INT8_KC terms, is unpacked once and multiplied by each
+ * panel of A. Lanes run over rows of B, and words of A are broadcast.
+ *
+ * The including file sets:
+ *   INT8_TERMS               terms in a 32-bit word: 4 bytes, 2 int16, or 1 float (exact, as sums stay below 2^24)
  *   INT8_DOT(sum, a, b)      sum plus the products of the terms in each lane; not needed for floats
- *   INT8_DOT_LANE            optional: the same with lane i of a, for a tile of LANES rows
- *   INT8_UNSIGNED            if INT8_DOT takes b as unsigned. Then b + 128 is multiplied, and sums start at -128 times a's sum
- *   INT8_ROWS, INT8_VECTORS  the tile that is kept in registers */
+ *   INT8_DOT_LANE            optional: INT8_DOT with lane i of a, for a tile of LANES rows
+ *   INT8_UNSIGNED            if INT8_DOT takes b as unsigned: it gets b + 128, and sums start at -128 times a's sum
+ *   INT8_ROWS, INT8_VECTORS  the register tile */
 
-/* Columns of a tile; words of an unpacked group of a panel, with the start of its sums; terms, and bytes of B, that are
- * unpacked at a time. Slower dot products can afford to read B from the third-level cache. */
-enum { TILE_COLUMNS = INT8_VECTORS * LANES, TILE_PANELS = TILE_COLUMNS / PANEL };
-enum { UNPACKED_GROUP = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_KC = 2048, INT8_BLOCK_BYTES = (1 << 21) / INT8_TERMS };
+enum {
+    TILE_COLUMNS = INT8_VECTORS * LANES,
+    TILE_PANELS = TILE_COLUMNS / PANEL,
+};
+enum {
+    UNPACKED_GROUP = (INT8_GROUP / INT8_TERMS + 1) * PANEL, /* words in a panel's group, with its initial sums */
+    INT8_KC = 2048, /* the most terms that are unpacked at a time */
+    INT8_BLOCK_BYTES = (1 << 21) / INT8_TERMS, /* slower dot products can afford the L3 cache */
+};
 
 INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
 #if INT8_TERMS > 1
@@ -24,7 +33,8 @@ INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
 #endif
 }
 
-/* Four terms of each lane as 4 / INT8_TERMS words, PANEL apart. Their order does not matter, as both operands have the same. */
+/* Four terms of each lane as 4 / INT8_TERMS words, PANEL apart. Their order does not matter, as both operands have the
+ * same. */
 INLINE void unpack_terms(lane_bits x, float *to) {
 #if INT8_TERMS == 4
     store(to, (lanes)x);
@@ -38,7 +48,7 @@ INLINE void unpack_terms(lane_bits x, float *to) {
 #endif
 }
 
-/* `depth` terms of a panel, group by group. */
+/* Unpack `depth` terms of a panel, group by group. */
 INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, float *to) {
     for (int64_t start = 0; start < depth; start += INT8_GROUP, to += UNPACKED_GROUP) {
         lane_bits excess[PANEL / LANES] = {{0}};
@@ -60,13 +70,13 @@ INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, floa
 
 #define EACH_DOT UNROLL for (int i = 0; i < INT8_ROWS; i++) UNROLL for (int v = 0; v < INT8_VECTORS; v++)
 
-/* An operand from some group on: unpacked words and scales, and the floats from one panel to the next in each. */
+/* An operand's unpacked words and its scales, each with its stride between panels. */
 struct unpacked { const float *words, *scales; int64_t words_stride, scales_stride; };
 
-/* Where vector v of a tile lies, if its panels are `apart`. */
+/* The offset of a tile's vector v, given the stride between panels. */
 INLINE int64_t vector_at(int v, int64_t stride) { return v * LANES / PANEL * stride + v * LANES % PANEL; }
 
-/* Add one group to the sums of INT8_ROWS rows. */
+/* The micro-kernel: add one group to the sums of INT8_ROWS rows. */
 INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float *sums) {
     lane_bits s[INT8_ROWS][INT8_VECTORS];
 #if defined(INT8_UNSIGNED)
@@ -95,7 +105,7 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
     }
 }
 
-/* A panel of A against TILE_PANELS of B, over `depth` terms, added to what `out` holds unless these are the first. */
+/* Multiply a panel of A by TILE_PANELS of B over `depth` terms. The sums continue from `out`, unless `first` is set. */
 static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct unpacked b, int64_t depth, int first, float *out,
                                                       int64_t out_stride, int64_t rows, int64_t columns) {
     float sums[PANEL * TILE_COLUMNS] __attribute__((aligned(64)));
@@ -121,7 +131,7 @@ static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct 
     }
 }
 
-/* size: m, n, padded k. Parts share the panels of the longer side. A block of B stays unpacked while all of A passes. */
+/* size: m, n, padded k. Threads split the longer dimension of the output. */
 static void matmul_int8(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     const float *a_scales = in->in[0], *a_words = in->in[1], *b_scales = in->in[2], *b_words = in->in[3];
     int64_t m = in->size[0], n = in->size[1], inner = in->size[2], groups = ceil_div(inner, INT8_GROUP);

@@ -1,10 +1,16 @@
 /* quantize_int8: rotate, scale, round and pack in one pass over the input.
  *
- * Lanes run over the rows of a panel, so every butterfly of the Walsh-Hadamard transform is an operation on whole vectors.
- * A group of a panel is staged as floats, [k][row]. The first three rounds are done on the way there, the others in place. */
+ * Summation order (runtime/vm/operators_int8.py): Walsh-Hadamard butterflies at distances 1, 2, ..., 32.
+ *
+ * Blocking: one group of a panel is staged as floats, [k][row]. Lanes run over rows, so every butterfly works on whole
+ * vectors. The first three rounds run during staging, and the last three in place. */
 
-/* Values of k that the first rounds mix; panels of a transposed input that are staged together, so that reads are long. */
-enum { NEAR_TERMS = 8, FAR_TERMS = ROTATION / NEAR_TERMS, STRIP = 16, STAGED_STRIDE = (INT8_GROUP + 1) * PANEL };
+enum {
+    NEAR_TERMS = 8, /* terms that the first three rounds mix */
+    FAR_TERMS = ROTATION / NEAR_TERMS, /* terms that the last three rounds mix */
+    STRIP = 16, /* panels of a transposed input staged together, for long reads */
+    STAGED_STRIDE = (INT8_GROUP + 1) * PANEL, /* floats between staged panels */
+};
 
 INLINE void butterflies(const int count, lanes *x) {
     UNROLL
@@ -38,7 +44,7 @@ INLINE void stage_terms(lanes x[NEAR_TERMS], const float *signs, float *to) {
 #define EACH_FOUR(AT, ...) AT(0, __VA_ARGS__), AT(4, __VA_ARGS__), AT(8, __VA_ARGS__), AT(12, __VA_ARGS__)
 #endif
 
-/* Four floats from each of LANES / 4 places. */
+/* Load LANES / 4 groups of four floats, `stride` apart. */
 INLINE lanes load_quads(const float *from, int64_t stride) {
 #if defined(SOLVENT_LOAD_QUADS)
     return SOLVENT_LOAD_QUADS(from, stride);
@@ -63,10 +69,10 @@ INLINE void load_transposed(lanes x[4], const float *from, int64_t row_stride) {
     x[3] = __builtin_shufflevector(ab_high, cd_high, EACH_FOUR(FOUR_AT, 2, 3, 2, 3));
 }
 
-/* (row r, term k) is at[r*row + k*next]. */
+/* Term k of row r is at[r * row_stride + k * k_stride]. */
 struct unquantized { const float *at; int64_t rows, terms, row_stride, k_stride; };
 
-/* The eight terms from k on of the panel that begins at row r, at an edge of the matrix: what is beyond it is zero. */
+/* stage_panel for an edge of the matrix, which is padded with zeros. */
 static __attribute__((noinline)) void stage_edge(const struct unquantized *m, int64_t r, int64_t k, const float *signs,
                                                  float *to) {
     memset(to, 0, NEAR_TERMS * PANEL * sizeof(float));
@@ -79,7 +85,7 @@ static __attribute__((noinline)) void stage_edge(const struct unquantized *m, in
     }
 }
 
-/* The same anywhere. It prefetches what is staged about a thousand cycles later. */
+/* Stage terms k to k + 7 of the panel at row r. Prefetch the data that is needed about a thousand cycles later. */
 INLINE void stage_panel(const int transposed, const struct unquantized *m, int64_t r, int64_t k, const float *signs, float *to) {
     if (r + PANEL > m->rows || k + NEAR_TERMS > m->terms) {
         stage_edge(m, r, k, signs, to);
@@ -106,7 +112,8 @@ INLINE void stage_panel(const int transposed, const struct unquantized *m, int64
     }
 }
 
-/* The last rounds of LANES staged rows. Returns their largest magnitudes: as integers, those of NaN are above all others. */
+/* The last rounds of LANES staged rows. Returns their largest magnitudes: as integers, those of NaN are above all
+ * others. */
 INLINE lanes finish_rotation(float *staged, int64_t depth) {
     lane_bits largest = {0};
     for (float *run = staged; run < staged + depth * PANEL; run += ROTATION * PANEL)
@@ -124,8 +131,8 @@ INLINE lanes finish_rotation(float *staged, int64_t depth) {
     return (lanes)largest;
 }
 
-/* Scales and bytes of a staged group. Adding 1.5 * 2^23 rounds to the nearest integer, and leaves it in the lowest bits.
- * A product is NaN only where the inverse is 0, and there every byte is 0. */
+/* Scales and bytes of a staged group. Adding 1.5 * 2^23 rounds to the nearest integer, and leaves it in the lowest
+ * bits. A product is NaN only where the inverse is 0, and there every byte is 0. */
 static void quantize_group(float *staged, int64_t depth, float *scales, float *words) {
     for (int l = 0; l < PANEL; l += LANES) {
         lanes scale = finish_rotation(staged + l, depth) * (1.0f / 1016.0f);
@@ -143,7 +150,7 @@ static void quantize_group(float *staged, int64_t depth, float *scales, float *w
     }
 }
 
-/* Parts share the groups of strips of panels, in the order in which they lie in the input. */
+/* Threads split the groups of all strips, in the input's memory order. */
 INLINE void quantize_matrix(const int transposed, const struct unquantized *m, float *scales, float *words, int part, int parts,
                             float *scratch) {
     const int64_t strip = transposed ? STRIP : 1, padded = ceil_div(m->terms, ROTATION) * ROTATION;

@@ -1,5 +1,5 @@
-/* What every processor of the architecture runs. On aarch64 that is NEON with its fused multiply-add (4 lanes, 32 registers);
- * on x86-64 it is SSE2, where fused multiply-add is computed in software (vectors.h): the same bits, slowly. */
+/* The baseline instruction set. On aarch64 it is NEON with FMA (4 lanes, 32 registers). On x86-64 it is SSE2, where FMA
+ * is emulated (vectors.h): slower, with the same bits. */
 #define LANES 4
 #define NR_VECTORS 2
 #define KERNELS solvent_baseline

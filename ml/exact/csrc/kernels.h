@@ -1,4 +1,5 @@
-/* The body of every instruction set: included once per translation unit, after LANES, MR, NR_VECTORS and KERNELS are set. */
+/* The body of every instruction set: included once per translation unit, after LANES, MR, NR_VECTORS and KERNELS are
+ * set. */
 #include "solvent.h"
 #include "vectors.h"
 #include "operations.h"

@@ -1,6 +1,15 @@
-/* A line of element-wise operations over blocks of RUN elements, so that everything between inputs and outputs stays in the
- * first-level cache. code: number of slots, constants, steps; bits of the constants; slots of the outputs, each with 1 where
- * it is f32; then five numbers a step: code (index into CODES of operators_map.py), slot written, up to three slots read. */
+/* map: a fused program of element-wise operations.
+ *
+ * Order: the program's steps in sequence, each rounded separately. There is no reduction.
+ *
+ * Blocking: the whole program runs on RUN elements at a time, so that intermediate values stay in the L1 cache.
+ *
+ * in->code holds:
+ *   the numbers of slots, constants and steps
+ *   the bits of each constant
+ *   for each output: its slot, and 1 if it is f32
+ *   for each step: its opcode (index into CODES of operators_map.py), the slot written, and three slots read */
+
 /* Elements [first, first + n) of the broadcast output, read from an input through its strides. */
 static void gather(const struct solvent_instruction *in, int input, int64_t first, int64_t n, uint32_t *to) {
     const uint32_t *from = in->in[input];
@@ -70,7 +79,7 @@ static void map_step(int code, const void *const read[3], void *to, int64_t n) {
     }
 }
 
-/* Whether an input is as large as the output and lies like it: then it is read where it is. */
+/* Whether an input has the output's shape and layout, so that it can be read in place. */
 static int is_contiguous(const struct solvent_instruction *in, int input) {
     int64_t step = 1;
     for (int d = in->rank - 1; d >= 0; d--) {
@@ -80,7 +89,7 @@ static int is_contiguous(const struct solvent_instruction *in, int input) {
     return 1;
 }
 
-/* Outputs are written when a block is done, so that one may take the place of an input. */
+/* Outputs are written at the end of each block, so they may alias inputs. */
 static void map_fused(const struct solvent_instruction *in, int part, int parts, float *scratch) {
     int slots = in->code[0], constants = in->code[1], steps = in->code[2], inputs = in->inputs;
     const int32_t *bits = in->code + 3, *outputs = bits + constants, *program = outputs + 2 * in->outputs;
@@ -91,7 +100,7 @@ static void map_fused(const struct solvent_instruction *in, int part, int parts,
     const void *slot[MAP_SLOTS];
     int32_t operands[ADAM_OPERANDS];
     int generic_steps = matches_adam(program, steps, outputs, in->outputs, operands) ? steps - ADAM_STEPS : steps;
-    /* A function that ends the line, and makes its only output, writes that where it belongs. */
+    /* If the last step is a function of functions.h and gives the only output, it writes there directly. */
     int direct = steps > 0 && in->outputs == 1 && outputs[0] == program[5 * steps - 4] && function_of(program[5 * steps - 5]) != NULL;
     for (int k = 0; k < slots; k++) slot[k] = scratch + k * RUN;
     for (int k = 0; k < inputs; k++) {

@@ -1,8 +1,15 @@
-/* Softmax and layer norm over rows, with their gradients. size: rows, columns. */
+/* Softmax and layer norm over rows, with their gradients. size: rows, columns.
+ *
+ * Summation order: every sum is the 16-lane sum of rows.h. Products are rounded before they are added. Layer norm takes
+ * two passes: the mean, then the squared deviations from it.
+ *
+ * Blocking: threads split the rows. Terms are computed RUN at a time, which does not change their lanes. */
 
-/* scalar: scale, causal flag; size[2]: rows of a matrix; offset: rows of the matrix before the first.
- * out: max, total, probabilities. A row is computed up to the end of the
- * span in which its mask begins. Each stage takes several rows, so that the processor can go on with one while another ends. */
+/* scalar: scale, causal flag. size[2]: rows of one matrix. offset: the first row's index in its matrix.
+ * out: max, total, probabilities.
+ *
+ * A row's unmasked part is padded to whole spans. Each stage handles ROW_BLOCK rows, so that their latencies
+ * overlap. */
 static void softmax(const struct solvent_instruction *in, int part, int parts) {
     enum { ROW_BLOCK = 8 };
     int64_t columns = in->size[1];
@@ -29,7 +36,8 @@ static void softmax(const struct solvent_instruction *in, int part, int parts) {
         for (int r = 0; r < rows; r++) total[r] = row_total(out[r], padded[r]);
         for (int r = 0; r < rows; r++) {
             float *to = out[r], sum = total[r];
-            int64_t end = sum == sum ? padded[r] : unmasked[r]; /* a total is NaN, or at least 1 and leaves zeros as they are */
+            /* a total is NaN, or at least 1 and leaves zeros as they are */
+            int64_t end = sum == sum ? padded[r] : unmasked[r];
             for (int64_t c = 0; c < end; c++) to[c] = canonical(to[c] / sum);
         }
     }

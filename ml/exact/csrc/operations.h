@@ -1,5 +1,5 @@
-/* Element-wise operations as expressions of x and y: code, type of the result, type of the operands (f32 where none is named),
- * result. Whoever includes this decides what is done with them: a loop on the CPU, one element on a graphics card. */
+/* Element-wise operations as X macros. Columns: opcode, result type, operand type (f32 if absent), and an expression in
+ * x and y. The CPU expands each into a loop, and the GPU into a function of one element. */
 
 #define BINARY_OPERATIONS(BINARY) \
     BINARY(OP_ADD, float, canonical(x + y)) \
@@ -24,7 +24,8 @@
     UNARY(OP_F32_TO_I32, int32_t, float, truncate(x)) \
     UNARY(OP_U8_TO_I32, int32_t, uint8_t, (int32_t)x)
 
-/* Operations of a map's line. PROGRAMS are those of approximations.h; exp, log and choices are written out where they are used. */
+/* The operations of a map. PROGRAMS are those of approximations.h. Each backend implements exp, log and select
+ * itself. */
 enum { MAP_SLOTS = SOLVENT_INPUTS + 32 };
 
 #define MAP_OPERATIONS(BINARY, UNARY) \

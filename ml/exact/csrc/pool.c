@@ -1,6 +1,6 @@
-/* A small thread pool. Workers sleep on a condition variable: a spinning worker would steal the core of whoever else runs
- * here. Parts of an instruction are handed out by a counter, and the caller takes parts too, so a worker that the kernel
- * wakes late costs nothing: the caller does not wait for threads that have not started. */
+/* A small thread pool. Workers sleep on a condition variable: a spinning worker would steal the core of whoever else
+ * runs here. Parts of an instruction are handed out by a counter, and the caller takes parts too, so a worker that the
+ * kernel wakes late costs nothing: the caller does not wait for threads that have not started. */
 #define _GNU_SOURCE
 #include "solvent.h"
 

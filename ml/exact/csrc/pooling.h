@@ -1,7 +1,12 @@
-/* Max pooling and its gradient. */
+/* Max pooling and its gradient.
+ *
+ * Order: a window's taps are compared in row-major order, and the first maximum gives the index. A pixel's gradient
+ * starts at +0, and adds the windows that chose it in row-major order.
+ *
+ * Blocking: threads split the planes (images times channels). Interior windows are vectorized, up to RUN at a time. */
 
-/* `n` windows that lie within the image, tap by tap in the order of `pool_window`. from: the first pixel of each. Whole lines of
- * windows are done at once, since those of small images would not fill a vector. */
+/* Pool n interior windows, tap by tap in the order of `pool_window`. `from` has the first pixel of each. They may span
+ * several rows, since one row of a small image would not fill a vector. */
 INLINE void pool_run(const struct solvent_instruction *in, const float *x, int32_t first, const int32_t *restrict from,
                      int64_t n, float *restrict values, int32_t *restrict indices) {
     const int64_t width = in->stride[0][1], *v = in->stride[2], *h = in->stride[3];
@@ -35,8 +40,9 @@ static struct range windows_within(const int64_t *axis, int64_t size, int64_t wi
     return (struct range){first > last ? last : first, last};
 }
 
-/* size: output shape (images times channels, height, width). stride[0]: image height and width; stride[2] and stride[3]:
- * stride, elements before, taps, distance of taps. out: the largest of each window, and its place in the image. */
+/* size: output shape (planes, height, width). stride[0]: image height and width.
+ * stride[2] and stride[3]: stride, leading padding, kernel size and dilation, along height and width.
+ * out: each window's maximum, and its index in the plane. */
 static void max_pool(const struct solvent_instruction *in, int part, int parts) {
     int64_t height = in->stride[0][0], width = in->stride[0][1], out_height = in->size[1], out_width = in->size[2];
     const int64_t *v = in->stride[2], *h = in->stride[3];
@@ -64,13 +70,13 @@ static void max_pool(const struct solvent_instruction *in, int part, int parts) 
     }
 }
 
-/* size: input shape (images times channels, height, width). stride[0]: height and width of the gradient; stride[2] and
- * stride[3] as above. in: gradient, places. */
+/* size: input shape (planes, height, width). stride[0]: height and width of the gradient.
+ * stride[2] and stride[3]: as in max_pool. in: gradient, indices. */
 static void max_pool_backward(const struct solvent_instruction *in, int part, int parts) {
     int64_t height = in->size[1], width = in->size[2], columns = in->stride[0][1], count = in->stride[0][0] * columns;
     const int64_t *v = in->stride[2], *h = in->stride[3];
     struct range assigned = partition(in->size[0], part, parts);
-    double inverse = 1.0 / (double)width; /* a division by multiplying: its error is far below the half that is added */
+    double inverse = 1.0 / (double)width; /* replaces a division; its error is far below the added 0.5 */
     for (int64_t plane = assigned.first; plane < assigned.last; plane++) {
         const float *grad = (const float *)in->in[0] + plane * count;
         const int32_t *indices = (const int32_t *)in->in[1] + plane * count;

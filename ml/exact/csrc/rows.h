@@ -1,7 +1,14 @@
-/* Sums in a fixed order, and the row operators that classification losses are made of. */
+/* Reductions, and the row operators of classification losses.
+ *
+ * Summation order (lane_sum and blocked_sum in runtime/vm/instructions.py):
+ *   rows        16 lanes start at +0, whatever the vector width. Lane l adds x[l], x[l + 16], ... in order.
+ *               Then lane l adds lane l + 8, then l + 4, l + 2 and l + 1.
+ *   block sums  Each block of 4096 elements is summed like a row. Squares are rounded first.
+ *   columns     Each block of 256 rows is summed in order from +0. The blocks' sums are added in order.
+ *
+ * Blocking: threads split the outputs, never a sum. col_sum handles STRIP columns at a time. */
 
-/* 16 lanes from +0, lane l takes x[l], x[l+16], ...; then l += l+8, +4, +2, +1. No lane can be -0, so an absent element
- * may be added as +0. */
+/* Add x[i] to lane i % 16, with i ascending. No lane can be -0, so a missing element may be added as +0. */
 INLINE void add_to_lanes(float sums[16], const float *x, int64_t n) {
     enum { VECTORS = 16 / LANES };
     lanes s[VECTORS];
@@ -23,7 +30,8 @@ INLINE float row_total(const float *x, int64_t n) {
     return reduce_lanes(sums);
 }
 
-/* Rows of two to four elements, as of heads that share their keys, side by side in vectors. The other lanes only add +0. */
+/* Sum rows of two to four elements, as in grouped-query attention, vectorized over rows. The unused lanes add only
+ * +0. */
 INLINE void sum_short_rows(const int n, const float *x, float *out, struct range rows) {
     for (int64_t r = rows.first; r < rows.last; r++) {
         const float *row = x + r * n;
@@ -42,7 +50,7 @@ static void row_sum(const struct solvent_instruction *in, int part, int parts) {
     else for (int64_t r = assigned.first; r < assigned.last; r++) out[r] = row_total(x + r * n, n);
 }
 
-/* Blocks of 256 rows; in a block s = +0, s = s + x; the blocks' sums are added in order. */
+/* size: rows, columns. */
 static void col_sum(const struct solvent_instruction *in, int part, int parts) {
     enum { STRIP = 128 };
     int64_t rows = in->size[0], columns = in->size[1];
@@ -74,7 +82,10 @@ static void block_sum(const struct solvent_instruction *in, int part, int parts)
 }
 
 static void block_square_sum(const struct solvent_instruction *in, int part, int parts) {
-    enum { FLAT_BLOCK = 4096, PIECE = 256 };
+    enum {
+        FLAT_BLOCK = 4096,
+        PIECE = 256,
+    };
     int64_t n = in->size[0];
     struct range assigned = partition((n + FLAT_BLOCK - 1) / FLAT_BLOCK, part, parts);
     for (int64_t b = assigned.first; b < assigned.last; b++) {
@@ -91,7 +102,7 @@ static void block_square_sum(const struct solvent_instruction *in, int part, int
     }
 }
 
-/* Turns the bits of floats into integers of the same order, and back. */
+/* Map float bits to integers with the same order. This is its own inverse. */
 INLINE int32_t ordered(int32_t bits) { return bits ^ (int32_t)((uint32_t)(bits >> 31) >> 1); }
 
 /* The largest of n values, NaN winning and +0 above -0. As ordered integers, NaN lies beyond either infinity. */

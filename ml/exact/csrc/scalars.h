@@ -1,5 +1,5 @@
-/* What one scalar operation is. Shared by the CPU's kernels and the graphics card's (ml/exact/cuda): plain C without vectors, and
- * no libraries but memcpy, sqrt, floor and ldexp. */
+/* Scalar operations, shared by the CPU and GPU kernels (ml/exact/cuda). This is plain C without vectors, and uses no
+ * library functions but memcpy, sqrt, floor and ldexp. */
 
 INLINE float from_bits(uint32_t bits) {
     float x;
@@ -16,7 +16,8 @@ INLINE uint32_t to_bits(float x) {
 INLINE float canonical(float x) { return x == x ? x : from_bits(0x7fc00000u); }
 
 INLINE float maximum(float a, float b) {
-    float same = from_bits(to_bits(a) & to_bits(b)); /* equal floats differ at most in the sign of zero; +0 wins */
+    /* equal floats differ at most in the sign of zero; +0 wins */
+    float same = from_bits(to_bits(a) & to_bits(b));
     float larger = a > b ? a : b;
     larger = a == b ? same : larger;
     return a != a || b != b ? from_bits(0x7fc00000u) : larger;
@@ -38,7 +39,7 @@ INLINE int32_t truncate(float x) {
 }
 
 
-/* l += l+8, +4, +2, +1 over the 16 lanes of a row's sum. */
+/* Reduce the 16 lanes of a row sum: lane l adds lane l + 8, then l + 4, l + 2 and l + 1. */
 INLINE float reduce_lanes(const float s[16]) {
     float a[8], b[4];
     for (int i = 0; i < 8; i++) a[i] = s[i] + s[i + 8];
@@ -59,7 +60,7 @@ INLINE void philox(uint32_t c[4], uint32_t k0, uint32_t k1) {
     }
 }
 
-/* x with the bits of `mask`, its lowest, rounded away by chance. Infinity stays, and so does NaN. */
+/* Round away the low bits in `mask` stochastically. Infinity and NaN pass through. */
 INLINE float dithered(float x, uint32_t word, uint32_t mask) {
     uint32_t bits = to_bits(x), rounded = (bits + (word & mask)) & ~mask;
     return canonical(from_bits((bits & 0x7f800000u) == 0x7f800000u ? bits : rounded));
@@ -73,20 +74,22 @@ INLINE float uniform_of(uint32_t word, float low, float width) {
 
 /* exp and log of floats, correctly rounded: a double with a proven error bound, then a rounding test (Ziv 1991).
  *
- * exp: x = k ln 2 + r, |r| <= 0.3466. k ln2_high is exact (42 + 9 bits) and so is x minus it (both are multiples of 2^-50
- * below 2^8 where k != 0), so r is off by at most 2^-54 and exp(r), absolutely and relatively, by 2^-54; the degree-13
- * Taylor remainder is below 2^-57; Horner's roundings add less than 2^-52 (the last two steps 2^-53 each relative to a
- * result >= 0.7, the others shrink by |r|/n). Together < 2^-51.
- * log: x = 2^e m, m in [sqrt(1/2), sqrt 2): log m = 2 atanh(f / (2 + f)), f = m - 1 exact. The series, cut after s^25, is off
- * by 2^-70; the quotient, product and sums add at most four roundings of 2^-53 of the result; e ln 2 (e ln2_high is exact)
- * does not cancel: |e| ln 2 >= 0.69 against |log m| <= 0.35, which at most doubles the error of log m relative to the sum. < 2^-50.5.
- * TOLERANCE = 2^-50 exceeds both. Where y (1 - 2^-50) and y (1 + 2^-50) round to one float, that is the answer, also among
- * subnormals and at overflow; elsewhere (about one argument in 2^24) exact.c decides.
- * Compared once with another double implementation (log: every positive float; exp: 604 million, all that are not plainly 1,
- * 0 or infinite), and with 200-bit arithmetic for the 17 arguments within 2^-52 of a boundary: no difference. */
+ * exp: x = k ln 2 + r, |r| <= 0.3466. k ln2_high is exact (42 + 9 bits) and so is x minus it (both are multiples of
+ * 2^-50 below 2^8 where k != 0), so r is off by at most 2^-54 and exp(r), absolutely and relatively, by 2^-54; the
+ * degree-13 Taylor remainder is below 2^-57; Horner's roundings add less than 2^-52 (the last two steps 2^-53 each
+ * relative to a result >= 0.7, the others shrink by |r|/n). Together < 2^-51.
+ * log: x = 2^e m, m in [sqrt(1/2), sqrt 2): log m = 2 atanh(f / (2 + f)), f = m - 1 exact. The series, cut after s^25,
+ * is off by 2^-70; the quotient, product and sums add at most four roundings of 2^-53 of the result; e ln 2 (e ln2_high
+ * is exact) does not cancel: |e| ln 2 >= 0.69 against |log m| <= 0.35, which at most doubles the error of log m
+ * relative to the sum. < 2^-50.5.
+ * TOLERANCE = 2^-50 exceeds both. Where y (1 - 2^-50) and y (1 + 2^-50) round to one float, that is the answer, also
+ * among subnormals and at overflow; elsewhere (about one argument in 2^24) exact.c decides.
+ * Compared once with another double implementation (log: every positive float; exp: 604 million, all that are not
+ * plainly 1, 0 or infinite), and with 200-bit arithmetic for the 17 arguments within 2^-52 of a boundary: no
+ * difference. */
 #define TOLERANCE 0x1p-50
 
-/* a * b + c on the way to a result with a tolerance: rounded once or twice, as it is cheaper. */
+/* a * b + c, fused or not. Use it only where an error bound covers both. */
 #if defined(SOLVENT_FUSED)
 #define MULTIPLY_ADD(a, b, c) __builtin_fma(a, b, c)
 #else
@@ -104,7 +107,8 @@ INLINE uint64_t to_bits64(double x) {
     return bits;
 }
 
-/* Also right for NaN (stays one) and infinities: the clamp is by selection, and beyond it the result rounds to 0 or inf. */
+/* Also right for NaN (stays one) and infinities: the clamp is by selection, and beyond it the result rounds to 0 or
+ * inf. */
 INLINE double exp_double(float x) {
     x = x > 89.0f ? 89.0f : x;
     x = x < -104.0f ? -104.0f : x;

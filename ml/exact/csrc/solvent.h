@@ -4,14 +4,15 @@
  * training step. `solvent_run` executes part of a plan in order, so a step costs one call from Python.
  *
  * Every kernel computes exactly what the operator table in runtime/vm defines: the order of every addition is fixed,
- * nothing is contracted, subnormals are kept, and a NaN that leaves an operator is 0x7fc00000. What a thread or a vector
- * lane works on is always a set of whole output elements, so neither their number nor their width can change a result. */
+ * nothing is contracted, subnormals are kept, and a NaN that leaves an operator is 0x7fc00000. What a thread or a
+ * vector lane works on is always a set of whole output elements, so neither their number nor their width can change a
+ * result. */
 #ifndef SOLVENT_H
 #define SOLVENT_H
 
 #include <stdint.h>
 
-/* What no compiler option or target may take away. (The self-test would find it too, but later and without a reason.) */
+/* Refuse options and targets that would change results. The self-test would also fail, but without naming the cause. */
 #if defined(__FAST_MATH__) || (defined(__FINITE_MATH_ONLY__) && __FINITE_MATH_ONLY__)
 #error "fast-math reorders sums and forgets NaN: compile without it"
 #endif
@@ -29,10 +30,14 @@
 
 #include "operators.h"
 
-/* rank, size, stride: the output's shape, outermost first, and the element strides of each input along it (0 where an
- * input is broadcast), read from element offset[i] on. Operators with a fixed layout use size alone: matmul (m, n, k), row
- * operators (rows, columns), flat ones (elements). scalar: f32 bit patterns and flags, as the operator lists them. code: the
- * line of a map, as in map.h. Operators of elements.h have a layout of their own. work: estimated nanoseconds. */
+/* rank, size      the output's shape, outermost first. Operators with a fixed layout use only size:
+ *                 (m, n, k) for matmul, (rows, columns) for row operators, (elements) for flat ones
+ * stride, offset  each input's strides in elements (0 where it is broadcast), and its first element
+ * scalar          f32 bit patterns and flags, as the operator lists them
+ * code            a map's program (map.h)
+ * work            estimated nanoseconds
+ *
+ * The operators of elements.h have a layout of their own. */
 struct solvent_instruction {
     int32_t op;
     int32_t rank;
@@ -48,13 +53,14 @@ struct solvent_instruction {
     int64_t work;
 };
 
-/* What an instruction set provides: part `part` of `parts` of one instruction. `scratch` holds SCRATCH_FLOATS floats. */
+/* What an instruction set provides: part `part` of `parts` of one instruction. `scratch` holds SCRATCH_FLOATS
+ * floats. */
 struct solvent_kernels {
     const char *name;
     void (*run)(const struct solvent_instruction *instruction, uint32_t step, int part, int parts, float *scratch);
 };
 
-/* A panel of a product, or the image of a convolution with its padding (convolution.h). */
+/* Each thread's scratch holds packed panels, a padded image, or the slots of a map. */
 #define SCRATCH_FLOATS (1 << 20)
 
 extern const struct solvent_kernels solvent_baseline;
@@ -79,7 +85,7 @@ float solvent_log_exact(float x);
 void solvent_shuffle(int64_t *order, int64_t count, int rounds, const int64_t *pivots, const uint8_t *coins,
                      int64_t coin_bytes);
 
-/* The public face (dispatch.c, pool.c). */
+/* The public API (dispatch.c, pool.c). */
 struct solvent_pool;
 struct solvent_pool *solvent_pool_open(int threads);
 void solvent_pool_close(struct solvent_pool *pool);

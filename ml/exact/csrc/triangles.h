@@ -1,11 +1,16 @@
-/* Products with a triangle on the left, as attention has them behind its mask: where one factor is a zero and the other one is
- * finite, the product is a zero, and a sum is the same without it.
+/* Shortcuts for matmuls with a triangular left operand, as in causal attention. Zero times a finite number is a zero,
+ * so that term can be skipped.
  *
- * The exception is a sum that is -0: what is left out may turn it into +0. A sum begins at +0 and adding a zero leaves that, so
- * zeros at the beginning never matter. Zeros at the end do where rounding has made a -0; then the tile is computed with them.
+ * The exception is a sum of -0, which a skipped term could change to +0. Sums start at +0, so leading zeros never
+ * matter. Trailing zeros matter if a sum has underflowed to -0. The tile is then computed again with them.
  *
- * MASKED: of the result nobody reads what is above the diagonal (ml/exact/masks.py). */
-enum { DENSE, LOWER, UPPER, MASKED };
+ * MASKED means that outputs above the diagonal are never read (ml/exact/masks.py). */
+enum {
+    DENSE,
+    LOWER,
+    UPPER,
+    MASKED,
+};
 
 /* Whether all n floats are zeros of any sign. The last vector may overlap the one before. */
 INLINE int are_zeros(const float *x, int64_t n) {
@@ -16,7 +21,7 @@ INLINE int are_zeros(const float *x, int64_t n) {
     return sign_mask((lanes)found != 0.0f) == 0;
 }
 
-/* Whether `count` lines of n floats are finite: only then is x - x a zero. */
+/* Whether `count` rows of n floats are finite: only then is x - x a zero. */
 static int are_finite(const float *x, int64_t count, int64_t row_stride, int64_t n) {
     lane_bits found = {0};
     for (int64_t r = 0; r < count; r++) {
@@ -28,8 +33,8 @@ static int are_finite(const float *x, int64_t count, int64_t row_stride, int64_t
     return sign_mask(found != 0) == 0;
 }
 
-/* LOWER where a square matrix has only zeros for k > i, UPPER where it has them for k < i; DENSE where it has neither, or where
- * the other matrix, with lines of n floats, is not finite. */
+/* Detect a square A that is zero for k > i (LOWER) or, if transposed, for k < i (UPPER). Otherwise, or if B is not
+ * finite, return DENSE. */
 static int triangle_of(struct operand a, int64_t inner, const float *b, int64_t row_stride, int64_t n) {
     if (a.count != inner || inner < 2 || (a.k_stride != 1 && a.row_stride != 1)) return DENSE;
     int64_t stride = a.k_stride == 1 ? a.row_stride : a.k_stride;

@@ -1,5 +1,4 @@
-/* One vector of floats in the width of the instruction set that this translation unit is compiled for.
- * LANES, MR (rows of a matmul tile) and NR_VECTORS (vectors across it) are set by the including file. */
+/* SIMD types and operations, in the vector width of this translation unit. The including file sets LANES. */
 #include <math.h>
 #include <string.h>
 
@@ -47,7 +46,7 @@ INLINE lane_bits max_i32(lane_bits a, lane_bits b) {
 #endif
 }
 
-/* x with a magnitude of at most `limit`; NaN becomes anything. */
+/* Clamp x to [-limit, limit]. The result for NaN is unspecified. */
 INLINE lanes clamp_magnitude(lanes x, float limit) {
 #if defined(SOLVENT_CLAMP)
     return SOLVENT_CLAMP(broadcast(-limit), x, broadcast(limit));
@@ -68,8 +67,9 @@ INLINE uint64_t sign_mask(lane_bits x) {
 #endif
 }
 
-/* a * b + c rounded once. Without the instruction: the product of two floats is exact in double; TwoSum gives the sum's error;
- * rounding the sum to odd makes the second rounding, to float, that of the exact value (Boldo & Melquiond 2008). */
+/* a * b + c rounded once. Without the instruction: the product of two floats is exact in double; TwoSum gives the sum's
+ * error; rounding the sum to odd makes the second rounding, to float, that of the exact value (Boldo & Melquiond
+ * 2008). */
 #if defined(SOLVENT_FUSED)
 INLINE lanes fused(lanes a, lanes b, lanes c) { return SOLVENT_FUSED(a, b, c); }
 #else
@@ -97,7 +97,7 @@ INLINE lanes fused(lanes a, lanes b, lanes c) {
 }
 #endif
 
-/* Doubles, half as many to a vector as floats; MULTIPLY_ADD for them. */
+/* Vectors of LANES / 2 doubles. */
 typedef double doubles __attribute__((vector_size(LANES * 4)));
 typedef uint64_t double_bits __attribute__((vector_size(LANES * 4)));
 typedef double doubles_pair __attribute__((vector_size(LANES * 8)));

@@ -1,5 +1,7 @@
-/* The windows of convolutions and of pools, shared by the CPU's kernels and the graphics card's. */
-struct window { int64_t stride, padding, input_dilation, dilation; }; /* along one axis; see operators_convolution.py */
+/* The windows of convolution and pooling, shared by the CPU and GPU kernels. */
+
+/* A window along one axis; see operators_convolution.py */
+struct window { int64_t stride, padding, input_dilation, dilation; };
 
 struct convolution {
     const float *image;
@@ -7,14 +9,14 @@ struct convolution {
     struct window v, h;
 };
 
-/* The pixel that a window position asks for, or -1. */
+/* The pixel at a position of the dilated input; -1 in the padding or between pixels. */
 INLINE int64_t pixel_at(int64_t position, int64_t input_dilation, int64_t size) {
     if (position < 0 || position % input_dilation != 0) return -1;
     return position / input_dilation < size ? position / input_dilation : -1;
 }
 
-/* size: output shape. stride[0]: image shape; stride[1]: channels of a group, kernel height and width, groups; stride[2] and
- * stride[3]: stride, elements before, spread of pixels, distance of taps, along height and width. */
+/* size: output shape. stride[0]: image shape. stride[1]: channels per group, kernel height and width, groups.
+ * stride[2] and stride[3]: the fields of `struct window`, along height and width. */
 INLINE struct convolution convolution_of(const struct solvent_instruction *in) {
     const int64_t *image = in->stride[0], *kernel = in->stride[1], *v = in->stride[2], *h = in->stride[3];
     struct convolution c = {(const float *)in->in[0], image[0], image[1], image[2], image[3], kernel[3], kernel[0], kernel[1],
@@ -23,7 +25,7 @@ INLINE struct convolution convolution_of(const struct solvent_instruction *in) {
     return c;
 }
 
-/* The largest of one window, and its place; the first place where that is NaN. */
+/* One window's maximum and its first index. If the maximum is NaN, the index is that of the window's first pixel. */
 INLINE void pool_window(const struct solvent_instruction *in, const float *x, int64_t i, int64_t j, float *value_out,
                         int32_t *index_out) {
     int64_t height = in->stride[0][0], width = in->stride[0][1];

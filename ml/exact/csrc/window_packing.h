@@ -1,6 +1,7 @@
-/* The pixels that a convolution's windows read, copied side by side into panels for the products of gemm.h. */
+/* im2col: pack the pixels of a convolution's windows into the panels of gemm.h, each NR columns by up to KC values of
+ * k. It only copies. */
 
-/* Neighbouring outputs of one line: columns [at, at + count) of a panel. `plane` is the image, (top, left) the first window. */
+/* Adjacent outputs of one row: columns [at, at + count) of a panel. (top, left) is their first window in `plane`. */
 struct run { int64_t at, count, top, left; const float *plane; };
 
 static int find_runs(const struct convolution *c, int64_t group, int64_t first, int64_t count, struct run *runs) {
@@ -18,7 +19,8 @@ static int find_runs(const struct convolution *c, int64_t group, int64_t first, 
     return run_count;
 }
 
-/* What one tap reads for a run: outputs low, low + step, ... (`count` of them) read pixels x, x + skip, ...; the others +0. */
+/* What one tap reads for a run: outputs low, low + step, ... (`count` of them) read pixels x, x + skip, ...; the others
+ * +0. */
 struct taps { int64_t low, step, count, x, skip; };
 
 INLINE struct taps find_taps(int64_t stride, int64_t input_dilation, int64_t left, int64_t outputs, int64_t width) {
@@ -49,7 +51,7 @@ INLINE void copy_few(float *to, const float *from, int64_t n) {
     if (n & 1) *to = *from;
 }
 
-/* Taps [tap, tap + n) of line i of the window at (top, left), `pitch` floats apart. */
+/* Copy taps [tap, tap + n) of row i of the window at (top, left). */
 INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t top, int64_t left, int64_t i, int64_t tap,
                       int64_t n, float *to, const int64_t panel_stride) {
     struct taps t = find_taps(c->h.dilation, c->h.input_dilation, left + tap * c->h.dilation, n, c->width);
@@ -61,7 +63,7 @@ INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t t
     for (int64_t j = 0; j < t.count; j++) to[j * t.step * panel_stride] = from[j * t.skip];
 }
 
-/* One line of taps after the other for each column, where such lines are long: in gradients of weights. */
+/* Pack column by column, for kernels that are wider than the output, as in weight gradients. */
 static void pack_long_windows(const struct convolution *c, const struct run *runs, int run_count, int64_t start, int64_t depth,
                               float *panel) {
     for (int r = 0; r < run_count; r++)
@@ -110,8 +112,8 @@ static void pack_windows(const struct convolution *c, int64_t group, int64_t fir
 
 struct image_group { const struct convolution *c; int64_t group; };
 
-/* Windows of one pixel, one beside the other: a column is a place of an image, a row k a channel. As in pack_panels, some lines
- * of all panels at a time. */
+/* Pack for a 1 x 1 convolution with stride 1: a column is a pixel, and k a channel. The loop order is that of
+ * pack_panels. */
 static void pack_pointwise(const struct convolution *c, int64_t group, int64_t first, int64_t count, int64_t start, int64_t depth,
                         float *to) {
     enum { K_STEP = 8 };

@@ -1,6 +1,6 @@
-/* What all GPU kernels share. They read the CPU's instruction record, and take each scalar operation from the headers of
- * ml/exact/csrc. So these files only decide which thread computes which element. compiler.py compiles them at run time,
- * without contraction, flushing or approximations. */
+/* What all GPU kernels share. They read the CPU's instruction record, and take each scalar operation from the headers
+ * of ml/exact/csrc. So these files only decide which thread computes which element. compiler.py compiles them at run
+ * time, without contraction, flushing or approximations. */
 #pragma once
 #include "solvent.h"
 
@@ -11,7 +11,8 @@
 typedef struct solvent_instruction record;
 
 /* A kernel's second argument. The step's number is in memory, so that one CUDA graph serves all steps. A split sum
- * (kernel_launch.py) writes the sums of blocks [first, first + blocks) to the workspace, each as a tensor of `elements` outputs. */
+ * (kernel_launch.py) writes the sums of blocks [first, first + blocks) to the workspace, each as a tensor of `elements`
+ * outputs. */
 struct pass {
     const uint32_t *step;
     float *workspace;

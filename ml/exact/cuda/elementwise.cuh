@@ -1,4 +1,5 @@
-/* A thread computes one element. */
+/* Fill, random numbers, SGD and the untuned operators. A thread computes one element, or four random ones. Each
+ * operation is rounded separately, in the same order as on the CPU. */
 
 INLINE uint32_t word_of(uint32_t bits, uint32_t is_float) { return is_float ? to_bits(canonical(from_bits(bits))) : bits; }
 
@@ -23,7 +24,7 @@ OUTPUT_KERNEL(1)
 OUTPUT_KERNEL(2)
 OUTPUT_KERNEL(3)
 
-/* A thread draws the four numbers of one counter. offset: the first element's place in the stream. */
+/* A thread draws the four numbers of one counter. offset: the first element's index in the stream. */
 KERNEL solvent_uniform(record in, pass on) {
     int64_t group = in.offset[0] / 4 + element(), at = group * 4 - in.offset[0];
     if (at >= in.size[0]) return;
@@ -34,7 +35,7 @@ KERNEL solvent_uniform(record in, pass on) {
         if (at + i >= 0 && at + i < in.size[0]) output<float>(in, 0)[at + i] = uniform_of(c[i], low, width);
 }
 
-/* Likewise. The step is not part of the counter. */
+/* A thread dithers the four elements of one counter. The step is not part of the counter. */
 KERNEL solvent_dither(record in, pass on) {
     int64_t group = element();
     if (group * 4 >= in.size[0]) return;

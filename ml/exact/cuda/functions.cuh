@@ -1,6 +1,7 @@
-/* exp, log, GELU and the like, as the CPU computes them (ml/exact/csrc/functions.h): a short estimate first, and the long
- * definition only if the ends of the estimate's interval round to different floats. The estimates are the CPU's own, with
- * vectors of one double, and fuse the same operations as with AVX2. So `solvent bench exhaustive` covers their arithmetic. */
+/* exp, log, GELU and the like, as the CPU computes them (ml/exact/csrc/functions.h): a short estimate first, and the
+ * long definition only if the ends of the estimate's interval round to different floats. The estimates are the CPU's
+ * own, with vectors of one double, and fuse the same operations as with AVX2. So `solvent bench exhaustive` covers
+ * their arithmetic. */
 #pragma once
 #include "common.cuh"
 
@@ -30,7 +31,8 @@ struct double_bits {
 
 #include "estimates.h"
 
-/* Defines name_estimated. The arguments are those of FUNCTIONS in functions.h. Of the SPAN_VECTORS results, the compiler keeps one. */
+/* Defines name_estimated. The arguments are those of FUNCTIONS in functions.h. Of the SPAN_VECTORS results, the
+ * compiler keeps one. */
 #define ESTIMATED(name, in_domain, limit) \
     static __noinline__ float name##_defined(float x) { return name##_one(x); } \
     INLINE float name##_estimated(float x) { \

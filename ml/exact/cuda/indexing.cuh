@@ -1,6 +1,11 @@
-/* Elements put elsewhere: padding, joining, rows of tables, pools. A thread writes one element. */
+/* Padding, concatenation, gather and scatter of rows, and max pooling.
+ *
+ * Summation order: from +0, scatter_rows adds by ascending position, and max_pool_backward by window in row-major
+ * order.
+ *
+ * Blocking: a thread writes one element, except in scatter_rows. */
 
-/* stride[0]: elements before; stride[1]: distance of neighbours; stride[2]: input shape. scalar: fill bits, 1 for f32. */
+/* stride[0]: leading padding. stride[1]: dilation. stride[2]: input shape. scalar: fill bits, 1 for f32. */
 KERNEL solvent_pad(record in, pass on) {
     int64_t at = element(), rest = at, offset = 0, stride = 1;
     if (at >= elements(in)) return;
@@ -26,7 +31,7 @@ KERNEL solvent_concat(record in, pass on) {
     output<uint32_t>(in, 0)[at] = word_of(input<uint32_t>(in, k)[row * in.stride[k][0] + column], in.scalar[0]);
 }
 
-/* size: places, columns, rows of the table. */
+/* size: indices, columns, rows of the table. */
 KERNEL solvent_take_rows(record in, pass on) {
     int64_t at = element(), columns = in.size[1];
     if (at >= in.size[0] * columns) return;
@@ -40,8 +45,8 @@ KERNEL solvent_clear_rows(record in, pass on) {
     if (at < in.size[2] * in.size[1]) output<float>(in, 0)[at] = 0.0f;
 }
 
-/* After solvent_clear_rows. Each output is one sum over the places in order, so threads divide only the outputs: a thread has
- * one column of the rows that are equal modulo SCATTER_SHARES. */
+/* Runs after solvent_clear_rows. Each sum is sequential, so threads divide only the outputs: a thread has one column of
+ * the rows that are equal modulo SCATTER_SHARES. */
 enum { SCATTER_SHARES = 256 };
 KERNEL solvent_scatter_rows(record in, pass on) {
     int64_t columns = in.size[1];
@@ -81,7 +86,7 @@ INLINE struct window_range windows_over(int64_t pixel, int64_t count, const int6
     return windows;
 }
 
-/* A pixel collects, in the order of the windows, from those that it was the largest of. */
+/* A pixel sums the gradients of the windows whose maximum it was. */
 KERNEL solvent_max_pool_backward(record in, pass on) {
     int64_t at = element(), plane = in.size[1] * in.size[2], rows = in.stride[0][0], columns = in.stride[0][1];
     if (at >= elements(in)) return;

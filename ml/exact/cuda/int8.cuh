@@ -1,8 +1,18 @@
-/* Block-scaled int8 (runtime/vm/operators_int8.py): quantization, and the matmul. int8.py defines ROTATION, GROUP, PANEL and the
- * bits of the constants, and instantiates the kernels. A *word* is four bytes along k of one row. */
+/* Block-scaled int8 quantization and matmul (runtime/vm/operators_int8.py). int8.py defines ROTATION, GROUP, PANEL and
+ * the bits of the constants, and instantiates the kernels. A word is four bytes along k of one row, and a run is
+ * ROTATION values of k.
+ *
+ * Summation order: butterflies at distances 1, 2, ..., 32. In the matmul, from +0 and for each group in order, sum =
+ * fma(integer dot product, scale_a * scale_b, sum). The dot products are exact in any order.
+ *
+ * Blocking: a warp quantizes one group of a panel. In the matmul, a thread block computes ROWS x COLUMNS outputs, a
+ * warp 64 x 32, and a thread 8 x 8. */
 #include "common.cuh"
 
-enum { WARP = 32, WORDS = ROTATION / 4 /* of a run */ };
+enum {
+    WARP = 32,
+    WORDS = ROTATION / 4, /* of a run */
+};
 static_assert(GROUP == 2 * ROTATION && WARP == 2 * PANEL, "a warp quantizes one group of a panel");
 
 /* From 2^23 to 2^24 the floats are the integers. So adding this one rounds, and adding to its bits converts. */
@@ -11,7 +21,11 @@ static_assert(GROUP * 128 * 128 <= 1 << 22, "a dot product is counted from MIDDL
 
 /* -- Quantization. A thread has one run of one row. */
 
-enum source { ALONG_K_VECTORS, ALONG_K_SCALARS, TRANSPOSED };
+enum source {
+    ALONG_K_VECTORS,
+    ALONG_K_SCALARS,
+    TRANSPOSED,
+};
 
 /* Reads `count` floats, and zeros after them. */
 template <source SOURCE> INLINE void read_run(float *r, const float *x, int64_t k_stride, int count) {
@@ -63,16 +77,27 @@ template <source SOURCE> INLINE void quantize_int8(const record &in) {
     }
 }
 
-/* -- The matmul. A thread block computes ROWS x COLUMNS outputs, a warp 64 x 32, a thread 8 x 8. Operands pass through shared
- * memory as in matmul.cuh. A piece is one run: a line for each of its words, and a last one for its scales. */
+/* -- The matmul. Operands are double-buffered in shared memory, as in matmul.cuh. A slice is one run: a line for each
+ * of its words, and a last one for its scales. */
 
-enum { THREAD_TILE = 8, PADDING = 8 /* against bank conflicts */ };
-enum unit { DP4A, MMA, FASTEST = __CUDA_ARCH__ >= 750 ? MMA : DP4A };
+enum {
+    THREAD_TILE = 8,
+    PADDING = 8, /* against bank conflicts */
+};
+enum unit {
+    DP4A,
+    MMA,
+    FASTEST = __CUDA_ARCH__ >= 750 ? MMA : DP4A,
+};
 template <int EXTENT> using slice_of = uint32_t[WORDS + 1][EXTENT + PADDING];
 
 /* A thread moves four rows. Panels beyond the matrix repeat its last one; their outputs are not written. */
 template <int EXTENT, int THREADS> struct panel_loader {
-    enum { THREADS_ACROSS = EXTENT / 4, STEP = THREADS / THREADS_ACROSS, LOADS = WORDS / STEP };
+    enum {
+        THREADS_ACROSS = EXTENT / 4,
+        STEP = THREADS / THREADS_ACROSS,
+        LOADS = WORDS / STEP,
+    };
     const uint32_t *scales, *words;
     uint32_t registers[LOADS][4], scale_registers[4];
 
@@ -93,12 +118,13 @@ template <int EXTENT, int THREADS> struct panel_loader {
     }
 };
 
-/* Lane 4 g + t gives word t of row g of A and of column g of B, and has the sums of row g with columns 2 t and 2 t + 1. */
+/* Lane 4 g + t gives word t of row g of A and of column g of B, and has the sums of row g with columns 2 t and 2 t +
+ * 1. */
 INLINE void mma_8x8x16(int &c0, int &c1, uint32_t a, uint32_t b) {
     asm("mma.sync.aligned.m8n8k16.row.col.s32.s8.s8.s32 {%0, %1}, {%2}, {%3}, {%0, %1};" : "+r"(c0), "+r"(c1) : "r"(a), "r"(b));
 }
 
-/* The same for two rows (a0 and a1) and two words (a2, a3 and b1 are the second). */
+/* mma_8x8x16 for two rows (a0 and a1) and two words (a2, a3 and b1 are the second). */
 INLINE void mma_16x8x32(int &c0, int &c1, int &c2, int &c3, uint32_t a0, uint32_t a1, uint32_t a2, uint32_t a3, uint32_t b0, uint32_t b1) {
 #if __CUDA_ARCH__ >= 800
     asm("mma.sync.aligned.m16n8k32.row.col.s32.s8.s8.s32 {%0, %1, %2, %3}, {%4, %5, %6, %7}, {%8, %9}, {%0, %1, %2, %3};"
@@ -110,7 +136,8 @@ INLINE void mma_16x8x32(int &c0, int &c1, int &c2, int &c3, uint32_t a0, uint32_
 
 #define EACH_OUTPUT UNROLL for (int i = 0; i < THREAD_TILE; i++) UNROLL for (int j = 0; j < THREAD_TILE; j++)
 
-/* A thread's outputs. In its warp's part of the tile, lane 4 g + t has rows 4 g + {0..3, 32..35} and columns 8 t + {0..7}. */
+/* A thread's outputs. In its warp's part of the tile, lane 4 g + t has rows 4 g + {0..3, 32..35} and columns 8 t +
+ * {0..7}. */
 template <int ROWS, int COLUMNS> struct accumulators {
     int dot[THREAD_TILE][THREAD_TILE]; /* counted from the bits of ROUNDER */
     float sum[THREAD_TILE][THREAD_TILE];

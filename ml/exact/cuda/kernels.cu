@@ -1,4 +1,5 @@
-/* The GPU kernels that serve every shape. Maps (maps.py) and matmuls (matmul.py, int8.py) are instantiated on demand. */
+/* The GPU kernels that serve every shape. Maps (maps.py) and matmuls (matmul.py, int8.py) are instantiated on
+ * demand. */
 #include "functions.cuh"
 #include "window.h"
 #include "elements.h"
@@ -12,7 +13,7 @@ INLINE int64_t elements(const record &in) {
     return count;
 }
 
-/* For grids that cover `columns` several times, each time with whole blocks: this thread's column, and which time it is. */
+/* For a grid that covers `columns` several times, each time with whole blocks: a thread's column and repetition. */
 struct grid_position { int64_t column, number; };
 INLINE struct grid_position locate_thread(int64_t columns) {
     uint32_t across = (columns + blockDim.x - 1) / blockDim.x;

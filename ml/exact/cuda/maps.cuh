@@ -1,4 +1,5 @@
-/* The parts of the kernels that maps.py generates: a function apply_CODE on bit patterns for every elementwise operation. */
+/* The parts of the kernels that maps.py generates: a function apply_CODE on bit patterns for every elementwise
+ * operation. */
 #include "functions.cuh"
 #include "operations.h"
 

@@ -1,13 +1,20 @@
-/* Matmuls and convolutions. Each output is summed in blocks of 256 along k: in a block s = fma(a, b, s) from +0, with k ascending,
- * and the blocks' sums are added in order. No k beyond the end enters a sum.
+/* Matmuls and convolutions.
  *
- * A thread block computes a tile of ROWS x COLUMNS outputs, each thread 8 x 8 or 4 x 8. Operands pass through shared memory in *pieces* of
- * SLICE_K values of k. A *side* `fetch`es its next piece into registers while the current one is multiplied, and then `stash`es it
- * in the other of two buffers. matmul.py chooses the tile and the sides, and instantiates the kernel. */
+ * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block, s = fma(a,
+ * b, s) from +0, with k ascending. The blocks' sums are added in order, also with split-k. k is not padded.
+ *
+ * Blocking: a thread block computes ROWS x COLUMNS outputs, and each thread 8 x 8 or 4 x 8. Operands are
+ * double-buffered in shared memory, in slices of SLICE_K values of k. A loader fetches the next slice into registers
+ * while the current one is multiplied. matmul.py chooses the tile and the loaders, and instantiates the kernel. */
 #include "common.cuh"
 #include "window.h"
 
-enum { SLICE_K = 8, THREAD_COLUMNS = 8, PADDING = 4 /* against bank conflicts */, TERMS_PER_VOTE = 32 /* terms between votes */ };
+enum {
+    SLICE_K = 8,
+    THREAD_COLUMNS = 8,
+    PADDING = 4, /* against bank conflicts */
+    TERMS_PER_VOTE = 32, /* terms between votes */
+};
 
 /* How a thread reads a matrix: in groups of four elements. */
 enum layout {
@@ -18,7 +25,7 @@ enum layout {
     STRIDED,     /* four k of a row, with any strides; neighbouring threads have neighbouring rows */
 };
 
-/* Element (i, k) is at[i * row + k * next], for i < count. */
+/* Element (i, k) is at[i * row_stride + k * k_stride], for i < count. */
 struct matrix {
     const float *at;
     int64_t row_stride, k_stride, count;
@@ -26,7 +33,10 @@ struct matrix {
 
 /* Rows beyond the matrix repeat its last ones, or are zeros. Their outputs are not written. */
 template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_loader {
-    enum { GROUPS = EXTENT * SLICE_K / 4 / THREADS, ALONG_ROWS = LAYOUT == ROW_VECTORS || LAYOUT == ROW_SCALARS };
+    enum {
+        GROUPS = EXTENT * SLICE_K / 4 / THREADS,
+        ALONG_ROWS = LAYOUT == ROW_VECTORS || LAYOUT == ROW_SCALARS,
+    };
     const float *at[GROUPS];
     int64_t k_stride;
     int rows; /* how many of the four exist, which is the same for all groups */
@@ -79,11 +89,14 @@ template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_loader {
     }
 };
 
-/* A convolution's right matrix: a column for each output pixel of all images, and k = (channel, kernel row, kernel column). A
- * thread keeps one column, and counts k up in steps of STEP with carries instead of dividing. INPUT_DILATED: there are zeros between
- * the pixels, as in a transposed convolution. */
+/* A convolution's right matrix: a column for each output pixel of all images, and k = (channel, kernel row, kernel
+ * column). A thread keeps one column, and counts k up in steps of STEP with carries instead of dividing. INPUT_DILATED:
+ * there are zeros between the pixels, as in a transposed convolution. */
 template <int EXTENT, int THREADS, class index, bool INPUT_DILATED> struct image_loader {
-    enum { STEP = THREADS / EXTENT, LOADS = SLICE_K / STEP };
+    enum {
+        STEP = THREADS / EXTENT,
+        LOADS = SLICE_K / STEP,
+    };
     struct axis {
         index start, dilation, input_dilation, size, taps; /* the window's first position; the rest as in window.h */
         index tap, step;                        /* this digit of k, and of STEP */
@@ -132,7 +145,10 @@ template <int EXTENT, int THREADS, class index, bool INPUT_DILATED> struct image
 
 /* What a thread block computes. Its number counts tiles first, then matrices, then the blocks of a split sum. */
 template <int ROWS, int COLUMNS> struct tile {
-    enum { THREAD_ROWS = ROWS < 64 ? THREAD_COLUMNS / 2 : THREAD_COLUMNS /* a thread's rows */, THREADS = ROWS * COLUMNS / (THREAD_ROWS * THREAD_COLUMNS) };
+    enum {
+        THREAD_ROWS = ROWS < 64 ? THREAD_COLUMNS / 2 : THREAD_COLUMNS, /* a thread's rows */
+        THREADS = ROWS * COLUMNS / (THREAD_ROWS * THREAD_COLUMNS),
+    };
     int64_t rows, columns, top, left, k, terms;
     uint32_t matrix;
     float *out;
@@ -148,7 +164,7 @@ template <int ROWS, int COLUMNS> struct tile {
         out = on.blocks ? on.workspace + block * on.elements : output<float>(in, 0);
     }
 
-    /* Whether the next `count` terms of the two sides are all a zero times a finite number. All threads get the same answer. */
+    /* Whether each of the next `count` terms is a zero times a finite number. All threads get the same result. */
     template <class a_loader, class b_loader> INLINE bool are_zeros(a_loader a, b_loader b, int64_t count) {
         for (; count > 0; count -= TERMS_PER_VOTE) {
             bool is_nonzero = false;
@@ -163,8 +179,8 @@ template <int ROWS, int COLUMNS> struct tile {
         return true;
     }
 
-    /* Behind a causal mask, A is a triangle. Leaves out the blocks after the diagonal's, or those before, if their terms are zeros.
-     * Their sums are +0, which changes a total only if that is -0, wherever it is added. */
+    /* After a causal mask, A is triangular. Skip the blocks of k after the diagonal's, or those before, if all their terms
+ * are zeros. Their sums are +0, which changes only a total of -0, wherever it is added. */
     template <class a_loader, class b_loader> __forceinline__ void skip_triangle(const struct matrix &a, const struct matrix &b) {
         const int64_t diagonal = top / SUM_BLOCK * SUM_BLOCK, stop = k + terms;
         const int64_t after = diagonal + SUM_BLOCK > k ? diagonal + SUM_BLOCK : k, before = smaller(diagonal, stop);
@@ -220,7 +236,7 @@ template <int ROWS, int COLUMNS> struct tile {
         if (terms % SUM_BLOCK) end_block();
     }
 
-    /* Output (i, j) goes to out[first + i * row + place(j)]. `place` is contiguous within runs of `run` columns. */
+    /* Write output (i, j) to out[first + i * row_stride + column_offset(j)]. Offsets are contiguous for `run` columns. */
     template <class function> __forceinline__ void write(int64_t first, int64_t row_stride, int64_t run, function column_offset) {
         float *corner = out + first + (top + row_of(0)) * row_stride;
         const int height = smaller<int64_t>(rows - top, ROWS), width = smaller<int64_t>(columns - left, COLUMNS);
@@ -242,8 +258,8 @@ template <int ROWS, int COLUMNS> struct tile {
 };
 
 /* matmul. size: M, N, K. scalar: whether A, and whether B is transposed.
- * batch_matmul. size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for an output
- * of [B1, M, B2, N]; 1 if nobody reads what is above the diagonal (ml/exact/masks.py). */
+ * batch_matmul. size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for
+ * an output of [B1, M, B2, N]; 1 if nobody reads what is above the diagonal (ml/exact/masks.py). */
 template <int ROWS, int COLUMNS, layout A_LAYOUT, layout B_LAYOUT> INLINE void matmul(const record &in, const pass &on) {
     const bool batched = in.op == OP_BATCH_MATMUL, joins_heads = batched && in.scalar[0];
     const int64_t m = batched ? in.size[2] : in.size[0], n = batched ? in.size[3] : in.size[1], inner = batched ? in.size[4] : in.size[2];

@@ -1,6 +1,14 @@
-/* Sums in their fixed order. Sixteen neighbouring threads are the sixteen lanes of a row, a block has eight rows; threads of a
- * row that does not exist take part in the exchanges and write nothing. */
-enum { LANE_COUNT = 16, ROWS_PER_BLOCK = 8 };
+/* Reductions, softmax and layer norm.
+ *
+ * Summation order: that of ml/exact/csrc/rows.h. A row is summed in 16 interleaved lanes and then as a tree, and a
+ * column in blocks of 256 rows.
+ *
+ * Blocking: 16 adjacent threads are the lanes of a row, and a thread block has eight rows. Threads beyond the last row
+ * reach the barriers, but write no output. In col_sum, a thread has a column. */
+enum {
+    LANE_COUNT = 16,
+    ROWS_PER_BLOCK = 8,
+};
 
 struct lane { int64_t row, columns; int number, slot; bool exists; };
 
@@ -15,7 +23,7 @@ INLINE struct lane lane_of(int64_t rows, int64_t columns) {
     return l;
 }
 
-/* The sum of the lanes, told to all of them. */
+/* Sum the lanes of a row. Every lane gets the result. */
 INLINE float sum_lanes(struct lane l, float partial) {
     __shared__ float sums[ROWS_PER_BLOCK][LANE_COUNT];
     sums[l.slot][l.number] = partial;
@@ -90,7 +98,7 @@ KERNEL solvent_add_blocks(record in, pass on) {
     output<float>(in, 0)[at] = canonical(total);
 }
 
-/* out: largest, and its first place (0 where the largest is NaN). */
+/* out: the maximum, and its first index (0 if it is NaN). */
 KERNEL solvent_row_max(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
@@ -137,7 +145,8 @@ KERNEL solvent_softmax(record in, pass on) {
     for (int64_t c = l.number; c < unmasked; c += LANE_COUNT) {
         float exponential = exp_estimated(x[c] * scale - largest);
         sum = sum + exponential;
-        out[c] = exponential; /* out may be x itself: a lane writes only where it alone reads, after the exchange of the largest */
+        /* out may be x itself: a lane writes only where it alone reads, after the exchange of the largest */
+        out[c] = exponential;
     }
     float total = sum_lanes(l, sum);
     EACH_COLUMN(l) out[c] = c < unmasked ? canonical(out[c] / total) : 0.0f;
