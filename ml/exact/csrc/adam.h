@@ -36,7 +36,8 @@ static const int8_t ADAM[ADAM_STEPS][3] = {
 
 /* Whether a program ends with ADAM, and outputs only its moments or parameter. If so, slot[] has each operand's
  * slot. */
-static int matches_adam(const int32_t *program, int steps, const int32_t *outputs, int count, int32_t slot[ADAM_OPERANDS]) {
+static int matches_adam(const int32_t *program, int steps, const int32_t *outputs, int count,
+                        int32_t slot[ADAM_OPERANDS]) {
     if (steps < ADAM_STEPS) return 0;
     for (int k = 0; k < ADAM_OPERANDS; k++) slot[k] = -1;
     for (int s = 0; s < ADAM_STEPS; s++) {
@@ -58,8 +59,10 @@ static int matches_adam(const int32_t *program, int steps, const int32_t *output
 
 static void adam(const void *const slots[], const int32_t slot[ADAM_OPERANDS], int64_t n) {
     const float *gradient = slots[slot[GRADIENT]], *mean = slots[slot[MEAN]], *variance = slots[slot[VARIANCE]];
-    const float *parameter = slots[slot[PARAMETER]], *one_minus_beta1 = slots[slot[ONE_MINUS_BETA1]], *one_minus_beta2 = slots[slot[ONE_MINUS_BETA2]];
-    const float *beta2 = slots[slot[BETA2]], *bias_correction = slots[slot[BIAS_CORRECTION]], *epsilon = slots[slot[EPSILON]];
+    const float *parameter = slots[slot[PARAMETER]], *one_minus_beta1 = slots[slot[ONE_MINUS_BETA1]],
+                *one_minus_beta2 = slots[slot[ONE_MINUS_BETA2]];
+    const float *beta2 = slots[slot[BETA2]], *bias_correction = slots[slot[BIAS_CORRECTION]],
+                *epsilon = slots[slot[EPSILON]];
     const float *step_size = slots[slot[STEP_SIZE]];
     float *mean_out = (float *)slots[slot[2]], *variance_out = (float *)slots[slot[6]];
     float *out = (float *)slots[slot[ADAM_STEPS - 1]];

@@ -15,7 +15,8 @@ static void convolve_packed(const struct convolution *c, const float *weights, i
     int64_t positions = c->out_height * c->out_width, inner = c->group_channels * c->kernel_height * c->kernel_width;
     struct image_group from = {c, group};
     struct operand p = {weights + (group * c->outputs + rows.first) * inner, rows.last - rows.first, inner, 1};
-    struct output_view to = {out + (group * c->outputs + rows.first) * positions, positions, 1, positions, c->groups * c->outputs * positions};
+    struct output_view to = {out + (group * c->outputs + rows.first) * positions, positions, 1, positions,
+                             c->groups * c->outputs * positions};
     gemm(p, (struct panel_source){&from, pack_image, NULL, 0}, columns, inner, to, scratch);
 }
 
@@ -42,7 +43,7 @@ enum { MAX_TAPS = 8192 };
     }
 
 INLINE void direct_micro_kernel(const int rows, const int vectors, int64_t inner, const float *p, int64_t p_row_stride,
-                         const float *const *from, const int32_t *tap_offset, float *sums) {
+                                const float *const *from, const int32_t *tap_offset, float *sums) {
     SUM_PRODUCTS(inner, from[v] + tap_offset[k], p[i * p_row_stride + k], sums)
 }
 
@@ -52,22 +53,30 @@ INLINE void direct_micro_kernel(const int rows, const int vectors, int64_t inner
         else direct_micro_kernel(n, NR_VECTORS, inner, p, p_row_stride, from, tap_offset, sums); \
         break;
 
-static __attribute__((noinline)) void dispatch_direct(int rows, int vectors, int64_t inner, const float *p, int64_t p_row_stride,
-                                                       const float *const *from, const int32_t *tap_offset, float *sums) {
+static __attribute__((noinline)) void dispatch_direct(int rows, int vectors, int64_t inner, const float *p,
+                                                      int64_t p_row_stride, const float *const *from,
+                                                      const int32_t *tap_offset, float *sums) {
     switch (rows) {
-        DIRECT_CASE(1) DIRECT_CASE(2) DIRECT_CASE(3) DIRECT_CASE(4)
+        DIRECT_CASE(1)
+        DIRECT_CASE(2)
+        DIRECT_CASE(3)
+        DIRECT_CASE(4)
 #if MR > 4
-        DIRECT_CASE(5) DIRECT_CASE(6)
+        DIRECT_CASE(5)
+        DIRECT_CASE(6)
 #endif
 #if MR > 6
-        DIRECT_CASE(7) DIRECT_CASE(8)
+        DIRECT_CASE(7)
+        DIRECT_CASE(8)
 #endif
         default: break;
     }
 }
 
 /* The layout of the padded image: [channel][row][phase][column]. */
-struct padded_layout { int64_t rows, phase_stride, row_stride, size; };
+struct padded_layout {
+    int64_t rows, phase_stride, row_stride, size;
+};
 
 static struct padded_layout padded_layout_of(const struct convolution *c) {
     struct padded_layout s;
@@ -87,7 +96,8 @@ static int fits_direct(const struct convolution *c) {
 
 /* Scatter one row of pixels into its phases, without a division for each pixel. */
 INLINE void pad_row(const struct convolution *c, struct padded_layout s, const float *in, float *out) {
-    int64_t stride = c->h.stride, x = c->h.padding < 0 ? (c->h.input_dilation - 1 - c->h.padding) / c->h.input_dilation : 0;
+    int64_t stride = c->h.stride,
+            x = c->h.padding < 0 ? (c->h.input_dilation - 1 - c->h.padding) / c->h.input_dilation : 0;
     int64_t at = x * c->h.input_dilation + c->h.padding, phase = at % stride, index = at / stride;
     if (stride == 1 && c->h.input_dilation == 1) {
         int64_t count = c->width - x < s.phase_stride - index ? c->width - x : s.phase_stride - index;
@@ -121,8 +131,8 @@ static void find_tap_offsets(const struct convolution *c, struct padded_layout s
             }
 }
 
-static void convolve_direct(const struct convolution *c, const float *weights, int64_t image, int64_t group, struct range rows,
-                           float *out, float *scratch) {
+static void convolve_direct(const struct convolution *c, const float *weights, int64_t image, int64_t group,
+                            struct range rows, float *out, float *scratch) {
     struct padded_layout s = padded_layout_of(c);
     int32_t tap_offset[MAX_TAPS];
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width;
@@ -131,22 +141,28 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
     pad_image(c, s, image, group, scratch);
     float sums[MR * NR] __attribute__((aligned(64)));
     for (int64_t first = 0; first < total; first += NR_VECTORS) {
-        int vectors = total - first < NR_VECTORS ? 1 : NR_VECTORS, count = total - first < NR_VECTORS ? (int)(total - first) : 1;
+        int vectors = total - first < NR_VECTORS ? 1 : NR_VECTORS,
+            count = total - first < NR_VECTORS ? (int)(total - first) : 1;
         for (int single = 0; single < count; single++) {
             const float *from[NR_VECTORS];
             for (int v = 0; v < vectors; v++) {
                 int64_t index = first + single + v;
-                from[v] = scratch + index / vectors_per_row * c->v.stride * s.row_stride + index % vectors_per_row * LANES;
+                from[v] =
+                    scratch + index / vectors_per_row * c->v.stride * s.row_stride + index % vectors_per_row * LANES;
             }
             for (int64_t i = rows.first; i < rows.last; i += MR) {
                 int height = rows.last - i < MR ? (int)(rows.last - i) : MR;
-                dispatch_direct(height, vectors, inner, weights + (group * c->outputs + i) * inner, inner, from, tap_offset, sums);
+                dispatch_direct(height, vectors, inner, weights + (group * c->outputs + i) * inner, inner, from,
+                                tap_offset, sums);
                 for (int r = 0; r < height; r++)
                     for (int v = 0; v < vectors; v++) {
                         int64_t index = first + single + v, x = index % vectors_per_row * LANES;
                         int64_t width = c->out_width - x < LANES ? c->out_width - x : LANES;
-                        float *to = out + (((image * c->groups + group) * c->outputs + i + r) * c->out_height +
-                                           index / vectors_per_row) * c->out_width + x;
+                        float *to = out +
+                                    (((image * c->groups + group) * c->outputs + i + r) * c->out_height +
+                                     index / vectors_per_row) *
+                                        c->out_width +
+                                    x;
                         const float *sum = sums + (r * NR_VECTORS + v) * LANES;
                         for (int64_t l = 0; l < width; l++) to[l] = canonical(sum[l]);
                     }
@@ -159,8 +175,8 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
  *
  * This suits short rows, as in weight gradients and small images. The weights are packed once as [K, channels], and
  * pixels are broadcast from the padded image. */
-INLINE void channels_micro_kernel(const int rows, const int vectors, int64_t inner, const float *const *from, const int32_t *tap_offset,
-                         const float *weights, float *sums) {
+INLINE void channels_micro_kernel(const int rows, const int vectors, int64_t inner, const float *const *from,
+                                  const int32_t *tap_offset, const float *weights, float *sums) {
     SUM_PRODUCTS(inner, weights + (k * vectors + v) * LANES, from[i][tap_offset[k]], sums)
 }
 
@@ -171,14 +187,19 @@ INLINE void channels_micro_kernel(const int rows, const int vectors, int64_t inn
         break;
 
 static __attribute__((noinline)) void dispatch_channels(int rows, int vectors, int64_t inner, const float *const *from,
-                                                       const int32_t *tap_offset, const float *weights, float *sums) {
+                                                        const int32_t *tap_offset, const float *weights, float *sums) {
     switch (rows) {
-        CHANNELS_CASE(1) CHANNELS_CASE(2) CHANNELS_CASE(3) CHANNELS_CASE(4)
+        CHANNELS_CASE(1)
+        CHANNELS_CASE(2)
+        CHANNELS_CASE(3)
+        CHANNELS_CASE(4)
 #if MR > 4
-        CHANNELS_CASE(5) CHANNELS_CASE(6)
+        CHANNELS_CASE(5)
+        CHANNELS_CASE(6)
 #endif
 #if MR > 6
-        CHANNELS_CASE(7) CHANNELS_CASE(8)
+        CHANNELS_CASE(7)
+        CHANNELS_CASE(8)
 #endif
         default: break;
     }
@@ -193,13 +214,15 @@ static int64_t channels_scratch(const struct convolution *c) {
 
 /* Whether vectors over channels waste fewer lanes than vectors over rows. */
 static int prefers_channels(const struct convolution *c) {
-    int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES, padded_channels = (c->outputs + LANES - 1) / LANES * LANES;
-    return c->groups == 1 && c->out_width * padded_channels < c->outputs * padded_width && channels_scratch(c) <= SCRATCH_FLOATS;
+    int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES,
+            padded_channels = (c->outputs + LANES - 1) / LANES * LANES;
+    return c->groups == 1 && c->out_width * padded_channels < c->outputs * padded_width &&
+           channels_scratch(c) <= SCRATCH_FLOATS;
 }
 
 /* Each thread takes consecutive tiles of output positions. The tiles of an image have nearly equal heights. */
 static void convolve_channels(const struct convolution *c, const float *weights, int part, int parts, float *out,
-                             float *scratch) {
+                              float *scratch) {
     struct padded_layout s = padded_layout_of(c);
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, positions = c->out_height * c->out_width;
     int64_t tiles = (positions + MR - 1) / MR, width = c->outputs <= LANES ? LANES : NR;
@@ -229,20 +252,23 @@ static void convolve_channels(const struct convolution *c, const float *weights,
         for (int64_t p = 0; p < panels; p++) {
             int64_t columns = c->outputs - p * width < width ? c->outputs - p * width : width;
             dispatch_channels((int)(rows.last - rows.first), (int)(width / LANES), inner, from, tap_offset,
-                             scratch + p * inner * width, sums);
+                              scratch + p * inner * width, sums);
             for (int64_t i = 0; i < rows.last - rows.first; i++)
                 for (int64_t j = 0; j < columns; j++)
-                    out[(number * c->outputs + p * width + j) * positions + rows.first + i] = canonical(sums[i * NR + j]);
+                    out[(number * c->outputs + p * width + j) * positions + rows.first + i] =
+                        canonical(sums[i * NR + j]);
         }
     }
 }
 
 /* One window per image, as in the weight gradient of a strided 1 x 1 convolution. The windows are the rows of a matmul.
  * They are read in place if they are whole images, and otherwise gathered. */
-static void multiply_windows(const struct convolution *c, const float *weights, int part, int parts, float *out, float *scratch) {
+static void multiply_windows(const struct convolution *c, const float *weights, int part, int parts, float *out,
+                             float *scratch) {
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, plane = c->height * c->width;
-    int whole = c->kernel_height == c->height && c->kernel_width == c->width && c->v.padding == 0 && c->h.padding == 0 &&
-                c->v.input_dilation == 1 && c->h.input_dilation == 1 && c->v.dilation == 1 && c->h.dilation == 1;
+    int whole = c->kernel_height == c->height && c->kernel_width == c->width && c->v.padding == 0 &&
+                c->h.padding == 0 && c->v.input_dilation == 1 && c->h.input_dilation == 1 && c->v.dilation == 1 &&
+                c->h.dilation == 1;
     struct operand right = {weights, c->outputs, inner, 1};
     if (whole) {
         gemm_part((struct operand){c->image, c->images, inner, 1}, right, inner, out, part, parts, scratch);
@@ -255,17 +281,21 @@ static void multiply_windows(const struct convolution *c, const float *weights, 
         if (count > images.last - first) count = images.last - first;
         for (int64_t n = 0; n < count; n++)
             for (int64_t row = 0; row < c->group_channels * c->kernel_height; row++)
-                copy_taps(c, c->image + ((first + n) * c->group_channels + row / c->kernel_height) * plane, -c->v.padding, -c->h.padding,
-                          row % c->kernel_height, 0, c->kernel_width, windows + n * inner + row * c->kernel_width, 1);
-        gemm_oriented((struct operand){windows, count, inner, 1}, right, inner, out + first * c->outputs, c->outputs, 1, scratch);
+                copy_taps(c, c->image + ((first + n) * c->group_channels + row / c->kernel_height) * plane,
+                          -c->v.padding, -c->h.padding, row % c->kernel_height, 0, c->kernel_width,
+                          windows + n * inner + row * c->kernel_width, 1);
+        gemm_oriented((struct operand){windows, count, inner, 1}, right, inner, out + first * c->outputs, c->outputs, 1,
+                      scratch);
     }
 }
 
 /* Compare the estimated cycles of packing with those of direct convolution, which wastes lanes at the ends of rows. */
 static int prefers_packing(const struct convolution *c) {
     int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, products = inner * c->outputs / (2 * LANES);
-    int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES, phases = c->h.stride > 1 || c->h.input_dilation > 1 ? 2 : 0;
-    int64_t direct_cycles = c->out_height * padded_width * products * 11 / 10 + phases * c->group_channels * c->height * c->width;
+    int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES,
+            phases = c->h.stride > 1 || c->h.input_dilation > 1 ? 2 : 0;
+    int64_t direct_cycles =
+        c->out_height * padded_width * products * 11 / 10 + phases * c->group_channels * c->height * c->width;
     return c->kernel_height * c->kernel_width == 1 || c->out_height * c->out_width * (products + inner) < direct_cycles;
 }
 
@@ -296,6 +326,5 @@ static void conv2d(const struct solvent_instruction *in, int part, int parts, fl
     } else {
         rows = partition(c.outputs, part, parts);
     }
-    for (int64_t group = 0; group < c.groups; group++)
-        convolve_packed(&c, weights, group, columns, rows, out, scratch);
+    for (int64_t group = 0; group < c.groups; group++) convolve_packed(&c, weights, group, columns, rows, out, scratch);
 }

@@ -13,7 +13,9 @@ INLINE int64_t attribute(const struct solvent_instruction *in, int n) {
 }
 
 /* Elements of the last dimension of an input. */
-INLINE int64_t columns_of(const struct solvent_instruction *in, int input) { return in->stride[input][SOLVENT_RANK - 1]; }
+INLINE int64_t columns_of(const struct solvent_instruction *in, int input) {
+    return in->stride[input][SOLVENT_RANK - 1];
+}
 
 ELEMENT(iota) { return (uint32_t)attribute(in, 0) + (uint32_t)attribute(in, 1) * (uint32_t)at; }
 
@@ -33,7 +35,8 @@ INLINE uint32_t half_at(const void *tensor, int64_t at) {
 INLINE uint32_t bf16_at(const void *tensor, int64_t at) { return half_at(tensor, at) << 16; }
 INLINE uint32_t f16_at(const void *tensor, int64_t at) {
     uint32_t half = half_at(tensor, at), size = half & 0x7fffu;
-    uint32_t small = to_bits((float)(int32_t)size * 0x1p-24f), large = (size << 13) + (size >= 0x7c00u ? 0x70000000u : 0x38000000u);
+    uint32_t small = to_bits((float)(int32_t)size * 0x1p-24f),
+             large = (size << 13) + (size >= 0x7c00u ? 0x70000000u : 0x38000000u);
     /* a mask, since compilers do not vectorize a branch around a float operation */
     uint32_t is_small = 0u - (size < 0x400u);
     return (half & 0x8000u) << 16 | (small & is_small) | (large & ~is_small);

@@ -7,23 +7,37 @@
 
 /* One loop for each layout of the innermost dimension: contiguous, either operand broadcast, or strided. */
 #define BINARY_LOOPS(code, type, expression) \
-    case code: if (a_stride == 1 && b_stride == 1) { \
-        INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { float x = a[i], y = b[i]; ((type *)out)[i] = expression; } \
-    } else if (a_stride == 1 && b_stride == 0) { \
-        float y = *b; \
-        INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { float x = a[i]; ((type *)out)[i] = expression; } \
-    } else if (a_stride == 0 && b_stride == 1) { \
-        float x = *a; \
-        INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { float y = b[i]; ((type *)out)[i] = expression; } \
-    } else { \
-        for (int64_t i = 0; i < n; i++) { float x = a[i * a_stride], y = b[i * b_stride]; ((type *)out)[i] = expression; } \
-    } \
-    break;
+    case code: \
+        if (a_stride == 1 && b_stride == 1) { \
+            INDEPENDENT \
+            for (int64_t i = 0; i < n; i++) { \
+                float x = a[i], y = b[i]; \
+                ((type *)out)[i] = expression; \
+            } \
+        } else if (a_stride == 1 && b_stride == 0) { \
+            float y = *b; \
+            INDEPENDENT \
+            for (int64_t i = 0; i < n; i++) { \
+                float x = a[i]; \
+                ((type *)out)[i] = expression; \
+            } \
+        } else if (a_stride == 0 && b_stride == 1) { \
+            float x = *a; \
+            INDEPENDENT \
+            for (int64_t i = 0; i < n; i++) { \
+                float y = b[i]; \
+                ((type *)out)[i] = expression; \
+            } \
+        } else { \
+            for (int64_t i = 0; i < n; i++) { \
+                float x = a[i * a_stride], y = b[i * b_stride]; \
+                ((type *)out)[i] = expression; \
+            } \
+        } \
+        break;
 
-static void binary_run(int op, int64_t n, const float *a, int64_t a_stride, const float *b, int64_t b_stride, void *out) {
+static void binary_run(int op, int64_t n, const float *a, int64_t a_stride, const float *b, int64_t b_stride,
+                       void *out) {
     switch (op) {
         BINARY_OPERATIONS(BINARY_LOOPS)
         default: break;
@@ -31,7 +45,9 @@ static void binary_run(int op, int64_t n, const float *a, int64_t a_stride, cons
 }
 
 /* A position in the outer dimensions of a broadcast, with the offset of each input. */
-struct cursor { int64_t index[SOLVENT_RANK], offset[2]; };
+struct cursor {
+    int64_t index[SOLVENT_RANK], offset[2];
+};
 
 static struct cursor seek(const struct solvent_instruction *in, int64_t row) {
     struct cursor at = {{0}, {0, 0}};
@@ -67,8 +83,8 @@ static void binary(const struct solvent_instruction *in, int part, int parts) {
     const float *a = in->in[0], *b = in->in[1];
     if (in->rank == 1) {
         struct range assigned = partition(n, part, parts);
-        binary_run(in->op, assigned.last - assigned.first, a + assigned.first * a_stride, a_stride, b + assigned.first * b_stride, b_stride,
-                   (uint32_t *)in->out[0] + assigned.first);
+        binary_run(in->op, assigned.last - assigned.first, a + assigned.first * a_stride, a_stride,
+                   b + assigned.first * b_stride, b_stride, (uint32_t *)in->out[0] + assigned.first);
         return;
     }
     struct range assigned = partition(row_count(in), part, parts);
@@ -84,7 +100,10 @@ static void binary(const struct solvent_instruction *in, int part, int parts) {
         const from *source = (const from *)in->in[0] + assigned.first; \
         type *out = (type *)in->out[0] + assigned.first; \
         INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { from x = source[i]; out[i] = expression; } \
+        for (int64_t i = 0; i < n; i++) { \
+            from x = source[i]; \
+            out[i] = expression; \
+        } \
         break; \
     }
 
@@ -133,7 +152,8 @@ enum { TRANSPOSE_TILE = 16 };
 #define MOVE_TRANSPOSED(type, expression) \
     for (int64_t top = 0; top < rows; top += TRANSPOSE_TILE) \
         for (int64_t left = 0; left < columns; left += TRANSPOSE_TILE) { \
-            int64_t bottom = rows - top < TRANSPOSE_TILE ? rows : top + TRANSPOSE_TILE, right = columns - left < TRANSPOSE_TILE ? columns : left + TRANSPOSE_TILE; \
+            int64_t bottom = rows - top < TRANSPOSE_TILE ? rows : top + TRANSPOSE_TILE, \
+                    right = columns - left < TRANSPOSE_TILE ? columns : left + TRANSPOSE_TILE; \
             for (int64_t down = top; down < bottom; down++) { \
                 INDEPENDENT \
                 for (int64_t across = left; across < right; across++) { \
@@ -145,13 +165,22 @@ enum { TRANSPOSE_TILE = 16 };
 #define MOVE_LOOP(type, expression, j, rows, i, n) \
     for (int64_t j = 0; j < rows; j++) { \
         INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { type x = source[down * step + across * stride]; out[down * columns + across] = expression; } \
+        for (int64_t i = 0; i < n; i++) { \
+            type x = source[down * step + across * stride]; \
+            out[down * columns + across] = expression; \
+        } \
     }
-#define MOVE_RUN(type, expression) { \
+#define MOVE_RUN(type, expression) \
+    { \
         if (in->op != OP_MOVE_F32) memmove(out, source, (size_t)rows * sizeof(type)); \
-        else for (int64_t i = 0; i < rows; i++) { type x = source[i]; out[i] = expression; } \
+        else \
+            for (int64_t i = 0; i < rows; i++) { \
+                type x = source[i]; \
+                out[i] = expression; \
+            } \
     }
-#define MOVE(type, expression) { \
+#define MOVE(type, expression) \
+    { \
         const type *source = (const type *)in->in[0] + in->offset[0] + at.offset[0]; \
         type *out = (type *)in->out[0] + row * columns; \
         if (columns == 1 && step == 1) MOVE_RUN(type, expression) \
@@ -164,7 +193,8 @@ enum { TRANSPOSE_TILE = 16 };
 static void move_strided(const struct solvent_instruction *in, int part, int parts) {
     /* a vector is treated as one column */
     int flat = in->rank == 1, outer = flat ? 0 : in->rank - 2;
-    int64_t columns = flat ? 1 : in->size[outer + 1], stride = flat ? 0 : in->stride[0][outer + 1], step = in->stride[0][outer], rows;
+    int64_t columns = flat ? 1 : in->size[outer + 1], stride = flat ? 0 : in->stride[0][outer + 1],
+            step = in->stride[0][outer], rows;
     struct range assigned = partition(flat ? in->size[0] : row_count(in), part, parts);
     struct cursor at = seek(in, assigned.first);
     if (flat) at.index[0] = assigned.first, at.offset[0] = assigned.first * step;
@@ -193,7 +223,8 @@ static void fill(const struct solvent_instruction *in, int part, int parts) {
  * counter (e div 4, stream, step). The counters are a structure of arrays, so that the rounds vectorize. */
 enum { RANDOM_BLOCK = 256 };
 static void philox_block(int64_t first, uint32_t stream, uint32_t step, const uint32_t *key, uint32_t *words) {
-    uint32_t a[RANDOM_BLOCK / 4], b[RANDOM_BLOCK / 4], c[RANDOM_BLOCK / 4], d[RANDOM_BLOCK / 4], k0 = key[0], k1 = key[1];
+    uint32_t a[RANDOM_BLOCK / 4], b[RANDOM_BLOCK / 4], c[RANDOM_BLOCK / 4], d[RANDOM_BLOCK / 4], k0 = key[0],
+                                                                                                 k1 = key[1];
     INDEPENDENT
     for (int i = 0; i < RANDOM_BLOCK / 4; i++) {
         uint64_t group = (uint64_t)first / 4 + (uint64_t)i;
@@ -258,7 +289,8 @@ static void sgd(const struct solvent_instruction *in, int part, int parts) {
     const float *param = in->in[0], *grad = in->in[1], *buffer = in->in[2];
     float rate = *(const float *)in->in[3], momentum = from_bits(in->scalar[0]), decay = from_bits(in->scalar[1]);
     float *buffer_out = in->out[0], *param_out = in->out[1];
-#define SGD_LOOP(gradient, direction) { \
+#define SGD_LOOP(gradient, direction) \
+    { \
         INDEPENDENT \
         for (int64_t i = assigned.first; i < assigned.last; i++) { \
             float p = param[i], g = gradient; \

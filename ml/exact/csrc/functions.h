@@ -18,7 +18,8 @@ typedef void function_run(const float *x, float *out, int64_t n);
     FUNCTION(MAP_GELU_F32, gelu, gelu_one, magnitudes(x) < GAUSSIAN_DOMAIN, 0.0f) \
     FUNCTION(MAP_GELU_SLOPE_F32, gelu_slope, gelu_slope_one, magnitudes(x) < GAUSSIAN_DOMAIN, 0.0f)
 
-#define DEFINED(code, name, defined, in_domain, limit) case code: return defined(x);
+#define DEFINED(code, name, defined, in_domain, limit) \
+    case code: return defined(x);
 INLINE float as_defined(const int code, float x) {
     switch (code) {
         FUNCTIONS(DEFINED)
@@ -26,7 +27,8 @@ INLINE float as_defined(const int code, float x) {
     }
 }
 
-#define IN_DOMAIN(code, name, defined, in_domain, limit) case code: return in_domain;
+#define IN_DOMAIN(code, name, defined, in_domain, limit) \
+    case code: return in_domain;
 INLINE lane_bits is_in_domain(const int code, lanes x) {
     switch (code) {
         FUNCTIONS(IN_DOMAIN)
@@ -34,7 +36,8 @@ INLINE lane_bits is_in_domain(const int code, lanes x) {
     }
 }
 
-#define ESTIMATE(code, name, defined, in_domain, limit) case code: widen_span(x, limit, arguments), estimate_##name(arguments, y); break;
+#define ESTIMATE(code, name, defined, in_domain, limit) \
+    case code: widen_span(x, limit, arguments), estimate_##name(arguments, y); break;
 INLINE void widen_span(const float *x, const float limit, doubles *to) {
     UNROLL
     for (int h = 0; h < SPAN / LANES; h++)
@@ -91,7 +94,9 @@ static void in_spans(function_run *spans, const float *x, float *out, int64_t n)
 
 /* exp_run, log_run and so on: out = f(x) for n <= RUN elements. `out` may be x, and its NaN is canonical. */
 #define RUNNER(code, name, defined, in_domain, limit) \
-    static __attribute__((noinline)) void name##_spans(const float *x, float *out, int64_t n) { decide_spans(code, x, out, n); } \
+    static __attribute__((noinline)) void name##_spans(const float *x, float *out, int64_t n) { \
+        decide_spans(code, x, out, n); \
+    } \
     static void name##_run(const float *x, float *out, int64_t n) { in_spans(name##_spans, x, out, n); }
 FUNCTIONS(RUNNER)
 
@@ -128,7 +133,8 @@ static void rsqrt_spans(const float *x, float *out, int64_t n) {
         lane_bits undecided = {0};
         UNROLL
         for (int h = 0; h < SPAN / LANES; h++) {
-            lanes given = load(x + i + h * LANES), y = approximate_rsqrt(given), root = given * y, residual = fused(given, y, -root);
+            lanes given = load(x + i + h * LANES), y = approximate_rsqrt(given), root = given * y,
+                  residual = fused(given, y, -root);
             lanes e = fused(-residual, y, fused(-root, y, broadcast(1.0f)));
             low[h] = fused(0.5f * y, e - 0x1p-40f, y);
             undecided |= low[h] != fused(0.5f * y, e + 0x1p-40f, y);
@@ -159,7 +165,8 @@ PLAIN_RUNNER(quick_gelu)
 PLAIN_RUNNER(quick_gelu_slope)
 
 /* The array function for a map's opcode; NULL if it has none. */
-#define RUN_OF(code, name, defined, in_domain, limit) case code: return name##_run;
+#define RUN_OF(code, name, defined, in_domain, limit) \
+    case code: return name##_run;
 INLINE function_run *function_of(int code) {
     switch (code) {
         FUNCTIONS(RUN_OF)

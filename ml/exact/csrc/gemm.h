@@ -1,11 +1,11 @@
 /* Bit-exact matmul.
  *
- * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block, s =
- * fma(a_k, b_k, s) from +0, with k ascending. The blocks' sums are added in order. Lanes, registers and threads divide
- * the outputs, never k.
+ * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block,
+ * s = fma(a_k, b_k, s) from +0, with k ascending. The blocks' sums are added in order. Lanes, registers and threads
+ * divide the outputs, never k.
  *
- * The micro-kernel broadcasts elements of one operand, P, and loads vectors of the other, Q. Since fma(a, b, s) =
- * fma(b, a, s), either matrix may be Q: whichever is cheaper to pack and wastes fewer lanes.
+ * The micro-kernel broadcasts elements of one operand, P, and loads vectors of the other, Q. Since
+ * fma(a, b, s) = fma(b, a, s), either matrix may be Q: whichever is cheaper to pack and wastes fewer lanes.
  *
  * Blocking, as in BLIS:
  *   for each NC columns of Q
@@ -16,17 +16,17 @@
  * An operand with little reuse is read in place instead of packed. */
 enum {
     NR = LANES * NR_VECTORS, /* columns of a register tile; isa_*.c sets MR and NR_VECTORS */
-    KC = 256, /* fixed by the summation order: not a tuning parameter */
+    KC = 256,                /* fixed by the summation order: not a tuning parameter */
 };
 
 enum {
     PACK_MR = (MR + 3) / 4 * 4, /* the k stride of packed P */
-    MC = 96 / MR * MR, /* rows of P in a packed block, sized for the L2 cache */
-    NC = 1024, /* columns of Q in a packed block, sized for the L3 cache */
+    MC = 96 / MR * MR,          /* rows of P in a packed block, sized for the L2 cache */
+    NC = 1024,                  /* columns of Q in a packed block, sized for the L3 cache */
 };
 
 enum {
-    MIN_PANELS_TO_PACK = 10, /* pack a row-major P if Q has at least this many panels */
+    MIN_PANELS_TO_PACK = 10,     /* pack a row-major P if Q has at least this many panels */
     MAX_UNPACKED_K_STRIDE = 128, /* pack a transposed P above this stride, or if Q has over two panels */
     GEMM_SCRATCH = (NC + MC / MR * PACK_MR) * KC, /* floats for both packed blocks */
 };
@@ -37,7 +37,10 @@ enum {
  * A triangular operand (triangles.h) has its diagonal at k = diagonal + i; a masked output at j = diagonal + i.
  * `repeated_rows` copies of the last row follow the `count` rows, and the last `repeated_terms` values of k can be
  * skipped (repeats.h). */
-struct operand { const float *data; int64_t count, row_stride, k_stride, triangle, diagonal, repeated_rows, repeated_terms; };
+struct operand {
+    const float *data;
+    int64_t count, row_stride, k_stride, triangle, diagonal, repeated_rows, repeated_terms;
+};
 
 #include "triangles.h"
 #include "repeats.h"
@@ -64,12 +67,15 @@ struct operand { const float *data; int64_t count, row_stride, k_stride, triangl
         } \
     }
 
+/* clang-format off */
 #define EACH_SUM UNROLL for (int i = 0; i < rows; i++) UNROLL for (int v = 0; v < vectors; v++)
+/* clang-format on */
 
 /* Make a tile's NaNs canonical. This runs only if the sum of its accumulators is NaN, which is rare. */
 static __attribute__((noinline)) void make_canonical(float *to, int64_t to_stride, int rows, int vectors) {
     for (int i = 0; i < rows; i++)
-        for (int v = 0; v < vectors; v++) store(to + i * to_stride + v * LANES, canonical_lanes(load(to + i * to_stride + v * LANES)));
+        for (int v = 0; v < vectors; v++)
+            store(to + i * to_stride + v * LANES, canonical_lanes(load(to + i * to_stride + v * LANES)));
 }
 
 /* Whether a sum is -0. */
@@ -84,8 +90,9 @@ INLINE int has_negative_zero(const int rows, const int vectors, lanes s[MR][NR_V
  *
  * `skipped` counts the following values of k at which P is zero. If they could change a sum (triangles.h), this returns
  * 1 and writes nothing. */
-INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_t skipped, const float *p, const int64_t p_row_stride,
-                const int64_t p_k_stride, const float *q, const int64_t q_k_stride, float *to, int64_t to_stride, int first, int last) {
+INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_t skipped, const float *p,
+                        const int64_t p_row_stride, const int64_t p_k_stride, const float *q, const int64_t q_k_stride,
+                        float *to, int64_t to_stride, int first, int last) {
     for (int i = 0; i < rows; i++) __builtin_prefetch(to + i * to_stride, 1);
     SUM_BLOCK(s, 0, depth, q + k * q_k_stride + v * LANES, p[i * p_row_stride + k * p_k_stride])
     if (skipped > 0 && has_negative_zero(rows, vectors, s)) return 1;
@@ -95,7 +102,8 @@ INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_
     lanes nan_check[NR_VECTORS] = {{0}};
     EACH_SUM store(to + i * to_stride + v * LANES, s[i][v]), nan_check[v] = i == 0 ? s[i][v] : nan_check[v] + s[i][v];
     for (int v = 1; v < vectors; v++) nan_check[0] += nan_check[v];
-    if (last && __builtin_expect(sign_mask(nan_check[0] != nan_check[0]) != 0, 0)) make_canonical(to, to_stride, rows, vectors);
+    if (last && __builtin_expect(sign_mask(nan_check[0] != nan_check[0]) != 0, 0))
+        make_canonical(to, to_stride, rows, vectors);
     return 0;
 }
 
@@ -103,44 +111,62 @@ INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_
 #define ROW_CASE(n) \
     case n: \
         if (p_row_stride == 1 && p_k_stride == PACK_MR && q_k_stride == NR) { \
-            if (vectors == 1) needs_skipped = micro_kernel(n, 1, depth, skipped, p, 1, PACK_MR, q, NR, to, to_stride, first, last); \
-            else needs_skipped = micro_kernel(n, NR_VECTORS, depth, skipped, p, 1, PACK_MR, q, NR, to, to_stride, first, last); \
+            if (vectors == 1) \
+                needs_skipped = micro_kernel(n, 1, depth, skipped, p, 1, PACK_MR, q, NR, to, to_stride, first, last); \
+            else \
+                needs_skipped = \
+                    micro_kernel(n, NR_VECTORS, depth, skipped, p, 1, PACK_MR, q, NR, to, to_stride, first, last); \
         } else if (n == MR && vectors == NR_VECTORS && p_k_stride == 1 && q_k_stride == NR) { \
-            needs_skipped = micro_kernel(n, NR_VECTORS, depth, skipped, p, p_row_stride, 1, q, NR, to, to_stride, first, last); \
+            needs_skipped = \
+                micro_kernel(n, NR_VECTORS, depth, skipped, p, p_row_stride, 1, q, NR, to, to_stride, first, last); \
         } else { \
-            if (vectors == 1) needs_skipped = micro_kernel(n, 1, depth, skipped, p, p_row_stride, p_k_stride, q, q_k_stride, to, to_stride, first, last); \
-            else needs_skipped = micro_kernel(n, NR_VECTORS, depth, skipped, p, p_row_stride, p_k_stride, q, q_k_stride, to, to_stride, first, last); \
+            if (vectors == 1) \
+                needs_skipped = micro_kernel(n, 1, depth, skipped, p, p_row_stride, p_k_stride, q, q_k_stride, to, \
+                                             to_stride, first, last); \
+            else \
+                needs_skipped = micro_kernel(n, NR_VECTORS, depth, skipped, p, p_row_stride, p_k_stride, q, \
+                                             q_k_stride, to, to_stride, first, last); \
         } \
         break;
 
-static __attribute__((noinline)) void dispatch_micro_kernel(int rows, int vectors, int64_t depth, int64_t skipped, const float *p,
-                                               int64_t p_row_stride, int64_t p_k_stride, const float *q, int64_t q_k_stride, float *to,
-                                               int64_t to_stride, int first, int last) {
+static __attribute__((noinline)) void dispatch_micro_kernel(int rows, int vectors, int64_t depth, int64_t skipped,
+                                                            const float *p, int64_t p_row_stride, int64_t p_k_stride,
+                                                            const float *q, int64_t q_k_stride, float *to,
+                                                            int64_t to_stride, int first, int last) {
     int needs_skipped = 0;
     switch (rows) {
-        ROW_CASE(1) ROW_CASE(2) ROW_CASE(3) ROW_CASE(4)
+        ROW_CASE(1)
+        ROW_CASE(2)
+        ROW_CASE(3)
+        ROW_CASE(4)
 #if MR > 4
-        ROW_CASE(5) ROW_CASE(6)
+        ROW_CASE(5)
+        ROW_CASE(6)
 #endif
 #if MR > 6
-        ROW_CASE(7) ROW_CASE(8)
+        ROW_CASE(7)
+        ROW_CASE(8)
 #endif
         default: break;
     }
-    if (needs_skipped) dispatch_micro_kernel(rows, vectors, depth + skipped, 0, p, p_row_stride, p_k_stride, q, q_k_stride, to, to_stride, first, last);
+    if (needs_skipped)
+        dispatch_micro_kernel(rows, vectors, depth + skipped, 0, p, p_row_stride, p_k_stride, q, q_k_stride, to,
+                              to_stride, first, last);
 }
 
 /* Pack `columns` x `depth` elements into one panel [k][column]. If k is contiguous, use 4 x 4 transposes. */
-INLINE void pack_transposed(const int64_t panel_stride, float *panel, const float *q, int64_t columns, int64_t depth, int64_t row_stride,
-                       int64_t k_stride) {
+INLINE void pack_transposed(const int64_t panel_stride, float *panel, const float *q, int64_t columns, int64_t depth,
+                            int64_t row_stride, int64_t k_stride) {
     int64_t j = 0, whole = k_stride == 1 ? depth - depth % 4 : 0;
     for (; j + 4 <= columns; j += 4) {
         const float *r0 = q + j * row_stride, *r1 = r0 + row_stride, *r2 = r1 + row_stride, *r3 = r2 + row_stride;
         for (int64_t k = 0; k < whole; k += 4) {
             quad a = *(const unaligned_quad *)(r0 + k), b = *(const unaligned_quad *)(r1 + k);
             quad c = *(const unaligned_quad *)(r2 + k), d = *(const unaligned_quad *)(r3 + k);
-            quad ab_low = __builtin_shufflevector(a, b, 0, 4, 1, 5), ab_high = __builtin_shufflevector(a, b, 2, 6, 3, 7);
-            quad cd_low = __builtin_shufflevector(c, d, 0, 4, 1, 5), cd_high = __builtin_shufflevector(c, d, 2, 6, 3, 7);
+            quad ab_low = __builtin_shufflevector(a, b, 0, 4, 1, 5),
+                 ab_high = __builtin_shufflevector(a, b, 2, 6, 3, 7);
+            quad cd_low = __builtin_shufflevector(c, d, 0, 4, 1, 5),
+                 cd_high = __builtin_shufflevector(c, d, 2, 6, 3, 7);
             float *to = panel + k * panel_stride + j;
             *(unaligned_quad *)to = __builtin_shufflevector(ab_low, cd_low, 0, 1, 4, 5);
             *(unaligned_quad *)(to + panel_stride) = __builtin_shufflevector(ab_low, cd_low, 2, 3, 6, 7);
@@ -157,20 +183,24 @@ INLINE void pack_transposed(const int64_t panel_stride, float *panel, const floa
 /* Copy with full vectors where possible: compilers expand memcpy into half-width moves. */
 INLINE void copy_floats(float *to, const float *from, const int64_t n) {
     if (n % LANES != 0) memcpy(to, from, (size_t)n * sizeof(float));
-    else for (int64_t i = 0; i < n; i += LANES) store(to + i, load(from + i));
+    else
+        for (int64_t i = 0; i < n; i += LANES) store(to + i, load(from + i));
 }
 
 /* Pack `count` columns into panels [k][column] of `width` columns each. A panel_stride above `width` allows copies of
  * whole vectors; the extra columns are never read. If columns are contiguous, K_STEP values of k are packed for all
  * panels at a time, so that reads are sequential. */
-INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *to, const float *q, int64_t count, int64_t depth,
-                        int64_t row_stride, int64_t k_stride) {
+INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *to, const float *q, int64_t count,
+                        int64_t depth, int64_t row_stride, int64_t k_stride) {
     enum { K_STEP = 8 };
     int64_t whole = count < panel_stride ? 0 : (count - panel_stride) / width * width + width;
     if (row_stride != 1) {
         for (int64_t j = 0; j < count; j += width)
             pack_transposed(panel_stride, to + j / width * panel_stride * depth, q + j * row_stride,
-                       j < whole ? panel_stride : count - j < width ? count - j : width, depth, row_stride, k_stride);
+                            j < whole           ? panel_stride
+                            : count - j < width ? count - j
+                                                : width,
+                            depth, row_stride, k_stride);
         return;
     }
     for (int64_t start = 0; start < depth; start += K_STEP) {
@@ -186,7 +216,8 @@ INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *
             }
         }
         for (int64_t j = whole; j < count; j++)
-            for (int64_t k = start; k < end; k++) to[j / width * panel_stride * depth + k * panel_stride + j % width] = q[k * k_stride + j];
+            for (int64_t k = start; k < end; k++)
+                to[j / width * panel_stride * depth + k * panel_stride + j % width] = q[k * k_stride + j];
     }
 }
 
@@ -194,7 +225,8 @@ INLINE void pack_panels(const int64_t width, const int64_t panel_stride, float *
 static void pack_q(const void *from, int64_t first, int64_t count, int64_t k, int64_t depth, float *to) {
     const struct operand *q = from;
     if (count % NR != 0) memset(to + count / NR * NR * depth, 0, (size_t)(depth * NR) * sizeof(float));
-    pack_panels(NR, NR, to, q->data + first * q->row_stride + k * q->k_stride, count, depth, q->row_stride, q->k_stride);
+    pack_panels(NR, NR, to, q->data + first * q->row_stride + k * q->k_stride, count, depth, q->row_stride,
+                q->k_stride);
 }
 
 /* The source of Q. `pack` packs columns [first, first + count) for k in [start, start + depth). If `data` is set, the
@@ -208,16 +240,21 @@ struct panel_source {
 
 /* Output (i, j) is data[i * row_stride + j % image_columns * column_stride + j / image_columns * image_stride]. A
  * matmul's output is a single image. */
-struct output_view { float *data; int64_t row_stride, column_stride, image_columns, image_stride; };
+struct output_view {
+    float *data;
+    int64_t row_stride, column_stride, image_columns, image_stride;
+};
 
 /* Update a partial or non-contiguous tile through a buffer. Column c is at offset[c] in `out`. */
 static void scattered_tile(int rows, int64_t columns, int64_t depth, int64_t skipped, struct operand p, const float *q,
-                           int64_t q_k_stride, float *out, int64_t out_stride, const int64_t *offset, int first, int last) {
+                           int64_t q_k_stride, float *out, int64_t out_stride, const int64_t *offset, int first,
+                           int last) {
     float sums[MR * NR] __attribute__((aligned(64)));
     if (!first)
         for (int i = 0; i < rows; i++)
             for (int64_t c = 0; c < columns; c++) sums[i * NR + c] = out[i * out_stride + offset[c]];
-    dispatch_micro_kernel(rows, columns <= LANES ? 1 : NR_VECTORS, depth, skipped, p.data, p.row_stride, p.k_stride, q, q_k_stride, sums, NR, first, last);
+    dispatch_micro_kernel(rows, columns <= LANES ? 1 : NR_VECTORS, depth, skipped, p.data, p.row_stride, p.k_stride, q,
+                          q_k_stride, sums, NR, first, last);
     for (int i = 0; i < rows; i++)
         for (int64_t c = 0; c < columns; c++) out[i * out_stride + offset[c]] = sums[i * NR + c];
 }
@@ -225,12 +262,13 @@ static void scattered_tile(int rows, int64_t columns, int64_t depth, int64_t ski
 INLINE int64_t clamp(int64_t low, int64_t x, int64_t high) { return x < low ? low : x > high ? high : x; }
 
 /* Multiply a block of P by one panel of Q, into columns [j, j + columns) of the output. */
-static void multiply_panel(struct operand p, int64_t tile_stride, int64_t columns, int64_t depth, const float *q, int64_t q_k_stride,
-                           struct output_view out, int64_t j, int first, int last) {
+static void multiply_panel(struct operand p, int64_t tile_stride, int64_t columns, int64_t depth, const float *q,
+                           int64_t q_k_stride, struct output_view out, int64_t j, int first, int last) {
     int64_t image_column = j % out.image_columns, offset[NR];
     int vectors = columns <= LANES ? 1 : NR_VECTORS;
     float *corner = out.data + image_column * out.column_stride + j / out.image_columns * out.image_stride;
-    int is_contiguous = out.column_stride == 1 && columns == vectors * LANES && image_column + columns <= out.image_columns;
+    int is_contiguous =
+        out.column_stride == 1 && columns == vectors * LANES && image_column + columns <= out.image_columns;
     for (int64_t c = 0; c < columns && !is_contiguous; c++)
         offset[c] = (j + c) % out.image_columns * out.column_stride + (j + c) / out.image_columns * out.image_stride;
     for (int64_t i = 0; i < p.count; i += MR, p.data += tile_stride) {
@@ -241,19 +279,21 @@ static void multiply_panel(struct operand p, int64_t tile_stride, int64_t column
         struct operand from = {p.data + begin * p.k_stride, rows, p.row_stride, p.k_stride};
         const float *right = q + begin * q_k_stride;
         if (is_contiguous)
-            dispatch_micro_kernel(rows, vectors, end - begin, depth - end, from.data, p.row_stride, p.k_stride, right, q_k_stride, corner + i * out.row_stride,
-                     out.row_stride, first, last);
+            dispatch_micro_kernel(rows, vectors, end - begin, depth - end, from.data, p.row_stride, p.k_stride, right,
+                                  q_k_stride, corner + i * out.row_stride, out.row_stride, first, last);
         else
-            scattered_tile(rows, columns, end - begin, depth - end, from, right, q_k_stride, out.data + i * out.row_stride, out.row_stride, offset,
-                           first, last);
+            scattered_tile(rows, columns, end - begin, depth - end, from, right, q_k_stride,
+                           out.data + i * out.row_stride, out.row_stride, offset, first, last);
     }
 }
 
 /* Multiply P by a range of Q's columns: the outer loops of the blocking. */
-static void gemm(struct operand p, struct panel_source q, struct range columns, int64_t inner, struct output_view out, float *scratch) {
+static void gemm(struct operand p, struct panel_source q, struct range columns, int64_t inner, struct output_view out,
+                 float *scratch) {
     float *packed_p = scratch + NC * KC;
     int64_t width = columns.last - columns.first;
-    int p_in_place = p.k_stride == 1 ? width < MIN_PANELS_TO_PACK * NR : p.k_stride <= MAX_UNPACKED_K_STRIDE && width <= 2 * NR;
+    int p_in_place =
+        p.k_stride == 1 ? width < MIN_PANELS_TO_PACK * NR : p.k_stride <= MAX_UNPACKED_K_STRIDE && width <= 2 * NR;
     int q_in_place = q.data != NULL && p.count <= 4 * MR;
     for (int64_t jc = columns.first; jc < columns.last; jc += NC) {
         int64_t end = columns.last - jc < NC ? columns.last : jc + NC;
@@ -265,16 +305,20 @@ static void gemm(struct operand p, struct panel_source q, struct range columns, 
             if (packed < end) q.pack(q.from, packed, end - packed, k, depth, scratch + (packed - jc) * depth);
             for (int64_t ic = 0; ic < p.count; ic += MC) {
                 int64_t ic_end = p.count - ic < MC ? p.count : ic + MC;
-                if (!p_in_place) pack_panels(MR, PACK_MR, packed_p, p.data + ic * p.row_stride + k * p.k_stride, ic_end - ic, depth, p.row_stride, p.k_stride);
+                if (!p_in_place)
+                    pack_panels(MR, PACK_MR, packed_p, p.data + ic * p.row_stride + k * p.k_stride, ic_end - ic, depth,
+                                p.row_stride, p.k_stride);
                 int64_t diagonal = p.diagonal + ic - (p.triangle == MASKED ? 0 : k);
                 struct operand rows = {packed_p, ic_end - ic, 1, PACK_MR, p.triangle, diagonal};
-                if (p_in_place) rows.data = p.data + ic * p.row_stride + k * p.k_stride, rows.row_stride = p.row_stride, rows.k_stride = p.k_stride;
+                if (p_in_place)
+                    rows.data = p.data + ic * p.row_stride + k * p.k_stride, rows.row_stride = p.row_stride,
+                    rows.k_stride = p.k_stride;
                 struct output_view to = out;
                 to.data += ic * out.row_stride;
                 for (int64_t j = jc; j < end; j += NR) {
                     const float *panel = j < packed ? q.data + j + k * q.k_stride : scratch + (j - jc) * depth;
-                    multiply_panel(rows, p_in_place ? MR * p.row_stride : PACK_MR * depth, end - j < NR ? end - j : NR, depth, panel,
-                                   j < packed ? q.k_stride : NR, to, j, first, last);
+                    multiply_panel(rows, p_in_place ? MR * p.row_stride : PACK_MR * depth, end - j < NR ? end - j : NR,
+                                   depth, panel, j < packed ? q.k_stride : NR, to, j, first, last);
                 }
             }
         }
@@ -289,8 +333,8 @@ static int64_t estimate_cycles(struct operand p, struct operand q, int64_t inner
 }
 
 /* Multiply A by B, with the cheaper one as Q. */
-static void gemm_oriented(struct operand a, struct operand b, int64_t inner, float *out, int64_t row_stride, int64_t column_stride,
-                              float *scratch) {
+static void gemm_oriented(struct operand a, struct operand b, int64_t inner, float *out, int64_t row_stride,
+                          int64_t column_stride, float *scratch) {
     int swap = a.triangle == DENSE && estimate_cycles(b, a, inner, 1) < estimate_cycles(a, b, inner, 0);
     struct operand p = swap ? b : a, q = swap ? a : b;
     struct output_view to = {out, swap ? column_stride : row_stride, swap ? row_stride : column_stride, q.count, 0};
@@ -311,7 +355,8 @@ INLINE struct operand partition_operand(struct operand whole, int64_t unit, int 
 }
 
 /* One thread's part of A times B, into a row-major matrix. Threads split the longer dimension of the output. */
-static void gemm_part(struct operand a, struct operand b, int64_t inner, float *out, int part, int parts, float *scratch) {
+static void gemm_part(struct operand a, struct operand b, int64_t inner, float *out, int part, int parts,
+                      float *scratch) {
     int64_t row = 0, column = 0, width = b.count;
     if (b.count >= a.count) b = partition_operand(b, NR, part, parts, &column);
     else a = partition_operand(a, NR, part, parts, &row);
@@ -339,7 +384,8 @@ static void matmul(const struct solvent_instruction *in, int part, int parts, fl
  * scalar[0]: the output is [B1, M, B2, N]. scalar[1]: outputs above the diagonal are never read.
  * Threads split the batch or, if it has fewer matrices than there are threads, the rows of each. */
 static void batch_matmul(const struct solvent_instruction *in, int part, int parts, float *scratch) {
-    int64_t inner_batches = in->size[1], m = in->size[2], n = in->size[3], inner = in->size[4], count = in->size[0] * inner_batches;
+    int64_t inner_batches = in->size[1], m = in->size[2], n = in->size[3], inner = in->size[4],
+            count = in->size[0] * inner_batches;
     const int64_t *a_stride = in->stride[0], *b_stride = in->stride[1];
     int64_t out_stride = in->scalar[0] ? inner_batches * n : n;
     int split = count < parts;

@@ -42,7 +42,8 @@ static void pad(const struct solvent_instruction *in, int part, int parts) {
             copy_words(out + before[last], from, sizes[last], is_float);
             continue;
         }
-        for (int64_t i = 0; i < sizes[last]; i++) copy_words(out + before[last] + i * dilation[last], from + i, 1, is_float);
+        for (int64_t i = 0; i < sizes[last]; i++)
+            copy_words(out + before[last] + i * dilation[last], from + i, 1, is_float);
     }
 }
 
@@ -54,7 +55,8 @@ static void concat(const struct solvent_instruction *in, int part, int parts) {
     for (int k = 0; k < in->inputs; k++) {
         int64_t n = in->stride[k][0];
         for (int64_t row = assigned.first; row < assigned.last; row++)
-            copy_words((uint32_t *)in->out[0] + row * width + at, (const uint32_t *)in->in[k] + row * n, n, (int)in->scalar[0]);
+            copy_words((uint32_t *)in->out[0] + row * width + at, (const uint32_t *)in->in[k] + row * n, n,
+                       (int)in->scalar[0]);
         at += n;
     }
 }

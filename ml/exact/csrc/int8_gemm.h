@@ -19,8 +19,8 @@ enum {
 };
 enum {
     UNPACKED_GROUP = (INT8_GROUP / INT8_TERMS + 1) * PANEL, /* words in a panel's group, with its initial sums */
-    INT8_KC = 2048, /* the most terms that are unpacked at a time */
-    INT8_BLOCK_BYTES = (1 << 21) / INT8_TERMS, /* slower dot products can afford the L3 cache */
+    INT8_KC = 2048,                                         /* the most terms that are unpacked at a time */
+    INT8_BLOCK_BYTES = (1 << 21) / INT8_TERMS,              /* slower dot products can afford the L3 cache */
 };
 
 INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
@@ -44,7 +44,8 @@ INLINE void unpack_terms(lane_bits x, float *to) {
     store(to + PANEL, (lanes)((shorts)x >> 8));
 #else
     UNROLL
-    for (int i = 0; i < 4; i++) store(to + i * PANEL, __builtin_convertvector((lane_bits)((lane_words)x << 8 * i) >> 24, lanes));
+    for (int i = 0; i < 4; i++)
+        store(to + i * PANEL, __builtin_convertvector((lane_bits)((lane_words)x << 8 * i) >> 24, lanes));
 #endif
 }
 
@@ -68,10 +69,15 @@ INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, floa
     }
 }
 
+/* clang-format off */
 #define EACH_DOT UNROLL for (int i = 0; i < INT8_ROWS; i++) UNROLL for (int v = 0; v < INT8_VECTORS; v++)
+/* clang-format on */
 
 /* An operand's unpacked words and its scales, each with its stride between panels. */
-struct unpacked { const float *words, *scales; int64_t words_stride, scales_stride; };
+struct unpacked {
+    const float *words, *scales;
+    int64_t words_stride, scales_stride;
+};
 
 /* The offset of a tile's vector v, given the stride between panels. */
 INLINE int64_t vector_at(int v, int64_t stride) { return v * LANES / PANEL * stride + v * LANES % PANEL; }
@@ -106,8 +112,8 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
 }
 
 /* Multiply a panel of A by TILE_PANELS of B over `depth` terms. The sums continue from `out`, unless `first` is set. */
-static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct unpacked b, int64_t depth, int first, float *out,
-                                                      int64_t out_stride, int64_t rows, int64_t columns) {
+static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct unpacked b, int64_t depth, int first,
+                                                      float *out, int64_t out_stride, int64_t rows, int64_t columns) {
     float sums[PANEL * TILE_COLUMNS] __attribute__((aligned(64)));
     for (int i = 0; i < PANEL * TILE_COLUMNS; i += LANES) store(sums + i, (lanes){0});
     for (int64_t i = 0; i < rows; i++) {
@@ -115,7 +121,8 @@ static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct 
         for (int c = 0; c <= TILE_COLUMNS; c += PANEL) __builtin_prefetch(row + TILE_COLUMNS + c, 1, 2);
         if (first) continue;
         if (columns < TILE_COLUMNS) memcpy(sums + i * TILE_COLUMNS, row, (size_t)columns * sizeof(float));
-        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(sums + i * TILE_COLUMNS + c, load(row + c));
+        else
+            for (int c = 0; c < TILE_COLUMNS; c += LANES) store(sums + i * TILE_COLUMNS + c, load(row + c));
     }
     for (int64_t k = 0; k < depth; k += INT8_GROUP) {
         for (int64_t i = 0; i < rows; i += INT8_ROWS) {
@@ -126,8 +133,10 @@ static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct 
     }
     for (int64_t i = 0; i < rows; i++) {
         float *sum = sums + i * TILE_COLUMNS, *row = out + i * out_stride;
-        if (columns < TILE_COLUMNS) for (int64_t c = 0; c < columns; c++) row[c] = canonical(sum[c]);
-        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(row + c, canonical_lanes(load(sum + c)));
+        if (columns < TILE_COLUMNS)
+            for (int64_t c = 0; c < columns; c++) row[c] = canonical(sum[c]);
+        else
+            for (int c = 0; c < TILE_COLUMNS; c += LANES) store(row + c, canonical_lanes(load(sum + c)));
     }
 }
 
@@ -143,17 +152,19 @@ static void matmul_int8(const struct solvent_instruction *in, int part, int part
     int64_t tiles = ceil_div(INT8_BLOCK_BYTES, stride * TILE_PANELS * (int64_t)sizeof(float));
     float *block = scratch + stride;
     for (int64_t tile = column_tiles.first; tile < column_tiles.last; tile += tiles) {
-        int64_t first = tile * TILE_PANELS, last = min_i64(min_i64(tile + tiles, column_tiles.last) * TILE_PANELS, ceil_div(n, PANEL));
+        int64_t first = tile * TILE_PANELS,
+                last = min_i64(min_i64(tile + tiles, column_tiles.last) * TILE_PANELS, ceil_div(n, PANEL));
         for (int64_t k = 0; k < inner; k += step) {
             int64_t depth = min_i64(step, inner - k), group = k / INT8_GROUP;
-            for (int64_t q = first; q < last; q++) unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * stride);
+            for (int64_t q = first; q < last; q++)
+                unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * stride);
             for (int64_t p = row_panels.first; p < row_panels.last; p++) {
                 unpack_panel(0, a_words + (p * inner + k) * 4, depth, scratch);
                 struct unpacked a = {scratch, a_scales + (p * groups + group) * PANEL, 0, 0};
                 for (int64_t q = first; q < last; q += TILE_PANELS) {
                     int64_t has_next = q + 1 < last; /* or else a tile of two panels repeats this one */
-                    struct unpacked b = {block + (q - first) * stride, b_scales + (q * groups + group) * PANEL, has_next * stride,
-                                         has_next * groups * PANEL};
+                    struct unpacked b = {block + (q - first) * stride, b_scales + (q * groups + group) * PANEL,
+                                         has_next * stride, has_next * groups * PANEL};
                     multiply_panels(a, b, depth, k == 0, (float *)in->out[0] + (p * n + q) * PANEL, n,
                                     min_i64(PANEL, m - p * PANEL), min_i64(TILE_COLUMNS, n - q * PANEL));
                 }

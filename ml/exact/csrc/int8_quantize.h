@@ -6,9 +6,9 @@
  * vectors. The first three rounds run during staging, and the last three in place. */
 
 enum {
-    NEAR_TERMS = 8, /* terms that the first three rounds mix */
-    FAR_TERMS = ROTATION / NEAR_TERMS, /* terms that the last three rounds mix */
-    STRIP = 16, /* panels of a transposed input staged together, for long reads */
+    NEAR_TERMS = 8,                           /* terms that the first three rounds mix */
+    FAR_TERMS = ROTATION / NEAR_TERMS,        /* terms that the last three rounds mix */
+    STRIP = 16,                               /* panels of a transposed input staged together, for long reads */
     STAGED_STRIDE = (INT8_GROUP + 1) * PANEL, /* floats between staged panels */
 };
 
@@ -70,14 +70,18 @@ INLINE void load_transposed(lanes x[4], const float *from, int64_t row_stride) {
 }
 
 /* Term k of row r is at[r * row_stride + k * k_stride]. */
-struct unquantized { const float *at; int64_t rows, terms, row_stride, k_stride; };
+struct unquantized {
+    const float *at;
+    int64_t rows, terms, row_stride, k_stride;
+};
 
 /* stage_panel for an edge of the matrix, which is padded with zeros. */
 static __attribute__((noinline)) void stage_edge(const struct unquantized *m, int64_t r, int64_t k, const float *signs,
                                                  float *to) {
     memset(to, 0, NEAR_TERMS * PANEL * sizeof(float));
     for (int64_t i = 0; i < min_i64(NEAR_TERMS, m->terms - k); i++)
-        for (int64_t l = 0; l < min_i64(PANEL, m->rows - r); l++) to[i * PANEL + l] = m->at[(r + l) * m->row_stride + (k + i) * m->k_stride];
+        for (int64_t l = 0; l < min_i64(PANEL, m->rows - r); l++)
+            to[i * PANEL + l] = m->at[(r + l) * m->row_stride + (k + i) * m->k_stride];
     for (int l = 0; l < PANEL; l += LANES) {
         lanes x[NEAR_TERMS];
         for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(to + i * PANEL + l);
@@ -86,14 +90,15 @@ static __attribute__((noinline)) void stage_edge(const struct unquantized *m, in
 }
 
 /* Stage terms k to k + 7 of the panel at row r. Prefetch the data that is needed about a thousand cycles later. */
-INLINE void stage_panel(const int transposed, const struct unquantized *m, int64_t r, int64_t k, const float *signs, float *to) {
+INLINE void stage_panel(const int transposed, const struct unquantized *m, int64_t r, int64_t k, const float *signs,
+                        float *to) {
     if (r + PANEL > m->rows || k + NEAR_TERMS > m->terms) {
         stage_edge(m, r, k, signs, to);
         return;
     }
     const int64_t stride = transposed ? m->k_stride : m->row_stride;
     const float *from = transposed ? m->at + k * stride + r : m->at + r * stride + k;
-    const float *ahead = transposed ? from + NEAR_TERMS * stride
+    const float *ahead = transposed                  ? from + NEAR_TERMS * stride
                          : k + INT8_GROUP < m->terms ? from + (k & 8) * stride + INT8_GROUP
                                                      : from + (PANEL + (k & 8)) * stride + INT8_GROUP - m->terms;
     UNROLL
@@ -151,19 +156,22 @@ static void quantize_group(float *staged, int64_t depth, float *scales, float *w
 }
 
 /* Threads split the groups of all strips, in the input's memory order. */
-INLINE void quantize_matrix(const int transposed, const struct unquantized *m, float *scales, float *words, int part, int parts,
-                            float *scratch) {
+INLINE void quantize_matrix(const int transposed, const struct unquantized *m, float *scales, float *words, int part,
+                            int parts, float *scratch) {
     const int64_t strip = transposed ? STRIP : 1, padded = ceil_div(m->terms, ROTATION) * ROTATION;
     int64_t panels = ceil_div(m->rows, PANEL), strips = ceil_div(panels, strip), groups = ceil_div(padded, INT8_GROUP);
     float signs[ROTATION];
     for (int i = 0; i < ROTATION; i++) signs[i] = __builtin_parity(i & i >> 1) ? -0.0f : 0.0f;
     struct range assigned = partition(strips * groups, part, parts);
     for (int64_t at = assigned.first; at < assigned.last; at++) {
-        int64_t first = (transposed ? at % strips : at / groups) * strip, group = transposed ? at / strips : at % groups;
-        int64_t count = min_i64(strip, panels - first), start = group * INT8_GROUP, depth = min_i64(INT8_GROUP, padded - start);
+        int64_t first = (transposed ? at % strips : at / groups) * strip,
+                group = transposed ? at / strips : at % groups;
+        int64_t count = min_i64(strip, panels - first), start = group * INT8_GROUP,
+                depth = min_i64(INT8_GROUP, padded - start);
         for (int64_t k = 0; k < depth; k += NEAR_TERMS)
             for (int64_t p = 0; p < count; p++)
-                stage_panel(transposed, m, (first + p) * PANEL, start + k, signs + k % ROTATION, scratch + p * STAGED_STRIDE + k * PANEL);
+                stage_panel(transposed, m, (first + p) * PANEL, start + k, signs + k % ROTATION,
+                            scratch + p * STAGED_STRIDE + k * PANEL);
         for (int64_t p = 0; p < count; p++)
             quantize_group(scratch + p * STAGED_STRIDE, depth, scales + ((first + p) * groups + group) * PANEL,
                            words + ((first + p) * padded + start) / 4 * PANEL);

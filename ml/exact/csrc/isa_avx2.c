@@ -15,7 +15,7 @@
 #define SOLVENT_FUSED_DOUBLE(a, b, c) (doubles) _mm256_fmadd_pd((__m256d)(a), (__m256d)(b), (__m256d)(c))
 #define SOLVENT_CLAMP(low, x, high) (lanes) _mm256_max_ps(_mm256_min_ps((__m256)(x), (__m256)(high)), (__m256)(low))
 #define SOLVENT_RSQRT_ESTIMATE(x) (lanes) _mm256_rsqrt_ps((__m256)(x))
-#define SOLVENT_SIGN_MASK(x) (uint32_t) _mm256_movemask_ps((__m256)(x))
+#define SOLVENT_SIGN_MASK(x) (uint32_t)_mm256_movemask_ps((__m256)(x))
 #define SOLVENT_MAX_I32(a, b) (lane_bits) _mm256_max_epi32((__m256i)(a), (__m256i)(b))
 #define SOLVENT_LOAD_QUADS(p, stride) (lanes) _mm256_loadu2_m128(p + stride, p)
 /* vpmaddubsw saturates. Avoiding that costs as much as it saves, and makes the time depend on the data. */

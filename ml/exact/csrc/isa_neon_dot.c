@@ -20,7 +20,10 @@
 #define INT8_DOT(sum, a, b) (lane_bits) vdotq_s32((int32x4_t)(sum), (int8x16_t)(b), (int8x16_t)(a))
 #define BY_LANE(sum, a, i, b) (lane_bits) vdotq_laneq_s32((int32x4_t)(sum), (int8x16_t)(b), (int8x16_t)(a), i)
 #define INT8_DOT_LANE(sum, a, i, b) \
-    (i == 0 ? BY_LANE(sum, a, 0, b) : i == 1 ? BY_LANE(sum, a, 1, b) : i == 2 ? BY_LANE(sum, a, 2, b) : BY_LANE(sum, a, 3, b))
+    (i == 0   ? BY_LANE(sum, a, 0, b) \
+     : i == 1 ? BY_LANE(sum, a, 1, b) \
+     : i == 2 ? BY_LANE(sum, a, 2, b) \
+              : BY_LANE(sum, a, 3, b))
 #include "int8_extension.h"
 #if defined(__clang__) && !defined(__ARM_FEATURE_DOTPROD)
 #pragma clang attribute pop

@@ -42,11 +42,29 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_MATMUL: matmul(in, part, parts, scratch); break;
         case OP_QUANTIZE_INT8: quantize_int8(in, part, parts, scratch); break;
         case OP_MATMUL_INT8: matmul_int8(in, part, parts, scratch); break;
-        case OP_ADD: case OP_SUB: case OP_MUL: case OP_DIV: case OP_MAXIMUM: case OP_MINIMUM:
-        case OP_EQUAL: case OP_LESS: case OP_LESS_EQUAL: case OP_RELU_BACKWARD: binary(in, part, parts); break;
-        case OP_NEG: case OP_ABS: case OP_SQRT: case OP_EXP: case OP_LOG: case OP_RELU: case OP_U8_TO_F32:
-        case OP_I32_TO_F32: case OP_U32_TO_F32: case OP_F32_TO_I32: case OP_U8_TO_I32: unary(in, part, parts); break;
-        case OP_SELECT: case OP_SELECT_WORD: select_where(in, part, parts); break;
+        case OP_ADD:
+        case OP_SUB:
+        case OP_MUL:
+        case OP_DIV:
+        case OP_MAXIMUM:
+        case OP_MINIMUM:
+        case OP_EQUAL:
+        case OP_LESS:
+        case OP_LESS_EQUAL:
+        case OP_RELU_BACKWARD: binary(in, part, parts); break;
+        case OP_NEG:
+        case OP_ABS:
+        case OP_SQRT:
+        case OP_EXP:
+        case OP_LOG:
+        case OP_RELU:
+        case OP_U8_TO_F32:
+        case OP_I32_TO_F32:
+        case OP_U32_TO_F32:
+        case OP_F32_TO_I32:
+        case OP_U8_TO_I32: unary(in, part, parts); break;
+        case OP_SELECT:
+        case OP_SELECT_WORD: select_where(in, part, parts); break;
         case OP_ROW_SUM: row_sum(in, part, parts); break;
         case OP_COL_SUM: col_sum(in, part, parts); break;
         case OP_BLOCK_SUM: block_sum(in, part, parts); break;
@@ -57,7 +75,9 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_FILL: fill(in, part, parts); break;
         case OP_UNIFORM: uniform(in, step, part, parts); break;
         case OP_DITHER: dither(in, part, parts); break;
-        case OP_MOVE_F32: case OP_MOVE_WORD: case OP_MOVE_BYTE: move_strided(in, part, parts); break;
+        case OP_MOVE_F32:
+        case OP_MOVE_WORD:
+        case OP_MOVE_BYTE: move_strided(in, part, parts); break;
         case OP_MAP: map_fused(in, part, parts, scratch); break;
         case OP_BATCH_MATMUL: batch_matmul(in, part, parts, scratch); break;
         case OP_BLOCK_SQUARE_SUM: block_square_sum(in, part, parts); break;
@@ -72,8 +92,10 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_LAYER_NORM_BACKWARD: layer_norm_backward(in, part, parts); break;
         case OP_CONV2D: conv2d(in, part, parts, scratch); break;
         case OP_MAX_POOL: max_pool(in, part, parts); break;
-        case OP_MAX_POOL_BACKWARD: max_pool_backward(in, part, parts); break;
-        ELEMENTS(ELEMENT_LOOP)
+        case OP_MAX_POOL_BACKWARD:
+            max_pool_backward(in, part, parts);
+            break;
+            ELEMENTS(ELEMENT_LOOP)
         default: break;
     }
 }

@@ -26,8 +26,10 @@ static void gather(const struct solvent_instruction *in, int input, int64_t firs
         if (run > n - done) run = n - done;
         uint32_t same = from[offset];
         if (step == 1) memcpy(to + done, from + offset, (size_t)run * 4);
-        else if (step == 0) for (int64_t i = 0; i < run; i++) to[done + i] = same;
-        else for (int64_t i = 0; i < run; i++) to[done + i] = from[offset + i * step];
+        else if (step == 0)
+            for (int64_t i = 0; i < run; i++) to[done + i] = same;
+        else
+            for (int64_t i = 0; i < run; i++) to[done + i] = from[offset + i * step];
         done += run;
         offset -= index[last] * step;
         index[last] = 0;
@@ -46,7 +48,11 @@ static void gather(const struct solvent_instruction *in, int input, int64_t firs
         type *out = to; \
         (void)b; \
         INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { from x = a[i], y = b[i]; (void)y; out[i] = expression; } \
+        for (int64_t i = 0; i < n; i++) { \
+            from x = a[i], y = b[i]; \
+            (void)y; \
+            out[i] = expression; \
+        } \
         break; \
     }
 #define MAP_UNARY(code, type, from, expression) \
@@ -54,7 +60,10 @@ static void gather(const struct solvent_instruction *in, int input, int64_t firs
         const from *a = read[0]; \
         type *out = to; \
         INDEPENDENT \
-        for (int64_t i = 0; i < n; i++) { from x = a[i]; out[i] = expression; } \
+        for (int64_t i = 0; i < n; i++) { \
+            from x = a[i]; \
+            out[i] = expression; \
+        } \
         break; \
     }
 
@@ -101,7 +110,8 @@ static void map_fused(const struct solvent_instruction *in, int part, int parts,
     int32_t operands[ADAM_OPERANDS];
     int generic_steps = matches_adam(program, steps, outputs, in->outputs, operands) ? steps - ADAM_STEPS : steps;
     /* If the last step is a function of functions.h and gives the only output, it writes there directly. */
-    int direct = steps > 0 && in->outputs == 1 && outputs[0] == program[5 * steps - 4] && function_of(program[5 * steps - 5]) != NULL;
+    int direct = steps > 0 && in->outputs == 1 && outputs[0] == program[5 * steps - 4] &&
+                 function_of(program[5 * steps - 5]) != NULL;
     for (int k = 0; k < slots; k++) slot[k] = scratch + k * RUN;
     for (int k = 0; k < inputs; k++) {
         contiguous[k] = is_contiguous(in, k);

@@ -117,7 +117,8 @@ static void layer_norm_backward(const struct solvent_instruction *in, int part, 
             add_to_lanes(g_sums, g, n);
             add_to_lanes(product_sums, products, n);
         }
-        float g_mean = canonical(reduce_lanes(g_sums) / count), product_mean = canonical(reduce_lanes(product_sums) / count);
+        float g_mean = canonical(reduce_lanes(g_sums) / count),
+              product_mean = canonical(reduce_lanes(product_sums) / count);
         ((float *)in->out[0])[r] = g_mean;
         ((float *)in->out[1])[r] = product_mean;
         INDEPENDENT

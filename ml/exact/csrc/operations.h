@@ -4,7 +4,7 @@
 #define BINARY_OPERATIONS(BINARY) \
     BINARY(OP_ADD, float, canonical(x + y)) \
     BINARY(OP_SUB, float, canonical(x - y)) \
-    BINARY(OP_MUL, float, canonical(x * y)) \
+    BINARY(OP_MUL, float, canonical(x *y)) \
     BINARY(OP_DIV, float, canonical(x / y)) \
     BINARY(OP_MAXIMUM, float, maximum(x, y)) \
     BINARY(OP_MINIMUM, float, minimum(x, y)) \
@@ -32,7 +32,7 @@ enum { MAP_SLOTS = SOLVENT_INPUTS + 32 };
     PROGRAMS(UNARY) \
     BINARY(MAP_ADD_F32, float, float, x + y) \
     BINARY(MAP_SUB_F32, float, float, x - y) \
-    BINARY(MAP_MUL_F32, float, float, x * y) \
+    BINARY(MAP_MUL_F32, float, float, x *y) \
     BINARY(MAP_DIV_F32, float, float, x / y) \
     BINARY(MAP_MAX_F32, float, float, maximum(x, y)) \
     BINARY(MAP_MIN_F32, float, float, minimum(x, y)) \
@@ -46,6 +46,6 @@ enum { MAP_SLOTS = SOLVENT_INPUTS + 32 };
     UNARY(MAP_F32_TO_I32, int32_t, float, truncate(x)) \
     BINARY(MAP_ADD_I32, uint32_t, uint32_t, x + y) \
     BINARY(MAP_SUB_I32, uint32_t, uint32_t, x - y) \
-    BINARY(MAP_MUL_I32, uint32_t, uint32_t, x * y) \
+    BINARY(MAP_MUL_I32, uint32_t, uint32_t, x *y) \
     BINARY(MAP_EQUAL_I32, int32_t, int32_t, x == y) \
     BINARY(MAP_LESS_I32, int32_t, int32_t, x < y)

@@ -34,7 +34,8 @@ INLINE void pool_run(const struct solvent_instruction *in, const float *x, int32
 
 /* The windows along an axis that lie within the image. */
 static struct range windows_within(const int64_t *axis, int64_t size, int64_t windows) {
-    int64_t first = axis[1] > 0 ? (axis[1] + axis[0] - 1) / axis[0] : 0, last_start = size + axis[1] - (axis[2] - 1) * axis[3] - 1;
+    int64_t first = axis[1] > 0 ? (axis[1] + axis[0] - 1) / axis[0] : 0,
+            last_start = size + axis[1] - (axis[2] - 1) * axis[3] - 1;
     int64_t last = last_start < 0 ? 0 : last_start / axis[0] + 1;
     if (last > windows) last = windows;
     return (struct range){first > last ? last : first, last};
@@ -48,10 +49,12 @@ static void max_pool(const struct solvent_instruction *in, int part, int parts) 
     const int64_t *v = in->stride[2], *h = in->stride[3];
     struct range assigned = partition(in->size[0], part, parts);
     struct range rows = windows_within(v, height, out_height), columns = windows_within(h, width, out_width);
-    int64_t inner_columns = columns.last - columns.first, rows_per_run = inner_columns == out_width && inner_columns < RUN ? RUN / inner_columns : 1;
+    int64_t inner_columns = columns.last - columns.first,
+            rows_per_run = inner_columns == out_width && inner_columns < RUN ? RUN / inner_columns : 1;
     int32_t from[RUN];
     for (int64_t t = 0; t < RUN && inner_columns > 0; t++)
-        from[t] = (int32_t)(inner_columns < RUN ? t / inner_columns * v[0] * width + t % inner_columns * h[0] : t * h[0]);
+        from[t] =
+            (int32_t)(inner_columns < RUN ? t / inner_columns * v[0] * width + t % inner_columns * h[0] : t * h[0]);
     for (int64_t plane = assigned.first; plane < assigned.last; plane++) {
         const float *x = (const float *)in->in[0] + plane * height * width;
         float *values = (float *)in->out[0] + plane * out_height * out_width;
@@ -85,8 +88,10 @@ static void max_pool_backward(const struct solvent_instruction *in, int part, in
         for (int64_t w = 0, top = -v[1]; w < count; top += v[0])
             for (int64_t left = -h[1], end = w + columns; w < end; w++, left += h[0]) {
                 if (indices[w] < 0 || indices[w] >= height * width) continue;
-                int64_t row = (int64_t)((indices[w] + 0.5) * inverse), y = row - top, x = indices[w] - row * width - left;
-                if (y < 0 || y > (v[2] - 1) * v[3] || x < 0 || x > (h[2] - 1) * h[3]) continue; /* outside this window */
+                int64_t row = (int64_t)((indices[w] + 0.5) * inverse), y = row - top,
+                        x = indices[w] - row * width - left;
+                if (y < 0 || y > (v[2] - 1) * v[3] || x < 0 || x > (h[2] - 1) * h[3])
+                    continue; /* outside this window */
                 out[indices[w]] = canonical(out[indices[w]] + grad[w]);
             }
     }

@@ -8,7 +8,8 @@
 /* Count the trailing rows, of n floats each, that have the same bits as the row before. */
 static int64_t count_repeated_rows(const float *x, int64_t count, int64_t n) {
     int64_t distinct = count;
-    while (distinct > 1 && memcmp(x + (distinct - 1) * n, x + (distinct - 2) * n, (size_t)n * sizeof(float)) == 0) distinct--;
+    while (distinct > 1 && memcmp(x + (distinct - 1) * n, x + (distinct - 2) * n, (size_t)n * sizeof(float)) == 0)
+        distinct--;
     return count - distinct;
 }
 

@@ -47,7 +47,8 @@ static void row_sum(const struct solvent_instruction *in, int part, int parts) {
     if (n == 2) sum_short_rows(2, x, out, assigned);
     else if (n == 3) sum_short_rows(3, x, out, assigned);
     else if (n == 4) sum_short_rows(4, x, out, assigned);
-    else for (int64_t r = assigned.first; r < assigned.last; r++) out[r] = row_total(x + r * n, n);
+    else
+        for (int64_t r = assigned.first; r < assigned.last; r++) out[r] = row_total(x + r * n, n);
 }
 
 /* size: rows, columns. */
@@ -78,7 +79,8 @@ static void block_sum(const struct solvent_instruction *in, int part, int parts)
     int64_t n = in->size[0];
     struct range assigned = partition((n + FLAT_BLOCK - 1) / FLAT_BLOCK, part, parts);
     for (int64_t b = assigned.first; b < assigned.last; b++)
-        ((float *)in->out[0])[b] = row_total((const float *)in->in[0] + b * FLAT_BLOCK, n - b * FLAT_BLOCK < FLAT_BLOCK ? n - b * FLAT_BLOCK : FLAT_BLOCK);
+        ((float *)in->out[0])[b] = row_total((const float *)in->in[0] + b * FLAT_BLOCK,
+                                             n - b * FLAT_BLOCK < FLAT_BLOCK ? n - b * FLAT_BLOCK : FLAT_BLOCK);
 }
 
 static void block_square_sum(const struct solvent_instruction *in, int part, int parts) {
@@ -122,7 +124,8 @@ static void log_softmax(const struct solvent_instruction *in, int part, int part
     struct range assigned = partition(in->size[0], part, parts);
     for (int64_t r = assigned.first; r < assigned.last; r++) {
         const float *x = (const float *)in->in[0] + r * columns;
-        float *out = (float *)in->out[2] + r * columns, largest = row_maximum(x, columns), sums[16] = {0}, exponentials[RUN];
+        float *out = (float *)in->out[2] + r * columns, largest = row_maximum(x, columns), sums[16] = {0},
+              exponentials[RUN];
         for (int64_t i = 0; i < columns; i += RUN) {
             int64_t count = columns - i < RUN ? columns - i : RUN;
             shifted_exp_run(x + i, largest, exponentials, count);

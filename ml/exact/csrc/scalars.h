@@ -29,7 +29,6 @@ INLINE float minimum(float a, float b) {
     return a != a || b != b ? from_bits(0x7fc00000u) : smaller;
 }
 
-
 /* float to int: truncate, saturate, NaN to 0; the conversion itself only ever sees values it can represent. */
 INLINE int32_t truncate(float x) {
     float inside = x >= -0x1p31f && x < 0x1p31f ? x : 0.0f;
@@ -37,7 +36,6 @@ INLINE int32_t truncate(float x) {
     value = x >= 0x1p31f ? INT32_MAX : value;
     return x < -0x1p31f ? INT32_MIN : value;
 }
-
 
 /* Reduce the 16 lanes of a row sum: lane l adds lane l + 8, then l + 4, l + 2 and l + 1. */
 INLINE float reduce_lanes(const float s[16]) {
@@ -48,12 +46,12 @@ INLINE float reduce_lanes(const float s[16]) {
     return canonical(c + d);
 }
 
-
 /* Philox4x32-10 (Salmon et al. 2011): the four words of one counter. */
 INLINE void philox(uint32_t c[4], uint32_t k0, uint32_t k1) {
     for (int round = 0; round < 10; round++) {
         uint64_t p0 = (uint64_t)0xd2511f53u * c[0], p1 = (uint64_t)0xcd9e8d57u * c[2];
-        uint32_t next[4] = {(uint32_t)(p1 >> 32) ^ c[1] ^ k0, (uint32_t)p1, (uint32_t)(p0 >> 32) ^ c[3] ^ k1, (uint32_t)p0};
+        uint32_t next[4] = {(uint32_t)(p1 >> 32) ^ c[1] ^ k0, (uint32_t)p1, (uint32_t)(p0 >> 32) ^ c[3] ^ k1,
+                            (uint32_t)p0};
         memcpy(c, next, sizeof next);
         k0 += 0x9e3779b9u;
         k1 += 0xbb67ae85u;

@@ -17,7 +17,8 @@ INLINE int are_zeros(const float *x, int64_t n) {
     lane_bits found = {0};
     for (int64_t i = 0; i + LANES <= n; i += LANES) found |= (lane_bits)load(x + i);
     if (n >= LANES) found |= (lane_bits)load(x + n - LANES);
-    else for (int64_t i = 0; i < n; i++) found |= (int32_t)to_bits(x[i]);
+    else
+        for (int64_t i = 0; i < n; i++) found |= (int32_t)to_bits(x[i]);
     return sign_mask((lanes)found != 0.0f) == 0;
 }
 

@@ -21,7 +21,9 @@ typedef float unaligned_lanes __attribute__((vector_size(LANES * 4), aligned(4),
 typedef float quad __attribute__((vector_size(16)));
 typedef float unaligned_quad __attribute__((vector_size(16), aligned(4), may_alias));
 
-struct range { int64_t first, last; };
+struct range {
+    int64_t first, last;
+};
 INLINE struct range partition(int64_t count, int part, int parts) {
     return (struct range){count * part / parts, count * (part + 1) / parts};
 }
@@ -101,7 +103,10 @@ INLINE lanes fused(lanes a, lanes b, lanes c) {
 typedef double doubles __attribute__((vector_size(LANES * 4)));
 typedef uint64_t double_bits __attribute__((vector_size(LANES * 4)));
 typedef double doubles_pair __attribute__((vector_size(LANES * 8)));
-union halves { doubles_pair both; doubles half[2]; };
+union halves {
+    doubles_pair both;
+    doubles half[2];
+};
 
 INLINE void widen(lanes x, doubles to[2]) {
     union halves y = {__builtin_convertvector(x, doubles_pair)};

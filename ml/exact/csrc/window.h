@@ -1,11 +1,14 @@
 /* The windows of convolution and pooling, shared by the CPU and GPU kernels. */
 
 /* A window along one axis; see operators_convolution.py */
-struct window { int64_t stride, padding, input_dilation, dilation; };
+struct window {
+    int64_t stride, padding, input_dilation, dilation;
+};
 
 struct convolution {
     const float *image;
-    int64_t images, channels, height, width, groups, group_channels, kernel_height, kernel_width, outputs, out_height, out_width;
+    int64_t images, channels, height, width, groups, group_channels, kernel_height, kernel_width, outputs, out_height,
+        out_width;
     struct window v, h;
 };
 
@@ -19,8 +22,19 @@ INLINE int64_t pixel_at(int64_t position, int64_t input_dilation, int64_t size) 
  * stride[2] and stride[3]: the fields of `struct window`, along height and width. */
 INLINE struct convolution convolution_of(const struct solvent_instruction *in) {
     const int64_t *image = in->stride[0], *kernel = in->stride[1], *v = in->stride[2], *h = in->stride[3];
-    struct convolution c = {(const float *)in->in[0], image[0], image[1], image[2], image[3], kernel[3], kernel[0], kernel[1],
-                            kernel[2], in->size[1] / kernel[3], in->size[2], in->size[3], {v[0], v[1], v[2], v[3]},
+    struct convolution c = {(const float *)in->in[0],
+                            image[0],
+                            image[1],
+                            image[2],
+                            image[3],
+                            kernel[3],
+                            kernel[0],
+                            kernel[1],
+                            kernel[2],
+                            in->size[1] / kernel[3],
+                            in->size[2],
+                            in->size[3],
+                            {v[0], v[1], v[2], v[3]},
                             {h[0], h[1], h[2], h[3]}};
     return c;
 }

@@ -2,7 +2,10 @@
  * k. It only copies. */
 
 /* Adjacent outputs of one row: columns [at, at + count) of a panel. (top, left) is their first window in `plane`. */
-struct run { int64_t at, count, top, left; const float *plane; };
+struct run {
+    int64_t at, count, top, left;
+    const float *plane;
+};
 
 static int find_runs(const struct convolution *c, int64_t group, int64_t first, int64_t count, struct run *runs) {
     int64_t positions = c->out_height * c->out_width, image = first / positions, index = first % positions;
@@ -10,8 +13,9 @@ static int find_runs(const struct convolution *c, int64_t group, int64_t first, 
     int run_count = 0;
     for (int64_t at = 0; at < count; run_count++) {
         int64_t length = c->out_width - x < count - at ? c->out_width - x : count - at;
-        runs[run_count] = (struct run){at, length, y * c->v.stride - c->v.padding, x * c->h.stride - c->h.padding,
-                                   c->image + (image * c->channels + group * c->group_channels) * c->height * c->width};
+        runs[run_count] =
+            (struct run){at, length, y * c->v.stride - c->v.padding, x * c->h.stride - c->h.padding,
+                         c->image + (image * c->channels + group * c->group_channels) * c->height * c->width};
         at += length;
         x = 0;
         if (++y == c->out_height) y = 0, image++;
@@ -21,7 +25,9 @@ static int find_runs(const struct convolution *c, int64_t group, int64_t first, 
 
 /* What one tap reads for a run: outputs low, low + step, ... (`count` of them) read pixels x, x + skip, ...; the others
  * +0. */
-struct taps { int64_t low, step, count, x, skip; };
+struct taps {
+    int64_t low, step, count, x, skip;
+};
 
 INLINE struct taps find_taps(int64_t stride, int64_t input_dilation, int64_t left, int64_t outputs, int64_t width) {
     struct taps t = {0, 1, 0, 0, stride};
@@ -52,8 +58,8 @@ INLINE void copy_few(float *to, const float *from, int64_t n) {
 }
 
 /* Copy taps [tap, tap + n) of row i of the window at (top, left). */
-INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t top, int64_t left, int64_t i, int64_t tap,
-                      int64_t n, float *to, const int64_t panel_stride) {
+INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t top, int64_t left, int64_t i,
+                      int64_t tap, int64_t n, float *to, const int64_t panel_stride) {
     struct taps t = find_taps(c->h.dilation, c->h.input_dilation, left + tap * c->h.dilation, n, c->width);
     int64_t y = pixel_at(top + i * c->v.dilation, c->v.input_dilation, c->height);
     const float *from = plane + y * c->width + t.x;
@@ -64,21 +70,22 @@ INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t t
 }
 
 /* Pack column by column, for kernels that are wider than the output, as in weight gradients. */
-static void pack_long_windows(const struct convolution *c, const struct run *runs, int run_count, int64_t start, int64_t depth,
-                              float *panel) {
+static void pack_long_windows(const struct convolution *c, const struct run *runs, int run_count, int64_t start,
+                              int64_t depth, float *panel) {
     for (int r = 0; r < run_count; r++)
         for (int64_t j = 0; j < runs[r].count; j++)
             for (int64_t k = start, n; k < start + depth; k += n) {
                 int64_t row = k / c->kernel_width, tap = k % c->kernel_width, channel = row / c->kernel_height;
                 n = c->kernel_width - tap < start + depth - k ? c->kernel_width - tap : start + depth - k;
-                copy_taps(c, runs[r].plane + channel * c->height * c->width, runs[r].top, runs[r].left + j * c->h.stride,
-                          row % c->kernel_height, tap, n, panel + (k - start) * NR + runs[r].at + j, NR);
+                copy_taps(c, runs[r].plane + channel * c->height * c->width, runs[r].top,
+                          runs[r].left + j * c->h.stride, row % c->kernel_height, tap, n,
+                          panel + (k - start) * NR + runs[r].at + j, NR);
             }
 }
 
 /* Rows [start, start + depth) of the matrix of one group, for columns [first, first + count), at most NR. */
-static void pack_windows(const struct convolution *c, int64_t group, int64_t first, int64_t count, int64_t start, int64_t depth,
-                         float *panel) {
+static void pack_windows(const struct convolution *c, int64_t group, int64_t first, int64_t count, int64_t start,
+                         int64_t depth, float *panel) {
     int64_t area = c->kernel_height * c->kernel_width, plane = c->height * c->width;
     struct run runs[NR];
     int run_count = find_runs(c, group, first, count, runs);
@@ -110,12 +117,15 @@ static void pack_windows(const struct convolution *c, int64_t group, int64_t fir
     }
 }
 
-struct image_group { const struct convolution *c; int64_t group; };
+struct image_group {
+    const struct convolution *c;
+    int64_t group;
+};
 
 /* Pack for a 1 x 1 convolution with stride 1: a column is a pixel, and k a channel. The loop order is that of
  * pack_panels. */
-static void pack_pointwise(const struct convolution *c, int64_t group, int64_t first, int64_t count, int64_t start, int64_t depth,
-                        float *to) {
+static void pack_pointwise(const struct convolution *c, int64_t group, int64_t first, int64_t count, int64_t start,
+                           int64_t depth, float *to) {
     enum { K_STEP = 8 };
     int64_t positions = c->out_height * c->out_width, image = first / positions, index = first % positions;
     if (count % NR != 0) memset(to + count / NR * NR * depth, 0, (size_t)(depth * NR) * sizeof(float));
@@ -140,8 +150,8 @@ static void pack_pointwise(const struct convolution *c, int64_t group, int64_t f
 }
 
 static int is_pointwise(const struct convolution *c) {
-    return c->kernel_height * c->kernel_width == 1 && c->out_height == c->height && c->out_width == c->width && c->v.stride == 1 &&
-           c->h.stride == 1 && c->v.padding == 0 && c->h.padding == 0;
+    return c->kernel_height * c->kernel_width == 1 && c->out_height == c->height && c->out_width == c->width &&
+           c->v.stride == 1 && c->h.stride == 1 && c->v.padding == 0 && c->h.padding == 0;
 }
 
 static void pack_image(const void *from, int64_t first, int64_t count, int64_t start, int64_t depth, float *to) {

@@ -31,11 +31,14 @@ template <class type> INLINE type *output(const record &in, int number) { return
 template <class type> INLINE type smaller(type a, type b) { return a < b ? a : b; }
 
 /* Four neighbouring words in one access. The address in memory must be a multiple of 16. */
-template <class word> struct alignas(16) quad { word at[4]; };
+template <class word> struct alignas(16) quad {
+    word at[4];
+};
 
 template <class word> INLINE void read_four(word *to, const word *memory) {
     quad<word> all = *(const quad<word> *)memory;
-    UNROLL for (int e = 0; e < 4; e++) to[e] = all.at[e];
+    UNROLL
+    for (int e = 0; e < 4; e++) to[e] = all.at[e];
 }
 
 template <class word> INLINE void write_four(word *memory, const word *from) {

@@ -1,7 +1,9 @@
 /* Fill, random numbers, SGD and the untuned operators. A thread computes one element, or four random ones. Each
  * operation is rounded separately, in the same order as on the CPU. */
 
-INLINE uint32_t word_of(uint32_t bits, uint32_t is_float) { return is_float ? to_bits(canonical(from_bits(bits))) : bits; }
+INLINE uint32_t word_of(uint32_t bits, uint32_t is_float) {
+    return is_float ? to_bits(canonical(from_bits(bits))) : bits;
+}
 
 KERNEL solvent_fill(record in, pass on) {
     int64_t at = element();
@@ -9,7 +11,8 @@ KERNEL solvent_fill(record in, pass on) {
 }
 
 /* Operators of elements.h: a kernel for each output, in order. */
-#define ONE_ELEMENT(code, name) case code: bits = element_##name(&in, number, at, *on.step); break;
+#define ONE_ELEMENT(code, name) \
+    case code: bits = element_##name(&in, number, at, *on.step); break;
 #define OUTPUT_KERNEL(number_of) \
     KERNEL solvent_output##number_of(record in, pass on) { \
         const int number = number_of; \

@@ -37,7 +37,8 @@ KERNEL solvent_take_rows(record in, pass on) {
     if (at >= in.size[0] * columns) return;
     int64_t row = input<int32_t>(in, 1)[at / columns];
     bool is_valid = row >= 0 && row < in.size[2];
-    output<float>(in, 0)[at] = is_valid ? canonical(input<float>(in, 0)[row * columns + at % columns]) : from_bits(0x7fc00000u);
+    output<float>(in, 0)[at] =
+        is_valid ? canonical(input<float>(in, 0)[row * columns + at % columns]) : from_bits(0x7fc00000u);
 }
 
 KERNEL solvent_clear_rows(record in, pass on) {
@@ -78,7 +79,9 @@ KERNEL solvent_max_pool(record in, pass on) {
 }
 
 /* The windows [first, last] along one axis that reach a pixel. */
-struct window_range { int64_t first, last; };
+struct window_range {
+    int64_t first, last;
+};
 INLINE struct window_range windows_over(int64_t pixel, int64_t count, const int64_t *axis) {
     int64_t high = pixel + axis[1], low = high - (axis[2] - 1) * axis[3];
     struct window_range windows = {low <= 0 ? 0 : (low + axis[0] - 1) / axis[0], high / axis[0]};

@@ -29,27 +29,34 @@ enum source {
 
 /* Reads `count` floats, and zeros after them. */
 template <source SOURCE> INLINE void read_run(float *r, const float *x, int64_t k_stride, int count) {
-    UNROLL for (int i = 0; i < ROTATION; i++) r[i] = 0.0f;
-    UNROLL for (int i = 0; i < ROTATION; i += SOURCE == ALONG_K_VECTORS ? 4 : 1) {
+    UNROLL
+    for (int i = 0; i < ROTATION; i++) r[i] = 0.0f;
+    UNROLL
+    for (int i = 0; i < ROTATION; i += SOURCE == ALONG_K_VECTORS ? 4 : 1) {
         if (SOURCE == ALONG_K_VECTORS && i < count) read_four(r + i, x + i);
         else if (i < count) r[i] = x[SOURCE == TRANSPOSED ? i * k_stride : i];
     }
 }
 
 INLINE void rotate(float *r) {
-    UNROLL for (int i = 0; i < ROTATION; i++) r[i] = NEGATED >> i & 1 ? -r[i] : r[i];
-    UNROLL for (int distance = 1; distance < ROTATION; distance *= 2)
-        UNROLL for (int i = 0; i < ROTATION; i++)
+    UNROLL
+    for (int i = 0; i < ROTATION; i++) r[i] = NEGATED >> i & 1 ? -r[i] : r[i];
+    UNROLL
+    for (int distance = 1; distance < ROTATION; distance *= 2) {
+        UNROLL
+        for (int i = 0; i < ROTATION; i++)
             if (!(i & distance)) {
                 float a = r[i], b = r[i + distance];
                 r[i] = a + b, r[i + distance] = a - b;
             }
+    }
 }
 
 /* As bits, magnitudes have the order of their values, and NaN is the largest. */
 INLINE float scale_of_group(const float *r) {
     uint32_t largest = 0;
-    UNROLL for (int i = 0; i < ROTATION; i++) largest = max(largest, to_bits(r[i]) & 0x7fffffffu);
+    UNROLL
+    for (int i = 0; i < ROTATION; i++) largest = max(largest, to_bits(r[i]) & 0x7fffffffu);
     largest = max(largest, __shfl_xor_sync(~0u, largest, PANEL));
     float scale = from_bits(largest) * from_bits(TO_SCALE);
     return scale < from_bits(SMALLEST_SCALE) ? 0.0f : canonical(scale);
@@ -59,7 +66,8 @@ INLINE float scale_of_group(const float *r) {
 template <source SOURCE> INLINE void quantize_int8(const record &in) {
     const int64_t rows = in.size[0], inner = in.size[1];
     const uint32_t runs = (inner + ROTATION - 1) / ROTATION, groups = (runs + 1) / 2, lane = threadIdx.x % PANEL;
-    const uint32_t warp = blockIdx.x * (blockDim.x / WARP) + threadIdx.x / WARP, run = warp % groups * 2 + threadIdx.x / PANEL % 2;
+    const uint32_t warp = blockIdx.x * (blockDim.x / WARP) + threadIdx.x / WARP,
+                   run = warp % groups * 2 + threadIdx.x / PANEL % 2;
     const int64_t panel = warp / groups, row = panel * PANEL + lane, k = (int64_t)run * ROTATION;
     if (panel * PANEL >= rows) return;
     float r[ROTATION];
@@ -70,9 +78,11 @@ template <source SOURCE> INLINE void quantize_int8(const record &in) {
     if (run % 2 == 0) output<float>(in, 0)[(int64_t)warp * PANEL + lane] = scale;
     if (run >= runs) return;
     uint32_t *words = output<uint32_t>(in, 1) + (panel * runs + run) * WORDS * PANEL + lane;
-    UNROLL for (int w = 0; w < WORDS; w++) {
+    UNROLL
+    for (int w = 0; w < WORDS; w++) {
         uint32_t word = 0;
-        UNROLL for (int e = 0; e < 4; e++) word |= (to_bits(r[4 * w + e] * inverse + ROUNDER) & 0xff) << 8 * e;
+        UNROLL
+        for (int e = 0; e < 4; e++) word |= (to_bits(r[4 * w + e] * inverse + ROUNDER) & 0xff) << 8 * e;
         words[w * PANEL] = inverse > 0.0f ? word : 0; /* otherwise a product may be NaN */
     }
 }
@@ -101,19 +111,24 @@ template <int EXTENT, int THREADS> struct panel_loader {
     const uint32_t *scales, *words;
     uint32_t registers[LOADS][4], scale_registers[4];
 
-    __forceinline__ panel_loader(const record &in, int number, int64_t first, int64_t count, uint32_t runs) : scale_registers{} {
+    __forceinline__ panel_loader(const record &in, int number, int64_t first, int64_t count, uint32_t runs)
+        : scale_registers{} {
         const int64_t row = first + threadIdx.x % THREADS_ACROSS * 4, panel = smaller(row, count - 1) / PANEL;
         scales = input<uint32_t>(in, number) + panel * ((runs + 1) / 2) * PANEL + row % PANEL;
-        words = input<uint32_t>(in, number + 1) + (panel * runs * WORDS + threadIdx.x / THREADS_ACROSS) * PANEL + row % PANEL;
+        words = input<uint32_t>(in, number + 1) + (panel * runs * WORDS + threadIdx.x / THREADS_ACROSS) * PANEL +
+                row % PANEL;
     }
 
     __forceinline__ void fetch(int64_t run) {
-        UNROLL for (int n = 0; n < LOADS; n++) read_four(registers[n], words + (run * WORDS + n * STEP) * PANEL);
+        UNROLL
+        for (int n = 0; n < LOADS; n++) read_four(registers[n], words + (run * WORDS + n * STEP) * PANEL);
         if (threadIdx.x < THREADS_ACROSS) read_four(scale_registers, scales + run / 2 * PANEL);
     }
 
     __forceinline__ void store_shared(slice_of<EXTENT> &slice) const {
-        UNROLL for (int n = 0; n < LOADS; n++) write_four(&slice[threadIdx.x / THREADS_ACROSS + n * STEP][threadIdx.x % THREADS_ACROSS * 4], registers[n]);
+        UNROLL
+        for (int n = 0; n < LOADS; n++)
+            write_four(&slice[threadIdx.x / THREADS_ACROSS + n * STEP][threadIdx.x % THREADS_ACROSS * 4], registers[n]);
         if (threadIdx.x < THREADS_ACROSS) write_four(&slice[WORDS][threadIdx.x * 4], scale_registers);
     }
 };
@@ -121,20 +136,26 @@ template <int EXTENT, int THREADS> struct panel_loader {
 /* Lane 4 g + t gives word t of row g of A and of column g of B, and has the sums of row g with columns 2 t and 2 t +
  * 1. */
 INLINE void mma_8x8x16(int &c0, int &c1, uint32_t a, uint32_t b) {
-    asm("mma.sync.aligned.m8n8k16.row.col.s32.s8.s8.s32 {%0, %1}, {%2}, {%3}, {%0, %1};" : "+r"(c0), "+r"(c1) : "r"(a), "r"(b));
+    asm("mma.sync.aligned.m8n8k16.row.col.s32.s8.s8.s32 {%0, %1}, {%2}, {%3}, {%0, %1};"
+        : "+r"(c0), "+r"(c1)
+        : "r"(a), "r"(b));
 }
 
 /* mma_8x8x16 for two rows (a0 and a1) and two words (a2, a3 and b1 are the second). */
-INLINE void mma_16x8x32(int &c0, int &c1, int &c2, int &c3, uint32_t a0, uint32_t a1, uint32_t a2, uint32_t a3, uint32_t b0, uint32_t b1) {
+INLINE void mma_16x8x32(int &c0, int &c1, int &c2, int &c3, uint32_t a0, uint32_t a1, uint32_t a2, uint32_t a3,
+                        uint32_t b0, uint32_t b1) {
 #if __CUDA_ARCH__ >= 800
     asm("mma.sync.aligned.m16n8k32.row.col.s32.s8.s8.s32 {%0, %1, %2, %3}, {%4, %5, %6, %7}, {%8, %9}, {%0, %1, %2, %3};"
-        : "+r"(c0), "+r"(c1), "+r"(c2), "+r"(c3) : "r"(a0), "r"(a1), "r"(a2), "r"(a3), "r"(b0), "r"(b1));
+        : "+r"(c0), "+r"(c1), "+r"(c2), "+r"(c3)
+        : "r"(a0), "r"(a1), "r"(a2), "r"(a3), "r"(b0), "r"(b1));
 #else
     mma_8x8x16(c0, c1, a0, b0), mma_8x8x16(c2, c3, a1, b0), mma_8x8x16(c0, c1, a2, b1), mma_8x8x16(c2, c3, a3, b1);
 #endif
 }
 
+/* clang-format off */
 #define EACH_OUTPUT UNROLL for (int i = 0; i < THREAD_TILE; i++) UNROLL for (int j = 0; j < THREAD_TILE; j++)
+/* clang-format on */
 
 /* A thread's outputs. In its warp's part of the tile, lane 4 g + t has rows 4 g + {0..3, 32..35} and columns 8 t +
  * {0..7}. */
@@ -147,10 +168,16 @@ template <int ROWS, int COLUMNS> struct accumulators {
     INLINE int row_of(int i) { return threadIdx.x / COLUMNS * 64 + 4 * g() + i / 4 * 32 + i % 4; }
     INLINE int first_column() { return threadIdx.x % COLUMNS / WARP * 32; }
     INLINE int column_of(int j) { return first_column() + THREAD_TILE * t() + j; }
-    INLINE void read_rows(uint32_t *a, const uint32_t *line) { read_four(a, line + row_of(0)), read_four(a + 4, line + row_of(4)); }
-    INLINE void read_columns(uint32_t *b, const uint32_t *line) { read_four(b, line + column_of(0)), read_four(b + 4, line + column_of(4)); }
+    INLINE void read_rows(uint32_t *a, const uint32_t *line) {
+        read_four(a, line + row_of(0)), read_four(a + 4, line + row_of(4));
+    }
+    INLINE void read_columns(uint32_t *b, const uint32_t *line) {
+        read_four(b, line + column_of(0)), read_four(b + 4, line + column_of(4));
+    }
 
-    __forceinline__ accumulators() { EACH_OUTPUT dot[i][j] = to_bits(ROUNDER), sum[i][j] = 0.0f; }
+    __forceinline__ accumulators() {
+        EACH_OUTPUT dot[i][j] = to_bits(ROUNDER), sum[i][j] = 0.0f;
+    }
 
     __forceinline__ void add_by_dp4a(const slice_of<ROWS> &p, const slice_of<COLUMNS> &q) {
 #pragma unroll 4
@@ -163,12 +190,19 @@ template <int ROWS, int COLUMNS> struct accumulators {
 
     /* Column n of the j-th mma is the warp's column 4 n + j. */
     __forceinline__ void add_by_mma(const slice_of<ROWS> &p, const slice_of<COLUMNS> &q) {
-        UNROLL for (int w = 0; w < WORDS; w += 8) {
+        UNROLL
+        for (int w = 0; w < WORDS; w += 8) {
             uint32_t a[2][THREAD_TILE], b[2][4];
-            UNROLL for (int h = 0; h < 2; h++) read_rows(a[h], p[w + 4 * h + t()]), read_four(b[h], q[w + 4 * h + t()] + first_column() + 4 * g());
-            UNROLL for (int i = 0; i < THREAD_TILE; i += 2)
-                UNROLL for (int j = 0; j < 4; j++)
-                    mma_16x8x32(dot[i][j], dot[i][j + 4], dot[i + 1][j], dot[i + 1][j + 4], a[0][i], a[0][i + 1], a[1][i], a[1][i + 1], b[0][j], b[1][j]);
+            UNROLL
+            for (int h = 0; h < 2; h++)
+                read_rows(a[h], p[w + 4 * h + t()]), read_four(b[h], q[w + 4 * h + t()] + first_column() + 4 * g());
+            UNROLL
+            for (int i = 0; i < THREAD_TILE; i += 2) {
+                UNROLL
+                for (int j = 0; j < 4; j++)
+                    mma_16x8x32(dot[i][j], dot[i][j + 4], dot[i + 1][j], dot[i + 1][j + 4], a[0][i], a[0][i + 1],
+                                a[1][i], a[1][i + 1], b[0][j], b[1][j]);
+            }
         }
     }
 
@@ -181,11 +215,17 @@ template <int ROWS, int COLUMNS> struct accumulators {
 
     __forceinline__ void write(float *corner, int64_t row, int height, int width) {
         EACH_OUTPUT sum[i][j] = canonical(sum[i][j]);
-        UNROLL for (int i = 0; i < THREAD_TILE; i++) {
+        UNROLL
+        for (int i = 0; i < THREAD_TILE; i++) {
             float *line = corner + row_of(i) * row + column_of(0);
             const int count = row_of(i) < height ? width - column_of(0) : 0;
-            if (count >= THREAD_TILE && (uint64_t)line % 16 == 0) write_four(line, sum[i]), write_four(line + 4, sum[i] + 4);
-            else UNROLL for (int j = 0; j < THREAD_TILE; j++) if (j < count) line[j] = sum[i][j];
+            if (count >= THREAD_TILE && (uint64_t)line % 16 == 0) {
+                write_four(line, sum[i]), write_four(line + 4, sum[i] + 4);
+            } else {
+                UNROLL
+                for (int j = 0; j < THREAD_TILE; j++)
+                    if (j < count) line[j] = sum[i][j];
+            }
         }
     }
 };
@@ -212,5 +252,6 @@ template <int ROWS, int COLUMNS, unit UNIT> INLINE void matmul_int8(const record
         else sums.add_by_dp4a(p[buffer], q[buffer]);
         if (run % 2 || run + 1 == runs) sums.end_group(p[buffer], q[buffer]);
     }
-    sums.write(output<float>(in, 0) + top * n + left, n, smaller<int64_t>(m - top, ROWS), smaller<int64_t>(n - left, COLUMNS));
+    sums.write(output<float>(in, 0) + top * n + left, n, smaller<int64_t>(m - top, ROWS),
+               smaller<int64_t>(n - left, COLUMNS));
 }

@@ -14,7 +14,9 @@ INLINE int64_t elements(const record &in) {
 }
 
 /* For a grid that covers `columns` several times, each time with whole blocks: a thread's column and repetition. */
-struct grid_position { int64_t column, number; };
+struct grid_position {
+    int64_t column, number;
+};
 INLINE struct grid_position locate_thread(int64_t columns) {
     uint32_t across = (columns + blockDim.x - 1) / blockDim.x;
     return {(int64_t)(blockIdx.x % across) * blockDim.x + threadIdx.x, blockIdx.x / across};

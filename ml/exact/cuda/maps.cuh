@@ -3,7 +3,9 @@
 #include "functions.cuh"
 #include "operations.h"
 
-#define FOUR UNROLL for (int e = 0; e < 4; e++)
+#define FOUR \
+    UNROLL \
+    for (int e = 0; e < 4; e++)
 
 INLINE uint32_t raw(float x) { return to_bits(x); }
 INLINE uint32_t raw(int32_t x) { return (uint32_t)x; }

@@ -12,7 +12,7 @@
 enum {
     SLICE_K = 8,
     THREAD_COLUMNS = 8,
-    PADDING = 4, /* against bank conflicts */
+    PADDING = 4,         /* against bank conflicts */
     TERMS_PER_VOTE = 32, /* terms between votes */
 };
 
@@ -49,25 +49,32 @@ template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_loader {
 
     INLINE int depth_of(int group) {
         unsigned number = threadIdx.x + group * THREADS;
-        return ALONG_ROWS ? number / (EXTENT / 4) : LAYOUT == STRIDED ? number / EXTENT * 4 : number % (SLICE_K / 4) * 4;
+        return ALONG_ROWS          ? number / (EXTENT / 4)
+               : LAYOUT == STRIDED ? number / EXTENT * 4
+                                   : number % (SLICE_K / 4) * 4;
     }
 
     __forceinline__ matrix_loader(const matrix &m, int64_t first, int64_t k) : registers{} {
         k_stride = LAYOUT == K_VECTORS || LAYOUT == K_SCALARS ? 1 : m.k_stride;
         rows = smaller<int64_t>(m.count - first - row_of(0), 4);
         int64_t last = m.count - (LAYOUT == ROW_VECTORS ? 4 : 1);
-        UNROLL for (int g = 0; g < GROUPS; g++) at[g] = m.at + smaller(first + row_of(g), last) * m.row_stride + (k + depth_of(g)) * k_stride;
+        UNROLL
+        for (int g = 0; g < GROUPS; g++)
+            at[g] = m.at + smaller(first + row_of(g), last) * m.row_stride + (k + depth_of(g)) * k_stride;
     }
 
     __forceinline__ void fetch(int depth) {
-        UNROLL for (int g = 0; g < GROUPS; g++) {
+        UNROLL
+        for (int g = 0; g < GROUPS; g++) {
             if (LAYOUT == K_VECTORS || LAYOUT == ROW_VECTORS) {
                 if (depth == SLICE_K || depth_of(g) < depth) read_four(registers[g], at[g]);
             } else if (LAYOUT == ROW_SCALARS) {
-                UNROLL for (int e = 0; e < 4; e++)
+                UNROLL
+                for (int e = 0; e < 4; e++)
                     if (e < rows && (depth == SLICE_K || depth_of(g) < depth)) registers[g][e] = at[g][e];
             } else {
-                UNROLL for (int e = 0; e < 4; e++)
+                UNROLL
+                for (int e = 0; e < 4; e++)
                     if (depth == SLICE_K || depth_of(g) + e < depth) registers[g][e] = at[g][e * k_stride];
             }
             at[g] += SLICE_K * k_stride;
@@ -77,14 +84,23 @@ template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_loader {
     /* Whether something fetched has a larger magnitude, or is NaN. */
     __forceinline__ bool exceeds(float limit) const {
         bool found = false;
-        UNROLL for (int g = 0; g < GROUPS; g++) UNROLL for (int e = 0; e < 4; e++) found |= !(fabsf(registers[g][e]) <= limit);
+        UNROLL
+        for (int g = 0; g < GROUPS; g++) {
+            UNROLL
+            for (int e = 0; e < 4; e++) found |= !(fabsf(registers[g][e]) <= limit);
+        }
         return found;
     }
 
     __forceinline__ void store_shared(float (*slice)[EXTENT + PADDING]) const {
-        UNROLL for (int g = 0; g < GROUPS; g++) {
-            if (ALONG_ROWS) write_four(&slice[depth_of(g)][row_of(g)], registers[g]);
-            else UNROLL for (int e = 0; e < 4; e++) slice[depth_of(g) + e][row_of(g)] = registers[g][e];
+        UNROLL
+        for (int g = 0; g < GROUPS; g++) {
+            if (ALONG_ROWS) {
+                write_four(&slice[depth_of(g)][row_of(g)], registers[g]);
+            } else {
+                UNROLL
+                for (int e = 0; e < 4; e++) slice[depth_of(g) + e][row_of(g)] = registers[g][e];
+            }
         }
     }
 };
@@ -99,7 +115,7 @@ template <int EXTENT, int THREADS, class index, bool INPUT_DILATED> struct image
     };
     struct axis {
         index start, dilation, input_dilation, size, taps; /* the window's first position; the rest as in window.h */
-        index tap, step;                        /* this digit of k, and of STEP */
+        index tap, step;                                   /* this digit of k, and of STEP */
 
         /* The pixel of the current tap, or a negative number. */
         __forceinline__ index pixel() const {
@@ -121,16 +137,20 @@ template <int EXTENT, int THREADS, class index, bool INPUT_DILATED> struct image
 
     __forceinline__ image_loader(const convolution &c, int64_t group, int64_t first, int64_t from) : registers{} {
         index width = c.out_width, positions = c.out_height * width, across = c.kernel_width, down = c.kernel_height;
-        index column = smaller<index>(first + threadIdx.x % EXTENT, c.images * positions - 1), k = from + threadIdx.x / EXTENT;
-        index top = column % positions / width * c.v.stride - c.v.padding, left = column % width * c.h.stride - c.h.padding;
-        v = {top, (index)c.v.dilation, (index)c.v.input_dilation, (index)c.height, down, k / across % down, STEP / across % down};
+        index column = smaller<index>(first + threadIdx.x % EXTENT, c.images * positions - 1),
+              k = from + threadIdx.x / EXTENT;
+        index top = column % positions / width * c.v.stride - c.v.padding,
+              left = column % width * c.h.stride - c.h.padding;
+        v = {top,  (index)c.v.dilation, (index)c.v.input_dilation, (index)c.height,
+             down, k / across % down,   STEP / across % down};
         h = {left, (index)c.h.dilation, (index)c.h.input_dilation, (index)c.width, across, k % across, STEP % across};
         channel = k / across / down, channel_step = STEP / across / down;
         image = c.image + (column / positions * c.channels + group * c.group_channels) * c.height * c.width;
     }
 
     __forceinline__ void fetch(int depth) {
-        UNROLL for (int n = 0; n < LOADS; n++) {
+        UNROLL
+        for (int n = 0; n < LOADS; n++) {
             index y = v.pixel(), x = h.pixel();
             bool exists = (y | x) >= 0 && (depth == SLICE_K || (int)(threadIdx.x / EXTENT) + n * STEP < depth);
             registers[n] = exists ? image[(channel * v.size + y) * h.size + x] : 0.0f;
@@ -139,7 +159,8 @@ template <int EXTENT, int THREADS, class index, bool INPUT_DILATED> struct image
     }
 
     __forceinline__ void store_shared(float (*slice)[EXTENT + PADDING]) const {
-        UNROLL for (int n = 0; n < LOADS; n++) slice[threadIdx.x / EXTENT + n * STEP][threadIdx.x % EXTENT] = registers[n];
+        UNROLL
+        for (int n = 0; n < LOADS; n++) slice[threadIdx.x / EXTENT + n * STEP][threadIdx.x % EXTENT] = registers[n];
     }
 };
 
@@ -154,7 +175,8 @@ template <int ROWS, int COLUMNS> struct tile {
     float *out;
     float start = EMPTY_SUM, total[THREAD_ROWS][THREAD_COLUMNS], sum[THREAD_ROWS][THREAD_COLUMNS];
 
-    __forceinline__ tile(const record &in, const pass &on, int64_t m, int64_t n, int64_t inner, uint32_t matrices) : rows(m), columns(n) {
+    __forceinline__ tile(const record &in, const pass &on, int64_t m, int64_t n, int64_t inner, uint32_t matrices)
+        : rows(m), columns(n) {
         uint32_t across = (n + COLUMNS - 1) / COLUMNS, down = (m + ROWS - 1) / ROWS, rest = blockIdx.x / across;
         left = (int64_t)(blockIdx.x % across) * COLUMNS, top = (int64_t)(rest % down) * ROWS;
         matrix = rest / down % matrices;
@@ -179,9 +201,10 @@ template <int ROWS, int COLUMNS> struct tile {
         return true;
     }
 
-    /* After a causal mask, A is triangular. Skip the blocks of k after the diagonal's, or those before, if all their terms
- * are zeros. Their sums are +0, which changes only a total of -0, wherever it is added. */
-    template <class a_loader, class b_loader> __forceinline__ void skip_triangle(const struct matrix &a, const struct matrix &b) {
+    /* After a causal mask, A is triangular. Skip the blocks of k after the diagonal's, or those before, if all their
+     * terms are zeros. Their sums are +0, which changes only a total of -0, wherever it is added. */
+    template <class a_loader, class b_loader>
+    __forceinline__ void skip_triangle(const struct matrix &a, const struct matrix &b) {
         const int64_t diagonal = top / SUM_BLOCK * SUM_BLOCK, stop = k + terms;
         const int64_t after = diagonal + SUM_BLOCK > k ? diagonal + SUM_BLOCK : k, before = smaller(diagonal, stop);
 #pragma unroll 1
@@ -198,16 +221,22 @@ template <int ROWS, int COLUMNS> struct tile {
     INLINE int row_of(int i) { return threadIdx.x / (COLUMNS / THREAD_COLUMNS) * 4 + i / 4 * (ROWS / 2) + i % 4; }
     INLINE int column_of(int j) { return threadIdx.x % (COLUMNS / THREAD_COLUMNS) * 4 + j / 4 * (COLUMNS / 2) + j % 4; }
 
+    /* clang-format off */
 #define EACH_OUTPUT UNROLL for (int i = 0; i < THREAD_ROWS; i++) UNROLL for (int j = 0; j < THREAD_COLUMNS; j++)
+    /* clang-format on */
 
     __forceinline__ void add_term(const float *p, const float *q) {
         float a[THREAD_ROWS], b[THREAD_COLUMNS];
-        UNROLL for (int run = 0; run < THREAD_ROWS; run += 4) read_four(a + run, p + row_of(run));
-        UNROLL for (int run = 0; run < THREAD_COLUMNS; run += 4) read_four(b + run, q + column_of(run));
+        UNROLL
+        for (int run = 0; run < THREAD_ROWS; run += 4) read_four(a + run, p + row_of(run));
+        UNROLL
+        for (int run = 0; run < THREAD_COLUMNS; run += 4) read_four(b + run, q + column_of(run));
         EACH_OUTPUT sum[i][j] = __fmaf_rn(a[i], b[j], sum[i][j]);
     }
 
-    __forceinline__ void end_block() { EACH_OUTPUT total[i][j] = total[i][j] + sum[i][j], sum[i][j] = 0.0f; }
+    __forceinline__ void end_block() {
+        EACH_OUTPUT total[i][j] = total[i][j] + sum[i][j], sum[i][j] = 0.0f;
+    }
 
     template <class a_loader, class b_loader> __forceinline__ void multiply(a_loader a, b_loader b) {
         __shared__ __align__(16) float p[2][SLICE_K][ROWS + PADDING], q[2][SLICE_K][COLUMNS + PADDING];
@@ -222,7 +251,8 @@ template <int ROWS, int COLUMNS> struct tile {
                 a.store_shared(p[buffer]), b.store_shared(q[buffer]);
                 __syncthreads();
                 if (++slice < slices) a.fetch(SLICE_K), b.fetch(SLICE_K);
-                UNROLL for (int d = 0; d < SLICE_K; d++) add_term(p[buffer][d], q[buffer][d]);
+                UNROLL
+                for (int d = 0; d < SLICE_K; d++) add_term(p[buffer][d], q[buffer][d]);
             } while (slice < stop);
             if (slice % slices_per_block == 0) end_block();
         }
@@ -236,23 +266,30 @@ template <int ROWS, int COLUMNS> struct tile {
         if (terms % SUM_BLOCK) end_block();
     }
 
-    /* Write output (i, j) to out[first + i * row_stride + column_offset(j)]. Offsets are contiguous for `run` columns. */
-    template <class function> __forceinline__ void write(int64_t first, int64_t row_stride, int64_t run, function column_offset) {
+    /* Write output (i, j) to out[first + i * row_stride + column_offset(j)]. Runs of `run` columns are adjacent. */
+    template <class function>
+    __forceinline__ void write(int64_t first, int64_t row_stride, int64_t run, function column_offset) {
         float *corner = out + first + (top + row_of(0)) * row_stride;
         const int height = smaller<int64_t>(rows - top, ROWS), width = smaller<int64_t>(columns - left, COLUMNS);
         EACH_OUTPUT total[i][j] = canonical(total[i][j]);
         if (run % 4 == 0 && (uint64_t)corner % 16 == 0) {
-            UNROLL for (int j = 0; j < THREAD_COLUMNS; j += 4) {
+            UNROLL
+            for (int j = 0; j < THREAD_COLUMNS; j += 4) {
                 float *column = corner + column_offset(left + column_of(j));
-                UNROLL for (int i = 0; i < THREAD_ROWS; i++)
-                    if (row_of(i) < height && column_of(j) < width) write_four(column + (row_of(i) - row_of(0)) * row_stride, &total[i][j]);
+                UNROLL
+                for (int i = 0; i < THREAD_ROWS; i++)
+                    if (row_of(i) < height && column_of(j) < width)
+                        write_four(column + (row_of(i) - row_of(0)) * row_stride, &total[i][j]);
             }
             return;
         }
-        UNROLL for (int j = 0; j < THREAD_COLUMNS; j++) {
+        UNROLL
+        for (int j = 0; j < THREAD_COLUMNS; j++) {
             float *column = corner + column_offset(left + column_of(j));
-            UNROLL for (int i = 0; i < THREAD_ROWS; i++)
-                if (row_of(i) < height && column_of(j) < width) column[(row_of(i) - row_of(0)) * row_stride] = total[i][j];
+            UNROLL
+            for (int i = 0; i < THREAD_ROWS; i++)
+                if (row_of(i) < height && column_of(j) < width)
+                    column[(row_of(i) - row_of(0)) * row_stride] = total[i][j];
         }
     }
 };
@@ -260,13 +297,16 @@ template <int ROWS, int COLUMNS> struct tile {
 /* matmul. size: M, N, K. scalar: whether A, and whether B is transposed.
  * batch_matmul. size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for
  * an output of [B1, M, B2, N]; 1 if nobody reads what is above the diagonal (ml/exact/masks.py). */
-template <int ROWS, int COLUMNS, layout A_LAYOUT, layout B_LAYOUT> INLINE void matmul(const record &in, const pass &on) {
+template <int ROWS, int COLUMNS, layout A_LAYOUT, layout B_LAYOUT>
+INLINE void matmul(const record &in, const pass &on) {
     const bool batched = in.op == OP_BATCH_MATMUL, joins_heads = batched && in.scalar[0];
-    const int64_t m = batched ? in.size[2] : in.size[0], n = batched ? in.size[3] : in.size[1], inner = batched ? in.size[4] : in.size[2];
+    const int64_t m = batched ? in.size[2] : in.size[0], n = batched ? in.size[3] : in.size[1],
+                  inner = batched ? in.size[4] : in.size[2];
     const uint32_t inner_batches = batched ? in.size[1] : 1;
     tile<ROWS, COLUMNS> t(in, on, m, n, inner, batched ? in.size[0] * inner_batches : 1);
     if (batched && in.scalar[1] && t.left >= t.top + ROWS) return;
-    const int64_t outer = t.matrix / inner_batches, batch = t.matrix % inner_batches, *a_stride = in.stride[0], *b_stride = in.stride[1];
+    const int64_t outer = t.matrix / inner_batches, batch = t.matrix % inner_batches, *a_stride = in.stride[0],
+                  *b_stride = in.stride[1];
     matrix a = {input<float>(in, 0), in.scalar[0] ? 1 : inner, in.scalar[0] ? m : 1, m};
     matrix b = {input<float>(in, 1), in.scalar[1] ? inner : 1, in.scalar[1] ? 1 : n, n};
     if (batched) {
@@ -281,12 +321,15 @@ template <int ROWS, int COLUMNS, layout A_LAYOUT, layout B_LAYOUT> INLINE void m
     t.write(first, joins_heads ? inner_batches * n : n, n, [](int64_t j) { return j; });
 }
 
-template <int ROWS, int COLUMNS, layout A_LAYOUT, class index, bool INPUT_DILATED> INLINE void conv2d(const record &in, const pass &on) {
+template <int ROWS, int COLUMNS, layout A_LAYOUT, class index, bool INPUT_DILATED>
+INLINE void conv2d(const record &in, const pass &on) {
     const convolution c = convolution_of(&in);
     const int64_t positions = c.out_height * c.out_width, inner = c.group_channels * c.kernel_height * c.kernel_width;
     tile<ROWS, COLUMNS> t(in, on, c.outputs, c.images * positions, inner, c.groups);
     const matrix weights = {input<float>(in, 1) + t.matrix * c.outputs * inner, inner, 1, c.outputs};
-    t.multiply(matrix_loader<ROWS, t.THREADS, A_LAYOUT>(weights, t.top, t.k), image_loader<COLUMNS, t.THREADS, index, INPUT_DILATED>(c, t.matrix, t.left, t.k));
+    t.multiply(matrix_loader<ROWS, t.THREADS, A_LAYOUT>(weights, t.top, t.k),
+               image_loader<COLUMNS, t.THREADS, index, INPUT_DILATED>(c, t.matrix, t.left, t.k));
     const index each = positions, image = in.size[1] * positions;
-    t.write(t.matrix * c.outputs * positions, positions, positions, [=](index j) { return j / each * image + j % each; });
+    t.write(t.matrix * c.outputs * positions, positions, positions,
+            [=](index j) { return j / each * image + j % each; });
 }

@@ -10,7 +10,11 @@ enum {
     ROWS_PER_BLOCK = 8,
 };
 
-struct lane { int64_t row, columns; int number, slot; bool exists; };
+struct lane {
+    int64_t row, columns;
+    int number, slot;
+    bool exists;
+};
 
 INLINE struct lane lane_of(int64_t rows, int64_t columns) {
     struct lane l;
