@@ -68,13 +68,26 @@ $(FINETUNING): $(SOLVENT)
 	@$(INSTALL) "Hugging Face's libraries, Lightning and lm-eval" --extra lm-eval sentence-transformers diffusers lightning tensorboard bitsandbytes
 	@touch $@
 
+# Releases of a formatter differ in their output, so both are pinned: clang-format in pyproject.toml.
+PRETTIER := prettier@3.10.3
+HANDWRITTEN_KERNELS := $(filter-out %/operators.h,$(wildcard ml/exact/csrc/*.[ch])) ml/exact/cuda/*.cu ml/exact/cuda/*.cuh
+define run_prettier
+	@if command -v node >/dev/null && command -v npx >/dev/null; then \
+		npx --yes --prefer-offline $(PRETTIER) $(1) 'rpc/explorer/**/*.{js,css}'; \
+	else echo "NOT RUN: Prettier on rpc/explorer, because it needs Node.js: apt-get install nodejs npm"; fi
+endef
+
 format: $(DEV)  ## Format the code, and fix what the linter can
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+	$(BIN)/clang-format -i $(HANDWRITTEN_KERNELS)
+	$(call run_prettier,--write --list-different)
 
 check: $(DEV)  ## Check lint, formatting and types
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/clang-format --dry-run --Werror $(HANDWRITTEN_KERNELS)
+	$(call run_prettier,--check)
 	$(BIN)/mypy
 
 docs: $(DEV) $(DOCS)  ## Build the documentation site into build/site
