@@ -86,8 +86,8 @@ float solvent_log_exact(float x) {
     if (x == 0.0f) return from_bits(0xff800000u);
     if (x > 3.402823466e38f) return from_bits(0x7f800000u);
     if (x == 1.0f) return 0.0f;
-    /* One Newton step: log x = y + log(1 + t), 1 + t = x exp(-y), |t| < 2^-40, so log(1 + t) = t - t^2/2 + O(2^-120).
-     */
+    /* One Newton step: log x = y + log(1 + t), 1 + t = x exp(-y), |t| < 2^-40,
+     * so log(1 + t) = t - t^2/2 + O(2^-120). */
     double y = log_double(x);
     int exponent;
     pair value = exp_pair(-y, &exponent);

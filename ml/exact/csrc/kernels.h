@@ -92,10 +92,8 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_LAYER_NORM_BACKWARD: layer_norm_backward(in, part, parts); break;
         case OP_CONV2D: conv2d(in, part, parts, scratch); break;
         case OP_MAX_POOL: max_pool(in, part, parts); break;
-        case OP_MAX_POOL_BACKWARD:
-            max_pool_backward(in, part, parts);
-            break;
-            ELEMENTS(ELEMENT_LOOP)
+        case OP_MAX_POOL_BACKWARD: max_pool_backward(in, part, parts); break;
+        ELEMENTS(ELEMENT_LOOP)
         default: break;
     }
 }

@@ -2,8 +2,8 @@
  * the bits of the constants, and instantiates the kernels. A word is four bytes along k of one row, and a run is
  * ROTATION values of k.
  *
- * Summation order: butterflies at distances 1, 2, ..., 32. In the matmul, from +0 and for each group in order, sum =
- * fma(integer dot product, scale_a * scale_b, sum). The dot products are exact in any order.
+ * Summation order: butterflies at distances 1, 2, ..., 32. In the matmul, from +0 and for each group in order,
+ * sum = fma(integer dot product, scale_a * scale_b, sum). The dot products are exact in any order.
  *
  * Blocking: a warp quantizes one group of a panel. In the matmul, a thread block computes ROWS x COLUMNS outputs, a
  * warp 64 x 32, and a thread 8 x 8. */
@@ -157,8 +157,8 @@ INLINE void mma_16x8x32(int &c0, int &c1, int &c2, int &c3, uint32_t a0, uint32_
 #define EACH_OUTPUT UNROLL for (int i = 0; i < THREAD_TILE; i++) UNROLL for (int j = 0; j < THREAD_TILE; j++)
 /* clang-format on */
 
-/* A thread's outputs. In its warp's part of the tile, lane 4 g + t has rows 4 g + {0..3, 32..35} and columns 8 t +
- * {0..7}. */
+/* A thread's outputs. In its warp's part of the tile, lane 4 g + t has rows 4 g + {0..3, 32..35} and columns
+ * 8 t + {0..7}. */
 template <int ROWS, int COLUMNS> struct accumulators {
     int dot[THREAD_TILE][THREAD_TILE]; /* counted from the bits of ROUNDER */
     float sum[THREAD_TILE][THREAD_TILE];

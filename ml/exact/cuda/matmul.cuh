@@ -1,7 +1,7 @@
 /* Matmuls and convolutions.
  *
- * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block, s = fma(a,
- * b, s) from +0, with k ascending. The blocks' sums are added in order, also with split-k. k is not padded.
+ * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block,
+ * s = fma(a, b, s) from +0, with k ascending. The blocks' sums are added in order, also with split-k. k is not padded.
  *
  * Blocking: a thread block computes ROWS x COLUMNS outputs, and each thread 8 x 8 or 4 x 8. Operands are
  * double-buffered in shared memory, in slices of SLICE_K values of k. A loader fetches the next slice into registers
