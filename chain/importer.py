@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import cached_property
 
 from solvent.chain.consensus.slots import SlotClock, slot_of_header, verify_slot
 from solvent.chain.effects import Effect, Punish
@@ -78,7 +79,7 @@ class Equivocation:
 ImportEffect = Effect | Imported | Missing | Equivocation
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Arrival:
     """A block in the import queue, with its sender and its size in bytes."""
 
@@ -91,6 +92,10 @@ class Arrival:
     @property
     def header(self) -> Header:
         return self.block.header
+
+    @cached_property
+    def slot(self) -> int:
+        return slot_of_header(self.header)
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,9 +145,15 @@ class Importer:
         return self._current is not None or bool(self._ready)
 
     @property
-    def room(self) -> int:
-        """The number of further blocks that the queue accepts in order; block download pauses while it is 0."""
-        return max(self.limits.ready - len(self._ready), 0)
+    def has_backlog(self) -> bool:
+        """Whether another block is in line behind the next one to finish. Block sync hands over nothing meanwhile.
+
+        Orphans and held blocks are no backlog, since any peer could then stop the sync by sending some.
+        """
+        executable = [*self._ready]
+        if self._current is not None:
+            executable.append(self._current[0].hash)
+        return len(executable) > 1 or any(hash_ in self._children for hash_ in executable)
 
     def is_swamped(self, now: float) -> bool:
         """Return whether the importer is overloaded: it has had blocks to execute for a whole slot without a break."""
@@ -159,7 +170,8 @@ class Importer:
 
     def wake_at(self, now: float) -> float:
         """Return when the next early block is due; infinity if none waits."""
-        starts = (self._clock.start_of(slot_of_header(arrival.header)) for arrival in self._waiting.values())
+        present = self._clock.slot_at(now)
+        starts = (self._clock.start_of(arrival.slot) for arrival in self._waiting.values() if arrival.slot >= present)
         return min((start for start in starts if start > now), default=float("inf"))
 
     # --- events
@@ -178,7 +190,7 @@ class Importer:
         size = sum(len(raw) for raw in block.body) + 1024
         arrival = Arrival(hash_, block, peer, justification, size)
         try:
-            slot = slot_of_header(header)
+            slot = arrival.slot
             validate_seal(header, self._ledger.genesis_hash, self._ledger.verify)
         except InvalidBlock as error:
             return self._reject(arrival, str(error))
@@ -249,7 +261,7 @@ class Importer:
             layer = execution.finish()
             self._current = None
             # What everybody else has long had need not survive a crash: it would only be fetched again.
-            is_fresh = slot_of_header(arrival.header) > self._clock.slot_at(now) - HOLD_SLOTS
+            is_fresh = arrival.slot > self._clock.slot_at(now) - HOLD_SLOTS
             done: list[ImportEffect] = [*self._ledger.on_executed(layer, journal=is_fresh)]
         except InvalidBlock as error:
             self._current = None
@@ -272,7 +284,7 @@ class Importer:
     def _sort(self, arrival: Arrival, now: float) -> list[ImportEffect]:
         """Put a block into the stage where it belongs now."""
         header = arrival.header
-        slot = slot_of_header(header)
+        slot = arrival.slot
         parent = self._ledger.header(header.parent)
         if parent is None:
             self._wait(arrival)

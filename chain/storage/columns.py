@@ -140,7 +140,8 @@ class StateColumns:
 
     def oldest(self, finalized_number: int) -> int:
         """Return the lowest block whose state can still be read: the parent of the oldest block with history."""
-        for key, _ in self._database.range(self._replaced):
+        # From the start of the column, the scan would step over every record that was deleted.
+        for key, _ in self._database.range(self._replaced, self._replaced + height_key(self._unpruned)):
             return max(int.from_bytes(key[1:], "big") - 1, 0)
         return finalized_number
 

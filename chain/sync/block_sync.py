@@ -39,7 +39,7 @@ from solvent.runtime.block import header_hash
 FOLLOW_GAP = 32
 """Announced blocks that are no higher than this above the head are fetched one by one."""
 MAX_RANGES = 8
-"""Ranges that are asked for or wait for the importer: 512 blocks."""
+"""Ranges that are asked for or wait for the importer: 512 blocks. The lowest missing one may come on top."""
 RANGES_PER_PEER = 2
 MAX_WANTED = 64
 MAX_ATTEMPTS = 8
@@ -231,15 +231,17 @@ class Sync:
         self._ceiling = final.number + self._clock.slot_at(now) + EARLY_SLOTS - slot_of_header(final)
         effects = self._deliver(now)
         effects += self._ask_ranges(now)
-        effects += self._ask_wanted(now)
+        # The next range is about to be imported, and may have the wanted blocks.
+        if not (self._ranges and self._ranges[0].blocks):
+            effects += self._ask_wanted(now)
         return effects
 
     # --- ranges
 
     def _deliver(self, now: float) -> list[ImportEffect]:
-        """Hand ranges to the importer in order, as long as it has room for a whole one."""
+        """Hand ranges to the importer in order, each once it has reached the last block of the one before."""
         effects: list[ImportEffect] = []
-        while self._ranges and self._ranges[0].blocks and self._importer.room >= MAX_RANGE:
+        while self._ranges and self._ranges[0].blocks and not self._importer.has_backlog:
             first = self._ranges[0]
             if not self._attaches(first.blocks[0]):
                 self._detach(first, now)
@@ -292,7 +294,8 @@ class Sync:
                 self._next = range_.start  # nobody has it, or what follows
                 del self._ranges[place:]
                 break
-            if not range_.peer:
+            # A short response splits its range, so the list's length does not bound the responses that are kept.
+            if not range_.peer and (place == 0 or self._count_requested() < MAX_RANGES):
                 effects += self._ask_range(range_, now)
         while len(self._ranges) < MAX_RANGES and self._wants_range():
             start = self._ledger.head_number + 1 if self._next is None else self._next
@@ -304,6 +307,10 @@ class Sync:
             self._next = start + range_.count
             effects += asked
         return effects
+
+    def _count_requested(self) -> int:
+        """Return the number of ranges whose response is awaited or kept."""
+        return sum(1 for range_ in self._ranges if range_.peer)
 
     def _wants_range(self) -> bool:
         if self._next is None:
