@@ -427,6 +427,18 @@ def calls(quick: bool, as_json: bool, baseline: Path | None) -> None:
 @command.command()
 @bench_options
 @click.option(
+    "--baseline",
+    type=UserPath(exists=True, dir_okay=False),
+    help="Also sync a node of this `solvent` executable, such as an older release's. Each syncs from the other.",
+)
+def sync(quick: bool, as_json: bool, baseline: Path | None) -> None:
+    """Measure full sync and warp sync between two node processes, and state tree updates."""
+    measure("network.sync", quick, as_json, baseline=baseline and baseline.absolute())
+
+
+@command.command()
+@bench_options
+@click.option(
     "--rate",
     type=click.IntRange(0),
     default=0,
@@ -531,7 +543,6 @@ WITHOUT_OPTIONS = {
     ),
     "rpc": ("network.rpc", "Measure RPC calls per second by method and transport, and subscription latency."),
     "transfers": ("network.transfers", "Measure signed transfers per second: authoring, and cold and warm import."),
-    "sync": ("network.sync", "Measure block import early and late in a chain, warp sync, and state tree updates."),
 }
 """Command -> (its module in ``bench``, its help), for the benchmarks that only print their report."""
 

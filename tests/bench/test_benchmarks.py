@@ -18,6 +18,7 @@ import solvent.bench.weights.fat_task
 import solvent.bench.weights.table
 from solvent.bench.report import Report, percentile, silent
 from solvent.bench.training.exact_sides import SideError, SideProcess
+from solvent.chain.sync.warp import MIN_GAP
 from solvent.cli.bench import command
 from solvent.runtime import weights
 
@@ -67,13 +68,14 @@ def test_every_transfer_is_authored_and_imported_three_ways() -> None:
 
 
 @pytest.mark.extended
-def test_a_chain_is_imported_and_warped_to(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(solvent.bench.network.sync, "STEADY", 10)
-    figures = require_document(solvent.bench.network.sync.run(quick=True, blocks=40), "sync")
+@pytest.mark.thorough
+def test_a_node_process_syncs_a_chain_and_warps_to_it() -> None:
+    blocks = MIN_GAP + 20
+    figures = require_document(solvent.bench.network.sync.run(quick=True, blocks=blocks), "sync")
     for name in ("low", "high", "wall"):
         assert figures[f"{name}_blocks_per_second"] > 0  # type: ignore[operator]
-    assert figures["large_blocks"] == 640
-    assert figures["warp_entries"] > 50  # type: ignore[operator]
+    assert figures["imported"] == blocks
+    assert figures["downloads_per_block"] == 1
     assert figures["merkle_updates_per_second"] > 0  # type: ignore[operator]
 
 
