@@ -10,6 +10,7 @@ import contextlib
 import ctypes
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -30,6 +31,7 @@ NODE = "node"
 ANY_RPC_PORT = ("--rpc-port", "0", "--no-prometheus")
 """Options for a node that must not compete for the default ports. `Child.wait_for_url` returns its address."""
 START_SECONDS = 120.0
+MAX_LOG_BYTES = 10 * 2**20
 _RPC_LINE = re.compile(rb"^RPC +(http://\S+).*\n", re.MULTILINE)
 """The line of a node's startup summary that has its URL. The newline shows that the line is complete."""
 
@@ -132,6 +134,17 @@ class Child:
                 self.process.wait(grace)
         self.signal(signal.SIGKILL)
         self.process.wait()
+
+    def rotate_log(self) -> None:
+        """Move a log of over `MAX_LOG_BYTES` to ``<name>.log.1``, replacing that file.
+
+        The child keeps its log open, so it is copied and truncated. A line that is written in between is lost.
+        """
+        if self.log is None or not self.log.exists() or self.log.stat().st_size <= MAX_LOG_BYTES:
+            return
+        shutil.copyfile(self.log, f"{self.log}.1")
+        os.truncate(self.log, 0)
+        self._log_start = 0
 
     def tail(self, lines: int = 20) -> str:
         """Return the last lines of the child's log."""

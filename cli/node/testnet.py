@@ -348,6 +348,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
             while not INTERRUPTED.is_set():
                 _fail_if_any_died(children)
+                _rotate_logs(children)
                 say(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
                 time.sleep(STATUS_SECONDS)
     except KeyboardInterrupt:
@@ -357,6 +358,14 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             signal.signal(number, handler)
         for client in clients.values():
             client.close()
+
+
+def _rotate_logs(children: ChildProcesses) -> None:
+    for child in children.children.values():
+        try:
+            child.rotate_log()
+        except OSError as error:
+            warn(f"cannot rotate the log of {child.name}: {error}")
 
 
 def _interrupt_once(number: int, frame: FrameType | None) -> None:
