@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +14,7 @@ from solvent.chain.consensus.slots import SlotClock
 from solvent.cli.chains import has_database
 from solvent.cli.checks import Check, find_disk, refused
 from solvent.cli.node.joining import Joining
+from solvent.cli.node.syncing import Syncing
 from solvent.client import Client, ClientError
 from solvent.machine.sizes import measure_size
 from solvent.node.config import BLOB_CAPACITY, local_url
@@ -28,7 +30,12 @@ from solvent.runtime.genesis import build_genesis
 from solvent.runtime.pallets import session, system
 
 MIN_DISK_BYTES = 5 * 2**30
-"""Bytes that a node's chain and index may need in their first months, excluding blobs."""
+"""The least room for a node's chain and index, excluding blobs."""
+BLOCK_BYTES = 800
+"""What an empty block of four validators adds to the chain and index."""
+PAST_STATE_BYTES = 8_000
+"""What keeping the state before such a block adds."""
+YEAR_SECONDS = 365 * 24 * 3600
 
 
 def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Iterator[Check]:
@@ -38,7 +45,11 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
-    yield _check_disk(folder, joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity)
+    blobs = joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity
+    # A new node also downloads the past. Without a start time in the genesis file, its length is unknown.
+    past_seconds = 0.0 if has_database(folder) else max(time.time() - genesis.get("launched", time.time()), 0.0)
+    blocks = int((past_seconds + YEAR_SECONDS) * 1000 / slots.slot_milliseconds)
+    yield _check_disk(folder, blobs, _estimate_chain_bytes(blocks, joining.syncing))
     if running is None and has_database(folder):
         # Opening a database rewrites some of its files, and would lock out a node that starts meanwhile.
         found = f"{folder} has a database, whose chain is not checked; another network needs a new --base-path"
@@ -102,21 +113,40 @@ def _check_keys(joining: Joining, folder: Path, running: Client | None) -> Check
     return Check("keys", f"{names} is in the active validator set")
 
 
-def _check_disk(folder: Path, blobs: int) -> Check:
+def _estimate_chain_bytes(blocks: int, syncing: Syncing) -> int:
+    """Return the room that a node with these options needs for so many more blocks of an idle network."""
+    kept_blocks = min(blocks, syncing.block_window or blocks)
+    kept_states = min(blocks, syncing.state_window or blocks)
+    return max(kept_blocks * BLOCK_BYTES + kept_states * PAST_STATE_BYTES, MIN_DISK_BYTES)
+
+
+def _check_disk(folder: Path, blobs: int, chain: int) -> Check:
     there = find_disk(folder)
     if not os.access(there, os.W_OK | os.X_OK):
         return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --base-path")
-    free, used = shutil.disk_usage(there).free, measure_size(folder / "blobs")
-    needed, gib = MIN_DISK_BYTES + max(blobs - used, 0), 2**30
-    summary = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
-    if free >= needed:
+    gib = 2**30
+    free = shutil.disk_usage(there).free
+    stored_blobs = measure_size(folder / "blobs")
+    new_blobs = max(blobs - stored_blobs, 0)
+    summary = (
+        f"{free / gib:,.0f} GiB are free at {there}; within a year the node may add {new_blobs / gib:,.0f} GiB of "
+        f"blobs and {chain / gib:,.0f} GiB of chain, or more on a busy network"
+    )
+    if free >= chain + new_blobs:
         return Check("disk", summary)
-    if free > MIN_DISK_BYTES + gib:
-        advice = f"limit blob storage with --blob-capacity {(free + used - MIN_DISK_BYTES) // gib}GiB"
-        if blobs == BLOB_CAPACITY:  # nobody asked for that much, and few nodes ever use it
-            return Check("disk", f"{summary}; to be safe, {advice}", is_known=False)
-        return Check("disk", summary, advice)
-    return Check("disk", summary, "free some space, or choose another disk with --base-path")
+    fits_for_now = free >= MIN_DISK_BYTES + new_blobs
+    if not fits_for_now and free <= MIN_DISK_BYTES + gib:
+        return Check("disk", summary, "free some space, or choose another disk with --base-path")
+    remedies = []
+    if chain > MIN_DISK_BYTES and free <= chain + gib:
+        remedies.append("keep less history with --blocks-pruning and --state-pruning")
+        chain = MIN_DISK_BYTES
+    if free < chain + new_blobs:
+        remedies.append(f"limit blob storage with --blob-capacity {(free + stored_blobs - chain) // gib}GiB")
+    advice = ", and ".join(remedies)
+    if fits_for_now or blobs == BLOB_CAPACITY:  # nobody asked for the default capacity, and few nodes ever use it
+        return Check("disk", f"{summary}; to be safe, {advice}", is_known=False)
+    return Check("disk", summary, advice)
 
 
 def _check_rpc(joining: Joining, running: Client | None) -> Check:

@@ -133,6 +133,21 @@ def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
     assert run_check("--base-path", str(tmp_path), "--blob-capacity", "9GiB")[1]["disk"].startswith("wrong")
 
 
+def test_the_disk_must_hold_a_year_of_what_the_node_keeps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def check_disk(free_gib: int, *options: str) -> str:
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free_gib * 2**30))
+        return run_check("--base-path", str(tmp_path), "--blob-capacity", "1GiB", *options)[1]["disk"]
+
+    monkeypatch.setattr(readiness, "probe_network", lambda *_: ProbeResult(2, 5, reached={True}))
+    tight = check_disk(8)
+    assert tight.startswith("?")
+    assert "12 GiB of chain" in tight
+    assert "--blocks-pruning" in tight
+    assert check_disk(8, "--blocks-pruning", "100000").startswith("ok")
+    assert check_disk(50).startswith("ok")
+    assert check_disk(50, "--state-pruning", "archive").startswith("?")
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
