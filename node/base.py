@@ -187,6 +187,10 @@ class BaseNode:
         """Return the clock's offset from the peers' clocks, in seconds: 0 without a network."""
         return 0.0
 
+    def timing_problems(self) -> list[str]:
+        """Return what keeps this node from acting in time: nothing without a network."""
+        return []
+
     def sync_state(self) -> SyncState:
         """Return this node's sync progress."""
         head = self.ledger.head_number

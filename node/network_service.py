@@ -1,7 +1,7 @@
 """The event loop of a networked node: it passes network and timer events to `ChainNode`, and performs its effects.
 
 Every call into the chain is followed at once by its effects, without a checkpoint in between, so no task sees the chain
-half changed; `_drive` alone executes blocks, a slice at a time. Time is Unix seconds that never go back.
+half changed; `_drive` alone executes blocks, a slice at a time. The time comes from `solvent.node.clock`.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from solvent.chain.network import messages
 from solvent.chain.network.messages import MalformedMessage, UpgradeSchedule, decode_message, encode_message
 from solvent.chain.network.requests import TIMEOUT
 from solvent.chain.network_node import ChainNode, NodeEffect
+from solvent.chain.storage.state_window import remember_window, restore_window
 from solvent.chain.sync.block_sync import SyncState
 from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, CheckpointUnchecked
 from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, choose_warp, has_begun_sync, has_passed
@@ -33,7 +34,9 @@ from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, lo
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.node.blobs.validator import ValidatorHolder
+from solvent.node.clock import NodeClock, format_time
 from solvent.node.invited_warp import guide_warp
+from solvent.node.load import LoadMeter
 from solvent.node.networks import (
     MAX_BOOTNODES,
     QUIET_SLOTS,
@@ -103,6 +106,7 @@ class NetworkNode(BaseNode):
         """Open the node as `BaseNode` does, with a new node key if needed. ``on_finalized`` gets each final head."""
         bootnodes = config.all_bootnodes
         super().__init__(config.node, is_primary)
+        self._settle_state_window(config)
         self._keys, self._is_public = config.keys, bool(config.public)
         warp = self._choose_warp(config)
         self._inviter = config.inviter if warp is not None and warp.is_invited else None
@@ -150,8 +154,21 @@ class NetworkNode(BaseNode):
         self._is_warned = False
         self._next_warning = 0.0
         self._next_reminder = time.time() + CHECKPOINT_SECONDS
-        self._latest = 0.0
+        self._clock = NodeClock()
         self._due = 0.0
+
+    def _settle_state_window(self, config: NetworkConfig) -> None:
+        store = self.ledger.store
+        if not config.is_state_window_default:
+            remember_window(store)
+            return
+        restore_window(store)
+        if store.window != config.node.state_window:
+            logger.warning(
+                "continuing with --state-pruning %s, so that this database loses no history; pass a smaller number "
+                "to prune it",
+                store.window or "archive",
+            )
 
     def _choose_checkpoint(self, config: NetworkConfig) -> bytes | None:
         """Return the checkpoint for executing blocks, unless it may be among the old blocks that are missing.
@@ -284,11 +301,31 @@ class NetworkNode(BaseNode):
     def now(self) -> float:
         return self._now()
 
+    def wall_time(self) -> float:
+        return min(time.time(), self._now())
+
     def is_syncing(self) -> bool:
         return self.sync_state().is_syncing or self.chain.clock_watch.is_behind()
 
     def clock_offset(self) -> float:
         return self.chain.clock_watch.offset()
+
+    def timing_problems(self) -> list[str]:
+        problems = (
+            self._clock.describe_standstill(),
+            self._describe_silence(),
+            self.chain.clock_watch.describe_overload(),
+        )
+        return [problem for problem in problems if problem]
+
+    def _describe_silence(self) -> str:
+        until = self.chain.author.silent_until(self.wall_time())
+        if until is None:
+            return ""
+        return (
+            f"this validator authors nothing until {format_time(until)}: it has signed the slot before that time, and "
+            "must not sign any twice. Its clock was ahead then, or is behind now"
+        )
 
     def sync_state(self) -> SyncState:
         return self._sync_watch.get_state(self._now())
@@ -310,6 +347,7 @@ class NetworkNode(BaseNode):
             nursery.start_soon(self._receive)
             nursery.start_soon(self._drive)
             nursery.start_soon(self._watch_for_stall)
+            nursery.start_soon(LoadMeter().run, self._check_clock)
             nursery.start_soon(self._watch_sync)
             if self.chain.warp is not None and self._inviter is not None:
                 nursery.start_soon(guide_warp, self.chain, self.chain.warp, self._inviter)
@@ -352,7 +390,6 @@ class NetworkNode(BaseNode):
                 self._due = float("inf")
                 self._dispatch(self.chain.on_time(now))
                 self._warn_of_pruned_peers()
-                self._warn_of_clock(now)
                 self._warn_of_checkpoint(now)
             if self.chain.has_work:
                 seconds = SWAMPED_SLICE_SECONDS if self.chain.importer.is_swamped(now) else SLICE_SECONDS
@@ -414,13 +451,20 @@ class NetworkNode(BaseNode):
         trusted = self.chain.trusted
         return trusted.checkpoint if trusted is not None and trusted.number is None else None
 
-    def _warn_of_clock(self, now: float) -> None:
-        """Warn periodically while the clock is off, since peers then reject this validator's blocks and votes."""
-        wrong = self.chain.clock_watch.describe()
-        if wrong and now >= self._next_warning:
-            self._next_warning = now + WARNING_SECONDS
+    def _check_clock(self, is_overloaded: bool) -> None:
+        """Compare the clock with the peers', and warn periodically of what keeps this node from acting in time."""
+        watch = self.chain.clock_watch
+        watch.on_load(is_overloaded)
+        if self._clock.confirm_jump(self._now() - watch.offset()):
+            return  # the offset was measured against the time before the jump
+        problems = self.timing_problems()
+        if wrong := watch.describe():
             lost = "; peers will reject this validator's blocks" if self.chain.keys.public_keys else ""
-            logger.warning("%s%s", wrong, lost)
+            problems.append(wrong + lost)
+        if problems and trio.current_time() >= self._next_warning:
+            self._next_warning = trio.current_time() + WARNING_SECONDS
+            for problem in problems:
+                logger.warning("%s", problem)
 
     async def _answer(self, protocol: str, peer: str, data: bytes) -> bytes:
         answer, effects = self.chain.on_request(peer, protocol, data, self._now())
@@ -442,8 +486,7 @@ class NetworkNode(BaseNode):
     # --- effects
 
     def _now(self) -> float:
-        self._latest = max(self._latest, time.time())
-        return self._latest
+        return self._clock.now()
 
     def _dispatch(self, effects: Sequence[NodeEffect]) -> None:
         """Perform effects in order, then wake `_drive`."""

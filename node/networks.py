@@ -207,6 +207,8 @@ class NetworkConfig:
     reserved: tuple[str, ...] = ()
     reserved_only: bool = False
     inviter: Inviter | None = None
+    is_state_window_default: bool = False
+    """Whether nobody chose ``node.state_window``. A database that has kept more states then continues to."""
 
     @property
     def all_bootnodes(self) -> tuple[str, ...]:

@@ -129,6 +129,8 @@ class StallWatch:
             return clock_error
         if sync.is_syncing and is_importing:
             return f"this node is still syncing, to block {sync.highest}"
+        if overload := chain.clock_watch.describe_overload():
+            return overload
         reported = max((status.finalized_number for status in chain.sync.peers.values()), default=0)
         if reported > self._finalized:
             return (

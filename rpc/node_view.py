@@ -187,6 +187,9 @@ class NodeView(Protocol):
     def clock_offset(self) -> float:
         """Return how many seconds this machine's clock is ahead of its peers' (negative: behind)."""
 
+    def timing_problems(self) -> list[str]:
+        """Return what keeps this node from acting in time. Clients take one with the word "block" for a stall."""
+
     def sync_state(self) -> SyncState:
         """Return the node's sync progress."""
 

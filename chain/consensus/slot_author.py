@@ -57,6 +57,12 @@ class SlotAuthor:
         """Whether a block is being made."""
         return self._in_progress is not None
 
+    def silent_until(self, now: float) -> float | None:
+        """Return when this validator may author again, if it has signed a slot that is still far ahead."""
+        if not self._keys or self._clock.judge(self._authored, now) != "too early":
+            return None
+        return self._clock.start_of(self._authored + 1)
+
     def on_time(self, now: float, is_swamped: bool = False) -> None:
         """Start authoring if the current slot is this node's. ``is_swamped`` says that the importer is overloaded."""
         slot = self._clock.slot_at(now)

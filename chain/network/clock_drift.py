@@ -4,7 +4,8 @@ A header carries its slot and reaches all nodes quickly. If all peers' headers s
 clock is behind; if all seem old, it is ahead. A single peer may be slow or dishonest, so the median is used.
 
 Headers also seem old if they were held up, by a suspended process or a broken link. But then they arrive in a burst,
-and their ages fall. With a clock that is ahead, they keep arriving with the same age.
+and their ages fall. With a clock that is ahead, they keep arriving with the same age. So they do on a node that
+lacks CPU time, which therefore cannot tell that its clock is ahead.
 """
 
 from __future__ import annotations
@@ -36,6 +37,13 @@ class ClockDriftDetector:
         self._steady_slots = steady_slots
         self._ages: dict[str, float] = {}
         self._streaks: dict[str, _Streak] = {}
+        self._is_overloaded = False
+
+    def on_load(self, is_overloaded: bool) -> None:
+        """Record whether this node lacks CPU time. Ages that were measured meanwhile are dropped afterwards."""
+        if self._is_overloaded and not is_overloaded:
+            self._ages = {peer: age for peer, age in self._ages.items() if age < 0}
+        self._is_overloaded = is_overloaded
 
     def note(self, peer: str, header: Header, now: float) -> None:
         """Record the age of a header that a peer delivered first. One without a slot is ignored."""
@@ -61,6 +69,10 @@ class ClockDriftDetector:
 
     def offset(self) -> float:
         """Return how many seconds this machine is ahead of its peers (negative: behind), beyond one slot."""
+        delay = self._compute_delay()
+        return min(delay, 0.0) if self._is_overloaded else delay
+
+    def _compute_delay(self) -> float:
         age = median(self._ages.values()) if self._ages else 0.0
         slot = self._clock.slot_milliseconds / 1000
         return age if age < 0 else max(age - slot, 0.0)
@@ -68,6 +80,16 @@ class ClockDriftDetector:
     def is_behind(self) -> bool:
         """Return whether the newest blocks seem to come from the future, so that this node stays behind its peers."""
         return -self.offset() * 1000 > self._clock.slot_milliseconds
+
+    def describe_overload(self) -> str:
+        """Return a warning if this node lacks CPU time and sees blocks late, otherwise an empty string."""
+        delay = self._compute_delay()
+        if not self._is_overloaded or delay * 1000 <= self._clock.slot_milliseconds:
+            return ""
+        return (
+            f"this node is short of CPU time, and handles announcements {delay:.0f} seconds late; give it a free core, "
+            "or reduce its load"
+        )
 
     def describe(self) -> str:
         """Return a warning if the clock is off by more than a slot, otherwise an empty string."""

@@ -12,6 +12,7 @@ from solvent.chain.effects import Commit, ReportDefect
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.storage.archive import ArchiveError, ArchiveImport, read_archive, survey
 from solvent.chain.storage.db import Database
+from solvent.chain.storage.state_window import restore_window
 from solvent.chain.storage.store import Store
 from solvent.cli.chains import chain_options, data_of, load_chain_for, log_runtime_defect
 from solvent.cli.output import fail, progress_bar, say
@@ -40,6 +41,7 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
                 ledger = open_ledger(database, genesis, DEVELOPMENT_WINDOW, is_primary)
             else:
                 ledger = Ledger(Store(database, DEVELOPMENT_WINDOW), is_primary)
+            restore_window(ledger.store)
             import_file(ledger, database, file)
     except ArchiveError as error:
         fail(f"{file}: {error}")

@@ -64,6 +64,7 @@ class Joining:
             public=self.public_addr,
             reserved=self.reserved_nodes,
             reserved_only=self.reserved_only,
+            is_state_window_default=self.syncing.is_state_window_default,
             inviter=self.invitation if self.syncing.warp or self.syncing.is_mode_default else None,
         )
 

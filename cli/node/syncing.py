@@ -39,6 +39,7 @@ class Syncing:
     state_window: int | None
     block_window: int | None
     is_mode_default: bool = False
+    is_state_window_default: bool = False
 
 
 def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -58,7 +59,10 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         help="Accept only a chain that contains this trusted, finalized block. For --sync warp it must be recent.",
     )
     @option_with_default(
-        "--state-pruning", 4096, Window(), "Keep the state of this many past blocks, or of all (archive)."
+        "--state-pruning",
+        4096,
+        Window(),
+        "Keep the state of this many past blocks, or of all (archive). A value above the default is remembered.",
     )
     @option_with_default("--blocks-pruning", ARCHIVE, Window(), "Keep this many finalized blocks, or all (archive).")
     @wraps(function)
@@ -66,7 +70,11 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         sync: str, checkpoint: bytes | None, state_pruning: int | str, blocks_pruning: int | str, **others: Any
     ) -> Any:
         state, blocks = (None if window == ARCHIVE else int(window) for window in (state_pruning, blocks_pruning))
-        is_mode_default = click.get_current_context().get_parameter_source("sync") is ParameterSource.DEFAULT
-        return function(syncing=Syncing(sync == "warp", checkpoint, state, blocks, is_mode_default), **others)
+        syncing = Syncing(sync == "warp", checkpoint, state, blocks, _is_omitted("sync"), _is_omitted("state_pruning"))
+        return function(syncing=syncing, **others)
 
     return command
+
+
+def _is_omitted(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is ParameterSource.DEFAULT

@@ -42,6 +42,7 @@ def check_health(node: NodeView) -> dict[str, Any]:
         problems.append(
             f"the clock is {abs(offset):.0f} seconds {'ahead' if offset > 0 else 'behind'}; synchronize it with NTP"
         )
+    problems += node.timing_problems()
     if best - finalized > LARGEST_LAG:
         problems.append(f"finality is {best - finalized} blocks behind")
     return {

@@ -81,6 +81,9 @@ class View:
     def wall_time(self) -> float:
         return 0.0
 
+    def timing_problems(self) -> list[str]:
+        return []
+
     def clock_offset(self) -> float:
         return 0.0
 

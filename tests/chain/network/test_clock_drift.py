@@ -39,3 +39,21 @@ def test_a_clock_that_is_behind_is_reported_at_once() -> None:
     watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
     announce(watch, 100, CLOCK.start_of(100) - 35)
     assert "35 seconds behind" in watch.describe()
+
+
+def test_a_node_that_lacks_cpu_time_does_not_blame_its_clock() -> None:
+    watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
+    watch.on_load(is_overloaded=True)
+    for slot in range(100, 101 + STEADY_SLOTS):
+        announce(watch, slot, CLOCK.start_of(slot) + 9)
+    assert (watch.describe(), watch.offset()) == ("", 0)
+    assert "short of CPU time, and handles announcements 7 seconds late" in watch.describe_overload()
+    watch.on_load(is_overloaded=False)
+    assert watch.describe() == watch.describe_overload() == ""
+
+
+def test_a_clock_that_is_behind_is_reported_under_any_load() -> None:
+    watch = ClockDriftDetector(CLOCK, STEADY_SLOTS)
+    watch.on_load(is_overloaded=True)
+    announce(watch, 100, CLOCK.start_of(100) - 35)
+    assert "35 seconds behind" in watch.describe()

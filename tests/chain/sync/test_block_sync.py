@@ -229,6 +229,23 @@ def test_a_long_partition_with_deep_forks_heals(network: PassiveNetwork) -> None
 
 
 @pytest.mark.extended
+def test_a_validator_that_signed_with_a_wrong_clock_is_silent_and_knows_until_when(network: PassiveNetwork) -> None:
+    right_time = network.now
+    network.now += 3600
+    network.run(20)
+    network.disconnect("Alice")
+    network.restart("Alice")
+    author = network.nodes["Alice"].chain.author
+    until = author.silent_until(right_time)
+    assert until is not None
+    assert right_time + 3600 < until <= network.now + 2
+    for second in range(1, 30):
+        author.on_time(until - second)
+        assert not author.has_work
+    assert author.silent_until(until) is None
+
+
+@pytest.mark.extended
 def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: PassiveNetwork) -> None:
     for _ in range(12):
         network.run(2)
