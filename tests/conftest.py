@@ -20,6 +20,34 @@ from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
 from tests.support.tiers import except_cases, find_marking_mistake, find_required_markers, read_markers
 
+# pytest shows the values of a failed assertion only in test files, and in these support modules.
+pytest.register_assert_rewrite(
+    "tests.cli.worker.sessions",
+    "tests.cluster.submission",
+    "tests.finetuning.comparisons",
+    "tests.finetuning.guarded_trainers",
+    "tests.finetuning.model_folders",
+    "tests.finetuning.trainers_in_parts",
+    "tests.finetuning.transformers_trainers",
+    "tests.ml.exact.operands",
+    "tests.ml.exact.recomputation",
+    "tests.ml.submitter.outputs.players",
+    "tests.ml.tolerant.captured_tasks",
+    "tests.ml.workers.cluster.split_steps",
+    "tests.node.blobs.demanded_state",
+    "tests.node.blobs.sites",
+    "tests.runtime.dispute.dispute_market",
+    "tests.runtime.pallets.blobs.preset_markets",
+    "tests.runtime.pallets.blobs.withholding_markets",
+    "tests.runtime.pallets.jackpot.pot_markets",
+    "tests.runtime.pallets.private_market",
+    "tests.runtime.vm.operator_checks",
+    "tests.scenarios.half_weights_task",
+    "tests.scenarios.real_nodes",
+    "tests.scenarios.restarting_market",
+    "tests.solvent.certificates.verifying",
+)
+
 # The same examples in every run, however fast the machine is.
 settings.register_profile(
     "solvent", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]

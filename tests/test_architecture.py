@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
+from tests.support.source_tree import by_folder
+from tests.support.tiers import ROOT
+
 ARROWS: dict[str, set[str]] = {
     "runtime": set(),
     "chain": {"runtime"},
@@ -195,13 +197,6 @@ RUNTIME_MODULES = {
 def sources(package: str) -> list[tuple[str, ast.Module]]:
     files = sorted(path for path in (ROOT / package).rglob("*.py") if path.parent != SHIMS)
     return [(path.relative_to(ROOT).as_posix(), ast.parse(path.read_text(encoding="utf-8"))) for path in files]
-
-
-@cache
-def by_folder(module: str) -> str:
-    """``runtime.crypto`` for `solvent.runtime.crypto`, as the folders have it."""
-    inner = module.removeprefix("solvent.")
-    return inner if (ROOT / "solvent" / inner.split(".")[0]).is_symlink() else module
 
 
 @cache

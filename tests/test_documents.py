@@ -15,6 +15,7 @@ from solvent.cli.root import solvent
 from solvent.node import VERSION
 from solvent.runtime import registry
 from solvent.runtime.pallets import system
+from tests.support.source_tree import PACKAGES
 
 ROOT = Path(__file__).resolve().parent.parent
 WALK = "## From `solvent demo` to the last opcode"
@@ -83,7 +84,6 @@ def test_the_readme_links_to_every_page() -> None:
 
 
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
-PACKAGES = ("chain", "cli", "ml", "node", "p2p", "rpc", "runtime", "solvent")
 SOURCES = (*PACKAGES, "bench", "deploy", "examples", "tests")
 NOT_VARIABLES = {"SOLVENT_SOURCES", "SOLVENT_MATMUL", "SOLVENT_SCORER", "SOLVENT_OUTPUT"}
 """A C macro, and settings of task files."""

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.tiers import find_marking_mistake, get_folder
-from tests.test_architecture import ARROWS, ROOT, by_folder
+from tests.support.source_tree import PACKAGES, by_folder
+from tests.support.tiers import ROOT, find_marking_mistake, get_folder
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
@@ -61,9 +61,9 @@ def test_every_package_and_subpackage_has_a_fast_test() -> None:
         about = (path for path, names in files.items() if any(f"{name}.".startswith(f"{package}.") for name in names))
         return any(map(fast_tests, about))
 
-    folders = [path.parent for top in (*ARROWS, "bench") for path in (ROOT / top).rglob("__init__.py")]
+    folders = [path.parent for top in (*PACKAGES, "bench") for path in (ROOT / top).rglob("__init__.py")]
     packages = [".".join(folder.relative_to(ROOT).parts) for folder in folders]
-    assert len(packages) > len(ARROWS)
+    assert len(packages) > len(PACKAGES)
     assert [package for package in packages if not is_tested(TESTED_THROUGH.get(package, package))] == []
 
 

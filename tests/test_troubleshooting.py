@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from tests.test_documents import PACKAGES, ROOT
+from tests.support.source_tree import PACKAGES
+from tests.support.tiers import ROOT
 
 pytestmark = pytest.mark.extended
 

@@ -8,7 +8,7 @@ from solvent.ml.dispute.reference import WrongOperand
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, disputes, proofs, treasury
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
-from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, SALT, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, SALT, DisputeMarket
 from tests.runtime.market.market import VERIFIERS
 from tests.support.chain import account
 

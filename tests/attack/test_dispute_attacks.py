@@ -9,7 +9,7 @@ import pytest
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import open_disputes
 from solvent.runtime.state import Map, MemoryBackend, State
-from tests.runtime.dispute.test_pallet import ALICE, HONEST, SALT, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, HONEST, SALT, DisputeMarket
 from tests.runtime.market.market import SOLVERS, VERIFIERS
 from tests.support.chain import account
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.runtime.pallets import disputes
-from tests.runtime.dispute.test_pallet import ALICE, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, DisputeMarket
 from tests.support.finality import finalized_by
 
 

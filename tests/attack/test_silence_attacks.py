@@ -9,7 +9,7 @@ import pytest
 
 from solvent.ml.dispute.defender import Defender
 from solvent.runtime.pallets import proofs
-from tests.runtime.dispute.test_pallet import ALICE, CHEAT, HONEST, DisputeMarket, run
+from tests.runtime.dispute.dispute_market import ALICE, CHEAT, HONEST, DisputeMarket, run
 from tests.runtime.market import referee
 from tests.runtime.market.market import WHISTLEBLOWERS, Market
 from tests.support.chain import account

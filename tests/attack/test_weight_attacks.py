@@ -15,7 +15,7 @@ from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
-from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, REAL, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, REAL, DisputeMarket
 from tests.runtime.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
@@ -91,7 +91,7 @@ def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch:
     plain = training_program()
     turns = tuple(Node("neg", (), (5 + number,)) for number in range(200))  # which leave the result as it is
     deep = replace(plain, nodes=plain.nodes + turns, state=(Named("w", 205),))
-    monkeypatch.setattr("tests.runtime.dispute.test_pallet.REAL", replace(REAL, program=check_program(deep).root))
+    monkeypatch.setattr("tests.runtime.dispute.dispute_market.REAL", replace(REAL, program=check_program(deep).root))
     monkeypatch.setattr("tests.runtime.market.market.training_program", lambda: deep)
     dispute_market, check = DisputeMarket(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
     dispute_market.submit(ALICE, dispute_market.commitment())

@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from solvent.bench.market.harness.tasks import TinyTask
 from solvent.ml.submitter.tasks.private_tasks import kept_keys
 from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import Cluster
@@ -22,13 +21,13 @@ from solvent.ml.workers.cluster.storage import Storage
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from tests.cluster.conftest import MEMORY_LIMIT, Dask
+from tests.cluster.submission import submit
+from tests.scenarios.holder_markets import submit_for
 from tests.scenarios.market import BOND, Market
-from tests.scenarios.test_private_tasks import submit_for
-from tests.scenarios.tiny import program_bytes, tiny_task, tolerant_task
+from tests.scenarios.tiny import tiny_task, tolerant_task
 from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
 from tests.support.waiting import until
@@ -122,15 +121,6 @@ def test_a_machine_of_another_release_gets_no_work(market: Market, machines: Das
     reasons = [fields["reason"] for event, fields in log.recent if event == "machine_unusable"]
     assert len(reasons) == 3
     assert "and the worker 0.0.1: install the same" in reasons[0]
-
-
-def submit(client: Any, tiny: TinyTask) -> bytes:
-    alice = derive_seed("//Alice")
-    for blob in (tiny.data_blob, tiny.scalars_blob):
-        client.put_blob(blob, alice)
-    call = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
-    assert client.submit_and_wait(alice, "tasks", call).ok
-    return tasks.compute_task_id(tiny.spec)
 
 
 def test_the_command_trains_tasks_side_by_side_and_pauses_when_it_is_stopped(machines: Dask, tmp_path: Path) -> None:

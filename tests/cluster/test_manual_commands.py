@@ -13,7 +13,7 @@ from distributed import Client
 
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
-from tests.cli.worker.test_manual import add_proxy
+from tests.cli.worker.sessions import add_proxy
 from tests.deploy.machines import commands_under
 from tests.support.node import dev_process
 from tests.support.waiting import until

@@ -26,9 +26,9 @@ from solvent.ml.workers.solver import Solver
 from solvent.runtime.pallets import disputes, tasks, workers
 from tests.cluster.accumulating import STEPS, compile_case
 from tests.cluster.conftest import Dask
-from tests.cluster.test_cluster import submit
+from tests.cluster.submission import submit
+from tests.scenarios.holder_markets import submit_for
 from tests.scenarios.market import BOND, Market
-from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import tiny_task, tolerant_task
 from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node

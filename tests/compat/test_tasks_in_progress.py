@@ -17,7 +17,7 @@ from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.blobs.test_markets import (
+from tests.runtime.pallets.blobs.preset_markets import (
     FEES,
     PEOPLE,
     SOLVER,

@@ -9,7 +9,7 @@ from selenium.webdriver.common.keys import Keys
 
 from tests.explorer.browser import PHONE, Browser
 from tests.explorer.conftest import Chain
-from tests.explorer.test_layout import MIXED_COMPONENTS
+from tests.explorer.page_checks import MIXED_COMPONENTS
 
 pytestmark = pytest.mark.timeout(600)
 

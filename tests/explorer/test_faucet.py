@@ -11,7 +11,7 @@ from solvent.node.keystore import development_signer
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances
 from tests.explorer.browser import PHONE, Browser
-from tests.explorer.test_sending import fill, wait_for_text
+from tests.explorer.page_checks import fill, wait_for_text
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.timeout(300)

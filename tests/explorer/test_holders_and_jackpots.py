@@ -6,7 +6,7 @@ import pytest
 
 from solvent.runtime.crypto import to_ss58
 from tests.explorer.browser import PHONE, Browser
-from tests.explorer.test_layout import MIXED_COMPONENTS
+from tests.explorer.page_checks import MIXED_COMPONENTS
 from tests.rpc.market_chains import HolderAndJackpotChain
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account

@@ -5,25 +5,11 @@ from __future__ import annotations
 import pytest
 
 from tests.explorer.browser import DESKTOP, PHONE, Browser
+from tests.explorer.page_checks import SELECTORS
 from tests.explorer.recorded import RecordedNode
 
 pytestmark = pytest.mark.timeout(300)
 
-SELECTORS = r"""
-const rulesOf = (parent) => [...parent.cssRules].flatMap((rule) => (rule.media ? rulesOf(rule) : [rule]));
-const selectors = [...document.styleSheets].flatMap((sheet) =>
-  rulesOf(sheet)
-    .flatMap((rule) => rule.selectorText?.split(", ") ?? [])
-    .map((selector) => [sheet.href.split("/").at(-1), selector]),
-);
-// A component is a class that is styled wherever it occurs. Utilities are meant to be combined with any other class.
-const isUtility = (sheet, name) => sheet === "theme.css" || name === "hide-narrow";
-const components = new Map();
-for (const [sheet, selector] of selectors) {
-  const name = /^\.([\w-]+)(::?[\w-]+)?$/.exec(selector)?.[1];
-  if (name && !isUtility(sheet, name)) components.set(name, new Set([...(components.get(name) ?? []), sheet]));
-}
-"""
 COLLISIONS = (
     SELECTORS
     + r"""
@@ -34,15 +20,6 @@ for (const [sheet, selector] of selectors)
 return [components.size, collisions];
 """
 )
-MIXED_COMPONENTS = (
-    SELECTORS
-    + """
-const sheetsOf = (element) => new Set([...element.classList].flatMap((name) => [...(components.get(name) ?? [])]));
-const mixed = [...document.querySelectorAll("[class]")].filter((element) => sheetsOf(element).size > 1);
-return [...new Set(mixed.map((element) => element.getAttribute("class")))];
-"""
-)
-"""Lists the elements of a page that components of two stylesheets style at once."""
 
 
 def test_no_stylesheet_reuses_a_class_name_of_another(recorded: RecordedNode, window: Browser) -> None:

@@ -15,6 +15,7 @@ from solvent.runtime.pallets import balances, democracy, system, workers
 from solvent.runtime.pallets.democracy import SetParameters
 from solvent.runtime.pallets.governance import Change
 from tests.explorer.browser import HOST_NAME, PHONE, Browser
+from tests.explorer.page_checks import fill, wait_for_text
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.timeout(300)
@@ -30,19 +31,6 @@ def client(window: Browser, tmp_path: Path) -> Iterator[Client]:
         window.base = client.url
         yield client
         window.driver.get("about:blank")  # a node takes seconds to stop while a page is subscribed
-
-
-def fill(window: Browser, form: str, **values: str) -> None:
-    for name, text in values.items():
-        control = window.one(f"#{form} [name={name}]")
-        if control.tag_name == "input":
-            control.clear()
-        control.send_keys(text)
-    window.one(f"#{form} button:not([type])").click()
-
-
-def wait_for_text(window: Browser, selector: str, text: str) -> None:
-    window.wait(lambda: text in window.one(selector).text, text)
 
 
 def confirm(window: Browser, form: str) -> None:

@@ -24,7 +24,7 @@ from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.tasks import task_files
 from solvent.runtime.pallets import system, tasks, workers
 from tests.finetuning import tiny
-from tests.finetuning.test_verified_folders import capture_here
+from tests.finetuning.model_folders import capture_here
 from tests.support.audit import require_sound_chain
 from tests.support.sealed import release_environment
 from tests.support.waiting import until

@@ -18,7 +18,7 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.errors import BudgetExceeded
-from tests.finetuning.test_parts import Net, X, Y
+from tests.finetuning.trainers_in_parts import Net, X, Y
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings")]

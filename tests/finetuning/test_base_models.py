@@ -15,8 +15,8 @@ from solvent.formats.four_bit import find_codes
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.tasks.results import fetch_trained
+from tests.scenarios.hub_tasks import INDEX, ask, list_uploaded, submit
 from tests.scenarios.market import Market
-from tests.scenarios.test_base_models import INDEX, ask, list_uploaded, submit
 from tests.support.hub import REPOSITORY, running_hub
 
 SIZES = {"vocab_size": 64, "hidden_size": 32, "intermediate_size": 48, "num_hidden_layers": 1, "num_attention_heads": 2}

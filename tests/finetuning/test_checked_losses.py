@@ -11,7 +11,7 @@ from transformers import Trainer
 
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.finetuning import tiny
-from tests.finetuning.test_trainers import assert_trains_alike, build_trainer
+from tests.finetuning.transformers_trainers import assert_trains_alike, build_trainer
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 

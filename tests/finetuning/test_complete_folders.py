@@ -36,11 +36,9 @@ from trl import SFTConfig, SFTTrainer
 import solvent
 from solvent.certificates import Unconfirmed, verify_folder
 from solvent.downloads.url_policy import Reach
-from solvent.formats.model_format import ModelFormat, read_format
+from solvent.formats.model_format import read_format
 from solvent.ml.capture import compiler
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.model_folder.companions import fix_companions
-from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import pay_once
@@ -52,6 +50,7 @@ from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
+from tests.finetuning.model_folders import fix, save_base
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
@@ -100,18 +99,6 @@ def assert_predicts_alike(notebook: Notebook, folder: str, loader: Any, trainer:
     verify_folder(folder, notebook.site.genesis)
     loaded = predict(loader.from_pretrained(folder), AutoTokenizer.from_pretrained(folder))
     torch.testing.assert_close(loaded, predict(trainer.model, trainer.processing_class), rtol=1e-5, atol=1e-6)
-
-
-def save_base(model: Any) -> None:
-    model.save_pretrained("base")
-    tiny.build_tokenizer().save_pretrained("base")
-
-
-def fix(model: Any, processor: Any, folder: str) -> ModelFormat:
-    names = [name for name, _ in (*model.named_parameters(), *model.named_buffers())]
-    model_format = fix_companions(model, processor, names, describe_format(model, names), Path(folder))
-    assert model_format is not None
-    return model_format
 
 
 def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_party(notebook: Notebook) -> None:

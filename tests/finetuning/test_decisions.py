@@ -22,8 +22,9 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.task_files import from_loop
 from tests.finetuning import tiny
+from tests.finetuning.callback_trainers import make_callback
 from tests.finetuning.changing import train_in_library
-from tests.finetuning.test_guard import (
+from tests.finetuning.guarded_trainers import (
     TARGETS,
     Mean,
     Noisy,
@@ -35,10 +36,6 @@ from tests.finetuning.test_guard import (
 )
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
-
-
-def make_callback(base: type, **hooks: Callable[..., Any]) -> Any:
-    return type("Own", (base,), hooks)()
 
 
 # -- Callbacks of every step ------------------------------------------------------------------------------------------

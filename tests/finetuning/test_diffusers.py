@@ -23,7 +23,7 @@ from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.check import decode_program
 from tests.finetuning import tiny
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings")]

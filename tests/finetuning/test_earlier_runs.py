@@ -13,7 +13,7 @@ import solvent
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import TrainingDiffers
-from tests.finetuning.test_parts import EVERY_TWO, Net, Reporter, make
+from tests.finetuning.trainers_in_parts import EVERY_TWO, Net, Reporter, make
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

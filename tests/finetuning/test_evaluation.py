@@ -28,9 +28,9 @@ from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import check_program
 from tests.finetuning import tiny
-from tests.scenarios.test_base_models import list_uploaded
+from tests.scenarios.hub_tasks import list_uploaded
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.hub import REPOSITORY, running_hub
 from tests.support.notebook import Notebook

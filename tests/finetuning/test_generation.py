@@ -42,8 +42,8 @@ from solvent.ml.submitter.evaluate_call import runs
 from solvent.ml.training.replay import StepRunner
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
-from tests.finetuning.test_harness import REQUESTS as LOG_LIKELIHOODS
-from tests.finetuning.test_harness import save_adapter, save_gemma
+from tests.finetuning.model_folders import REQUESTS as LOG_LIKELIHOODS
+from tests.finetuning.model_folders import save_adapter, save_gemma
 from tests.solvent.certificates.chains import SOLVER
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook

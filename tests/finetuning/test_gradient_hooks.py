@@ -18,7 +18,7 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
 from tests.finetuning import tiny
 from tests.finetuning.changing import train_guarded, train_in_library
-from tests.finetuning.test_guard import Mean, build_lightning, build_transformers
+from tests.finetuning.guarded_trainers import Mean, build_lightning, build_transformers
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 Hook = Callable[[Tensor], Any]

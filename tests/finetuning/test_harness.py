@@ -12,12 +12,9 @@ from unittest import mock
 import datasets
 import lm_eval
 import numpy as np
-import peft
 import pytest
 import torch
-import transformers
 from click.testing import CliRunner
-from lm_eval.api.instance import Instance
 from lm_eval.models.huggingface import HFLM
 from lm_eval.tasks import TaskManager
 
@@ -30,6 +27,7 @@ from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.evaluate_call import runs, stages
 from solvent.runtime.crypto import to_ss58
 from tests.finetuning import tiny
+from tests.finetuning.model_folders import REQUESTS, save_adapter, save_gemma
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
@@ -113,24 +111,6 @@ def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> N
         )
         with pytest.raises(InvalidCertificate, match=cause):
             run_tasks(reader, "rolling")
-
-
-REQUESTS = [Instance("loglikelihood", {}, (f"w{n} w{n + 1} w{n + 7} w3", f" w{2 * n} w5"), 0) for n in range(8)]
-
-
-def save_gemma(vocabulary: int = 64) -> Any:
-    """Gemma rounds the scale of its embedding, the root of its width, to the dtype in which it is loaded."""
-    sizes = {"hidden_size": 40, "intermediate_size": 8, "num_hidden_layers": 1, "head_dim": 8}
-    heads = {"num_attention_heads": 2, "num_key_value_heads": 1}
-    config = transformers.Gemma3TextConfig(vocab_size=vocabulary, initializer_range=0.3, **sizes, **heads)
-    transformers.Gemma3ForCausalLM(config).bfloat16().save_pretrained("base")
-    tiny.build_tokenizer().save_pretrained("base")
-    return transformers.AutoModelForCausalLM.from_pretrained("base")
-
-
-def save_adapter(base: Any, **options: Any) -> None:
-    settings = peft.LoraConfig(task_type="CAUSAL_LM", r=2, init_lora_weights=False, target_modules=["q_proj"])
-    peft.get_peft_model(base, settings).save_pretrained("lora", **options)
 
 
 @pytest.mark.thorough(except_cases=["padded adapter"])

@@ -20,20 +20,12 @@ from transformers import TrainerCallback
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
-from tests.finetuning import tiny
 from tests.finetuning.changing import train_in_library
-from tests.finetuning.test_guard import TARGETS, Mean, build_lightning, build_transformers, replay_without_network
+from tests.finetuning.comparisons import assert_trains_as_lightning
+from tests.finetuning.guarded_trainers import TARGETS, Mean, build_lightning, build_transformers, replay_without_network
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
-
-
-def assert_trains_as_lightning(build: Callable[[], tuple[Any, ...]]) -> None:
-    expected = build()
-    train_in_library(*expected)
-    objects = build()
-    tiny.train_locally(*objects)
-    torch.testing.assert_close(objects[1].state_dict(), expected[1].state_dict())
 
 
 def add_offset(self: Any) -> None:

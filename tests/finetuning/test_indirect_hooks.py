@@ -12,8 +12,8 @@ import transformers
 from torch import nn
 
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from tests.finetuning.callback_trainers import UPDATES_PER_EPOCH, Classifier, Run, build, build_lightning
 from tests.finetuning.changing import train_guarded, train_in_library
-from tests.finetuning.test_common_callbacks import UPDATES_PER_EPOCH, Classifier, Run, build, build_lightning
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 

@@ -19,10 +19,16 @@ from transformers import BatchEncoding, Trainer, TrainerCallback, TrainingArgume
 
 from solvent.ml.capture.frontends.trainers import variables
 from solvent.ml.capture.frontends.trainers.guards import large_data
-from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
-from tests.finetuning.test_decisions import make_callback
-from tests.finetuning.test_guard import Mean, build_lightning, build_transformers, collecting, replay_without_network
+from tests.finetuning.callback_trainers import make_callback
+from tests.finetuning.guarded_trainers import (
+    Mean,
+    assert_is_refused,
+    build_lightning,
+    build_transformers,
+    collecting,
+    replay_without_network,
+)
 
 pytestmark = [pytest.mark.extended, pytest.mark.thorough, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
@@ -30,13 +36,6 @@ pytestmark = [pytest.mark.extended, pytest.mark.thorough, pytest.mark.usefixture
 def after_each_epoch(change: Callable[[Any], Any]) -> list[Any]:
     """Return Lightning's callbacks for a ``change`` of the module."""
     return [make_callback(lightning.Callback, on_train_epoch_end=lambda _, __, module: change(module))]
-
-
-def assert_is_refused(objects: Any, message: str, paid_until: list[int]) -> None:
-    paid: list[int] = []
-    with pytest.raises(UnsupportedTrainer, match=message):
-        replay_without_network(*objects, paid=paid)
-    assert paid == paid_until
 
 
 # -- The functions of a schedule --------------------------------------------------------------------------------------

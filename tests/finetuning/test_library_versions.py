@@ -19,7 +19,7 @@ from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.errors import BudgetExceeded
-from tests.finetuning.test_parts import make
+from tests.finetuning.trainers_in_parts import make
 from tests.support.notebook import Notebook
 
 ROOT = Path(__file__).parents[2]

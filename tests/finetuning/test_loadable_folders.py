@@ -19,7 +19,7 @@ from solvent.certificates.stamps import find_malformed_stamps
 from solvent.formats.model_format import MAX_COMPANIONS
 from solvent.ml.training.saved_models.companions import read_companions
 from tests.finetuning import tiny
-from tests.finetuning.test_complete_folders import fix, save_base
+from tests.finetuning.model_folders import fix, save_base
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 

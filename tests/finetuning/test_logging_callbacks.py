@@ -15,11 +15,15 @@ from torch import Tensor
 from transformers import PrinterCallback, ProgressCallback, Trainer, TrainerCallback
 
 from tests.finetuning import tiny
+from tests.finetuning.callback_trainers import make_callback
 from tests.finetuning.changing import train_in_library, wrap
-from tests.finetuning.test_decisions import make_callback
-from tests.finetuning.test_guard import build_lightning, build_transformers, replay_without_network
-from tests.finetuning.test_hooks import assert_trains_as_lightning
-from tests.finetuning.test_late_changes import assert_is_refused
+from tests.finetuning.comparisons import assert_trains_as_lightning
+from tests.finetuning.guarded_trainers import (
+    assert_is_refused,
+    build_lightning,
+    build_transformers,
+    replay_without_network,
+)
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 Change = Callable[[Any], Any]

@@ -34,22 +34,21 @@ from solvent.ml.training.proof import fetch_manifest
 from solvent.ml.training.uncached_files import map_uncached, read_uncached
 from solvent.ml.workers.registration import declare_rules
 from solvent.runtime.pallets import proofs, tasks
-from tests.finetuning.test_parts import EVERY_TWO, ROWS, Lit, Net, Reporter, assert_alike, list_logged, make
+from tests.finetuning.trainers_in_parts import (
+    EVERY_TWO,
+    ROWS,
+    Lit,
+    Net,
+    Reporter,
+    assert_alike,
+    assert_same_bits,
+    make,
+    train_locally,
+)
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
-
-
-def assert_same_bits(first: Any, second: Any) -> None:
-    torch.testing.assert_close(first.model.state_dict(), second.model.state_dict(), rtol=0, atol=0)
-    assert list_logged(first, "eval_loss") == list_logged(second, "eval_loss")
-
-
-def train_locally(folder: Path, *callbacks: Any, **options: Any) -> Any:
-    trainer = make(folder, *callbacks, **EVERY_TWO | options)
-    trainer.train()
-    return trainer
 
 
 def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_once(

@@ -23,7 +23,7 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.libraries import optimizer_names
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
-from tests.finetuning.test_parts import EVERY_TWO, Reporter, X, Y, make
+from tests.finetuning.trainers_in_parts import EVERY_TWO, Reporter, X, Y, make
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

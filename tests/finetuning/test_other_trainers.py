@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import copy
-import importlib
 import random
 from collections.abc import Callable
 from pathlib import Path
@@ -25,23 +24,12 @@ from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.training.datasets.errors import DataMalformed
 from tests.finetuning import tiny
+from tests.finetuning.trl_trainers import NO_DROPOUT, SETTINGS, build_trl
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
-SETTINGS: dict[str, Any] = {
-    "output_dir": "out",
-    "use_cpu": True,
-    "bf16": False,
-    "per_device_train_batch_size": 4,
-    "num_train_epochs": 2,
-    "optim": "sgd",  # unlike Adam, it shows a gradient of the wrong size
-    "learning_rate": 0.05,
-    "save_strategy": "no",
-    "disable_tqdm": True,
-}
 ROWS = 7
 """The second batch has 3 of 4 rows, which no repetition fills."""
-NO_DROPOUT = {"hidden_dropout_prob": 0.0, "attention_probs_dropout_prob": 0.0}
 
 
 def assert_same_weights(build: Callable[[], Any]) -> None:
@@ -53,16 +41,6 @@ def assert_same_weights(build: Callable[[], Any]) -> None:
     tiny.train_locally(ours)
     assert max(float((expected[name] - before[name]).abs().max()) for name in before) > 1e-4
     torch.testing.assert_close(ours.model.state_dict(), expected, rtol=0, atol=1e-6)
-
-
-def build_trl(method: str, model: Any, rows: Any, options: dict[str, Any], **keywords: Any) -> Any:
-    library = trl if hasattr(trl, f"{method}Trainer") else importlib.import_module(f"trl.experimental.{method.lower()}")
-    tokenizer = tiny.build_tokenizer()
-    tokenizer.bos_token = tokenizer.eos_token
-    arguments = getattr(library, f"{method}Config")(**SETTINGS | options)
-    return getattr(library, f"{method}Trainer")(
-        model, args=arguments, train_dataset=Dataset.from_list(rows), processing_class=tokenizer, **keywords
-    )
 
 
 def build_kto(options: dict[str, Any], **keywords: Any) -> Any:

@@ -34,10 +34,9 @@ from solvent.ml.submitter.train_call.trainers import division
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
+from tests.finetuning.callback_trainers import UPDATES_PER_EPOCH, Classifier, Run, build, build_lightning, make_callback
 from tests.finetuning.changing import train_guarded, train_in_library
-from tests.finetuning.test_common_callbacks import UPDATES_PER_EPOCH, Classifier, Run, build, build_lightning
-from tests.finetuning.test_decisions import make_callback
-from tests.finetuning.test_parts import QUIET, Lit, Net, X, Y, assert_alike, make
+from tests.finetuning.trainers_in_parts import QUIET, Lit, Net, X, Y, assert_alike, make
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
 

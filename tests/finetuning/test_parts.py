@@ -16,7 +16,6 @@ from click.testing import CliRunner
 from datasets import Dataset
 from safetensors.torch import load_file
 from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
-from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset
 from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainingArguments
 from trl import DPOConfig, DPOTrainer
@@ -32,56 +31,18 @@ from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
+from tests.finetuning.trainers_in_parts import (
+    EVERY_TWO,
+    QUIET,
+    Lit,
+    Reporter,
+    X,
+    Y,
+    assert_alike,
+    list_logged,
+    make,
+)
 from tests.support.notebook import Notebook
-
-X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
-Y = X[:, :3].argmax(1)
-ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
-QUIET: dict[str, Any] = {"use_cpu": True, "disable_tqdm": True, "report_to": "none", "logging_steps": 1}
-EVERY_TWO: dict[str, Any] = {"eval_strategy": "steps", "eval_steps": 2, "save_strategy": "steps", "save_steps": 2}
-
-
-class Net(nn.Module):
-    def __init__(self) -> None:
-        super().__init__()
-        self.layer = nn.Linear(6, 3)
-        for one in self.parameters():
-            one.data = torch.cos(torch.arange(one.numel()) ** 2.0).view_as(one) / 2
-
-    def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
-        return {"loss": nn.functional.cross_entropy(logits := self.layer(x), labels), "logits": logits}
-
-
-class Reporter(TrainerCallback):  # type: ignore[misc]
-    """Gets the logs as a ``report_to`` integration does, and may interrupt the training at a step."""
-
-    def __init__(self, interrupts: int = 0) -> None:
-        self.losses, self.interrupts = list[float](), interrupts
-
-    def on_log(self, _: Any, state: Any, __: Any, logs: dict[str, float], **___: Any) -> None:
-        self.losses += [logs["loss"]] if "loss" in logs else []
-        if state.global_step == self.interrupts:
-            self.interrupts = 0
-            raise KeyboardInterrupt
-
-
-def make(folder: Path, *callbacks: Any, held_out: Any = ROWS, **more: Any) -> Any:
-    usual = {"max_steps": 6, "per_device_train_batch_size": 4, "gradient_accumulation_steps": 2, "learning_rate": 0.1}
-    arguments = TrainingArguments(str(folder), warmup_steps=1, **QUIET | usual | more)
-    return Trainer(Net(), arguments, train_dataset=ROWS, eval_dataset=held_out, callbacks=list(callbacks))
-
-
-def list_logged(trainer: Any, key: str) -> list[float]:
-    return [entry[key] for entry in trainer.state.log_history if key in entry]
-
-
-def assert_alike(ours: Any, theirs: Any, keys: tuple[str, ...] = ("loss", "eval_loss", "learning_rate")) -> None:
-    for key in keys:
-        assert list_logged(ours, key) == pytest.approx(list_logged(theirs, key), rel=1e-3), key
-    for part in ("model", "optimizer"):
-        one, other = (getattr(trainer, part).state_dict() for trainer in (ours, theirs))
-        torch.testing.assert_close(one.get("state", one), other.get("state", other), rtol=1e-3, atol=1e-5)
-    assert ours.lr_scheduler.last_epoch == theirs.lr_scheduler.last_epoch
 
 
 def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_pays_nothing(
@@ -227,22 +188,6 @@ def test_a_step_without_a_loss_gets_the_nearest(monkeypatch: pytest.MonkeyPatch)
     assert trainer_adapter.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
     monkeypatch.setattr(trainer_adapter, "fetch_losses", lambda *_: {})
     assert math.isnan(trainer_adapter.read_losses(client, b"", [1])[0][0])
-
-
-class Lit(lightning.LightningModule):
-    def __init__(self) -> None:
-        super().__init__()
-        self.net = Net()
-
-    def training_step(self, batch: Any, _: int) -> Any:
-        return self.net(*batch)["loss"]
-
-    def validation_step(self, batch: Any, _: int) -> None:
-        self.log("val_loss", self.net(*batch)["loss"])
-
-    def configure_optimizers(self) -> Any:
-        optimizer = torch.optim.Adam(self.parameters(), lr=0.1)
-        return [optimizer], [torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)]
 
 
 @pytest.mark.filterwarnings("ignore")  # Lightning's advice on loaders

@@ -18,7 +18,7 @@ import solvent
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.events import CURSOR_TO_PREVIOUS_LINE, TaskProgress
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from tests.finetuning.test_parts import EVERY_TWO, Lit, Reporter, X, Y, make
+from tests.finetuning.trainers_in_parts import EVERY_TWO, Lit, Reporter, X, Y, make
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")

@@ -43,8 +43,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 from tests.finetuning import tiny
-from tests.finetuning.test_verified_folders import capture_here
-from tests.solvent.certificates.test_command import list_standings, verify
+from tests.finetuning.model_folders import capture_here
+from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

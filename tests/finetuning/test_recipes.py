@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import random
 from collections.abc import Callable
 from functools import partial
@@ -12,12 +11,11 @@ import pytest
 import torch
 import transformers
 
-import solvent
-from solvent.certificates import verify_folder
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from tests.finetuning import tiny
-from tests.finetuning.test_other_trainers import NO_DROPOUT, SETTINGS, build_trl
+from tests.finetuning.comparisons import assert_certified_as_trained
+from tests.finetuning.trl_trainers import NO_DROPOUT, SETTINGS, build_trl
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -41,19 +39,6 @@ ARCHITECTURES: dict[str, dict[str, Any]] = {
     "lfm2": {"layer_types": ["conv", "full_attention"], "block_auto_adjust_ff_dim": False},
 }
 """By ``model_type``, what a causal language model needs besides `DECODER`."""
-
-
-def assert_certified_as_trained(build: Callable[[], Any], notebook: Notebook) -> None:
-    """The builders leave out dropout and seed everything else, so both sides draw the same."""
-    theirs = build()
-    before = copy.deepcopy(theirs.model.state_dict())
-    theirs.train()
-    expected = theirs.model.state_dict()
-    assert max(float((expected[name] - before[name]).abs().max()) for name in before) > 1e-4
-    ours = build()
-    solvent.train(ours, certify=notebook.folder / "result", **notebook.terms)
-    torch.testing.assert_close(ours.model.state_dict(), expected, rtol=0, atol=1e-6)
-    assert not verify_folder(notebook.folder / "result", notebook.site.genesis).weights.uncertified
 
 
 def build_model(head: str, model_type: str, **settings: Any) -> Any:

@@ -26,7 +26,7 @@ from solvent.ml.capture.model_folder.reloading import check_reloading
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from tests.finetuning import tiny
-from tests.finetuning.test_complete_folders import fix
+from tests.finetuning.model_folders import fix
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 

@@ -19,7 +19,7 @@ from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries import hugging_face
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import OF_TRAINERS
 from solvent.ml.submitter.errors import BudgetExceeded
-from tests.finetuning.test_parts import make
+from tests.finetuning.trainers_in_parts import make
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings")

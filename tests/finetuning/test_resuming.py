@@ -17,7 +17,6 @@ from lightning.pytorch.callbacks import ModelCheckpoint
 from peft import LoraConfig
 from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
-from torch.utils.data import DataLoader, TensorDataset
 from transformers import Trainer, TrainerCallback
 
 import solvent
@@ -30,7 +29,16 @@ from solvent.ml.submitter.train_call import call
 from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.finetuning import tiny
-from tests.finetuning.test_parts import EVERY_TWO, Lit, Net, Reporter, X, Y, assert_alike, make
+from tests.finetuning.trainers_in_parts import (
+    EVERY_TWO,
+    Data,
+    Lit,
+    Net,
+    Reporter,
+    assert_alike,
+    build_lightning,
+    make,
+)
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -113,23 +121,6 @@ def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run(
 
     solvent.train(trainer, resume_from_checkpoint=tmp_path / "checkpoint-2", **notebook.terms)
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)
-
-
-class Data(lightning.LightningDataModule):
-    def __init__(self, shuffle: bool) -> None:
-        super().__init__()
-        self.shuffle = shuffle
-
-    def train_dataloader(self) -> Any:
-        return DataLoader(TensorDataset(X, Y), batch_size=8, shuffle=self.shuffle)
-
-    def val_dataloader(self) -> Any:
-        return DataLoader(TensorDataset(X, Y), batch_size=8)
-
-
-def build_lightning(folder: Path, epochs: int, *callbacks: Any) -> Any:
-    saving = ModelCheckpoint(folder, save_last=True, save_top_k=-1)
-    return lightning.Trainer(max_epochs=epochs, logger=False, enable_progress_bar=False, callbacks=[saving, *callbacks])
 
 
 def read_result(trainer: Any) -> Any:

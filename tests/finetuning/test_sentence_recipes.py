@@ -20,8 +20,8 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
-from tests.finetuning.test_other_trainers import NO_DROPOUT, SETTINGS
-from tests.finetuning.test_recipes import assert_certified_as_trained
+from tests.finetuning.comparisons import assert_certified_as_trained
+from tests.finetuning.trl_trainers import NO_DROPOUT, SETTINGS
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

@@ -19,7 +19,7 @@ from solvent.ml.training.local import local_job, programs
 from solvent.ml.training.replay import Inputs, StepRunner
 from solvent.ml.workers.cluster.split import split_step
 from tests.finetuning import tiny
-from tests.ml.workers.cluster.test_split import assert_same_bits
+from tests.ml.workers.cluster.split_steps import assert_same_bits
 
 
 def load_base(base: str, folder: Path) -> Any:

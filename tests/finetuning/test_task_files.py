@@ -14,7 +14,7 @@ from solvent.ml.training.bundle import Bundle
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 TRAINER = """
 from transformers import EarlyStoppingCallback, Trainer, TrainingArguments
-from tests.finetuning.test_trainers import ROWS
+from tests.finetuning.transformers_trainers import ROWS
 from tests.finetuning.tiny import build_bert
 
 STEPS = 6
@@ -29,7 +29,7 @@ def build():
     trainer.create_optimizer_and_scheduler(STEPS)
     return trainer.model, trainer.optimizer, trainer.lr_scheduler
 """
-LIGHTNING = "from tests.finetuning.test_lightning import LOADER, Classifier, build_trainer\n"
+LIGHTNING = "from tests.finetuning.lightning_classifier import LOADER, Classifier, build_trainer\n"
 
 
 def capture(text: str, **options: Any) -> tuple[int, list[str]]:

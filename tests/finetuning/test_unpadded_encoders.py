@@ -29,8 +29,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.finetuning import tiny
-from tests.finetuning.test_verified_folders import capture_here
-from tests.solvent.certificates.test_command import verify
+from tests.finetuning.model_folders import capture_here
+from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

@@ -32,9 +32,19 @@ from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, proofs, tasks, workers
 from tests.finetuning import tiny
-from tests.finetuning.test_one_task import assert_same_bits, train_locally
-from tests.finetuning.test_parts import EVERY_TWO, QUIET, Lit, Net, Reporter, assert_alike, make
-from tests.finetuning.test_resuming import Data, build_lightning
+from tests.finetuning.trainers_in_parts import (
+    EVERY_TWO,
+    QUIET,
+    Data,
+    Lit,
+    Net,
+    Reporter,
+    assert_alike,
+    assert_same_bits,
+    build_lightning,
+    make,
+    train_locally,
+)
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
 

@@ -27,7 +27,6 @@ from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
 from solvent.formats.model_format import ALTERED_MODEL
-from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.certificates.formats import UNALTERED_MODEL
 from solvent.ml.submitter import Start
@@ -36,8 +35,9 @@ from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.runtime.codec import replace
 from tests.finetuning import tiny
+from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
@@ -106,7 +106,7 @@ def build():
     return Trainer(model, TrainingArguments(**OPTIONS), train_dataset=rows, eval_dataset=rows, callbacks=callbacks)
 """
 HALF_ADAPTER = """
-from tests.finetuning.test_parts import Reporter
+from tests.finetuning.trainers_in_parts import Reporter
 
 OPTIONS |= {{"max_steps": 4, "save_strategy": "steps", "save_steps": 2}}
 
@@ -165,15 +165,6 @@ class CertifiedFolders(NamedTuple):
     notebook: Notebook
     root: Path
     spare: Path
-
-
-def capture_here(file: Path, arguments: list[str]) -> None:
-    """Stand in for the subprocess that compiles a task file, which would import the libraries again each time."""
-    steps = int(arguments[arguments.index("--steps") + 1]) if "--steps" in arguments else None
-    assert "--batch-size" not in arguments
-    as_script = "--as-script" in arguments
-    for_verification = "--for-verification" in arguments
-    capture_file(file, Path(arguments[0]), steps, as_script=as_script, for_verification=for_verification)
 
 
 def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = None) -> Path:

@@ -19,9 +19,9 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.submitter.tasks import task_files
 from tests.finetuning import tiny, tiny_vision
-from tests.finetuning.test_verified_folders import capture_here
+from tests.finetuning.model_folders import capture_here
 from tests.finetuning.tiny_vision import list_chats
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]

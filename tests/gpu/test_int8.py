@@ -16,10 +16,9 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend
 from solvent.runtime.vm.schedule import compute_schedule
 from tests.gpu.stand_in import StandIn
-from tests.ml.exact import test_step_setup as frozen
+from tests.ml.exact import frozen_layers
 from tests.ml.exact.kernel_cases import one_operator
-from tests.ml.exact.test_kernels import floats
-from tests.ml.exact.test_kernels_int8 import packed
+from tests.ml.exact.operands import floats, packed
 
 UNITS = {71: "dp4a.s32.s32", 76: "mma.sync.aligned.m8n8k16", 85: "mma.sync.aligned.m16n8k32"}
 """By compute capability. No such GPUs exist, so they get PTX for 7.0, 7.5 and 8.0."""
@@ -65,13 +64,15 @@ def test_the_matmul_is_right_for_any_bytes_and_scales(
         assert_same(backend, "matmul_int8", (3, 9), operands)
 
 
-@pytest.mark.parametrize("recompute", [False, compute_schedule(frozen.CHECKED, 1, 0)], ids=["compact", "scheduled"])
+@pytest.mark.parametrize(
+    "recompute", [False, compute_schedule(frozen_layers.CHECKED, 1, 0)], ids=["compact", "scheduled"]
+)
 def test_frozen_weights_are_quantized_once_and_each_step_is_one_graph(
     gpu: StandIn, backend: CudaBackend, recompute: Any
 ) -> None:
-    executor, state = Executor(frozen.CHECKED, backend=backend, recompute=recompute), frozen.draw_state(0)
-    assert frozen.run_resident(executor, state, 1) == frozen.run_every_node(state, 1)
+    executor, state = Executor(frozen_layers.CHECKED, backend=backend, recompute=recompute), frozen_layers.draw_state(0)
+    assert frozen_layers.run_resident(executor, state, 1) == frozen_layers.run_every_node(state, 1)
     launches = gpu.launches
-    assert frozen.run_resident(executor, state, 3) == frozen.run_every_node(state, 3)
+    assert frozen_layers.run_resident(executor, state, 3) == frozen_layers.run_every_node(state, 3)
     assert launches >= executor.compute_placement().setup > 0
     assert (gpu.graph_launches, gpu.launches) == (4, launches)

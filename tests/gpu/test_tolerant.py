@@ -18,7 +18,7 @@ from solvent.ml.tolerant.layout_ops import TORCH_DTYPES
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.types import TensorType
 from tests.gpu.stand_in import StandIn
-from tests.ml.tolerant.test_runner import perceptron
+from tests.ml.tolerant.captured_tasks import perceptron
 
 
 @pytest.fixture(autouse=True)

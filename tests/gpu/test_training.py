@@ -16,7 +16,7 @@ from solvent.ml.exact.kernels import CpuBackend
 from solvent.ml.training.hashing import compute_state_root
 from tests.gpu.stand_in import StandIn
 from tests.ml.exact.long_rows import capture
-from tests.ml.exact.test_scheduling import assert_same_bits
+from tests.ml.exact.recomputation import assert_same_bits
 
 
 def cnn() -> nn.Module:

@@ -8,7 +8,7 @@ from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.certificates import InvalidCertificate
 from solvent.certificates.records import NotSettled, read_lineage
 from solvent.runtime.pallets import workers
-from tests.runtime.pallets.blobs.test_markets import SOLVER, STRANGER, SUBMITTER, phase, playing
+from tests.runtime.pallets.blobs.preset_markets import SOLVER, STRANGER, SUBMITTER, phase, playing
 
 
 @pytest.mark.extended

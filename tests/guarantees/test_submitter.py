@@ -23,8 +23,8 @@ from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.ml.submitter.outputs.test_delivery import ACQUITS, Check, watch
-from tests.runtime.pallets.blobs.test_markets import (
+from tests.ml.submitter.outputs.players import ACQUITS, Check, watch
+from tests.runtime.pallets.blobs.preset_markets import (
     HOLDERS,
     SOLVER,
     STRANGER,

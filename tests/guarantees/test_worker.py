@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.tasks import TaskTerms, build_task
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from tests.runtime.pallets.blobs.test_markets import SOLVER, SUBMITTER, VERIFIER, playing
+from tests.runtime.pallets.blobs.preset_markets import SOLVER, SUBMITTER, VERIFIER, playing
 
 pytestmark = pytest.mark.extended
 

@@ -16,7 +16,7 @@ from solvent.node.networks import load_node_key
 from solvent.p2p.host import SocketHost
 from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import to_ss58
-from tests.node.blobs.test_validator import ROOTS, SHORT, demand
+from tests.node.blobs.demanded_state import ROOTS, SHORT, demand
 from tests.support.network import Network
 
 

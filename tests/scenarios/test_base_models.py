@@ -22,16 +22,14 @@ from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.model_folder.base_models import find_repository
-from solvent.ml.submitter.engine.submission import prepare, submit_bundle
 from solvent.ml.submitter.inputs import base_models
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.pricing import costs
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import fetch_trained
-from solvent.ml.submitter.tasks.task_files import Hosting, keep_bundle
+from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.training.weights.base_files import Search
 from solvent.ml.workers.resources.limits import BLOBS
@@ -42,17 +40,17 @@ from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, system, tasks, workers
-from tests.node.blobs.test_holder import wait
+from tests.node.blobs.sites import wait
+from tests.scenarios.frozen_task import FOR_SOME
+from tests.scenarios.holder_markets import market_with_holders
+from tests.scenarios.hub_tasks import FILE, INDEX, ask, list_uploaded, submit
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_frozen import FOR_SOME
-from tests.scenarios.test_private_tasks import market_with_holders
 from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account, secret_key_of
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.extended
-FILE, INDEX = "model.safetensors", "model.safetensors.index.json"
 FIRST, SECOND = (torch.cos(torch.arange(32 * 32.0) * k).reshape(32, 32).bfloat16() / 8 for k in (1, 2))
 PUBLISHED = {"encoder.first": FIRST, "encoder.second": SECOND, "old.head": FIRST[:3].clone(), "ids": torch.arange(4)}
 OURS, HEAD = ("model.0.weight", "model.2.weight"), "model.3.weight"
@@ -88,21 +86,6 @@ def market(hub: Hub, tmp_path: Path) -> Market:
     found.solver("//Solver1").turn()  # the second turn declares its runtime version
     found.verifier("//Verifier1").turn()
     return found
-
-
-def ask(hub: Hub, **terms: Any) -> Request:
-    return replace(REQUEST, **{"hosting": Hosting(reach=hub.reach), "seed": 1, **terms})
-
-
-def submit(chain: Any, given: Bundle, request: Request) -> bytes:
-    offer, _, state = prepare(chain, given, request)
-    name = submit_bundle(chain, secret_key_of(SUBMITTER), offer.bundle, offer.spec, (), state, options=offer.options)
-    keep_bundle(given, name)
-    return name
-
-
-def list_uploaded(market: Market, bundle: Bundle) -> list[str]:
-    return [name for name, root in bundle.start_roots.items() if root in market.chain.blobs]
 
 
 def play(market: Market, name: bytes, *statuses: str, also: Any = tuple) -> tasks.Task:

@@ -14,7 +14,7 @@ from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, DEFENDER_WON
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BOND, SHORT_CLOCKS, DirectChain, Market
-from tests.scenarios.test_interruptions import RestartingMarket
+from tests.scenarios.restarting_market import RestartingMarket
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, secret_key_of
 

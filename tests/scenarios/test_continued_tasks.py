@@ -14,10 +14,10 @@ from solvent.downloads.url_policy import Reach
 from solvent.ml.adversaries.cheats import Forger
 from solvent.ml.capture.init.warm_start import inherit
 from solvent.ml.training.checkpoints.store import decode_manifest
-from solvent.ml.training.hashing import compute_state_root, tensor_content
+from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import encode_tensors
-from solvent.ml.training.tensors import Tensors, layout_of
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.solving.training import initial_state
@@ -27,28 +27,12 @@ from solvent.runtime.pallets import blobs, disputes, proofs, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.vm.check import check_program
+from tests.scenarios.holder_markets import BLOBS
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_withholding import BLOBS
-from tests.scenarios.tiny import HIDDEN, INTERVAL, PIXELS, STEPS, TinyTask, program_bytes, tiny_task
+from tests.scenarios.task_parts import FIRST, first_part, last_part, with_uploaded_layer
+from tests.scenarios.tiny import HIDDEN, PIXELS, program_bytes, tiny_task
 from tests.support.chain import account
 from tests.support.web import serve_files, serving
-
-FIRST = 2 * INTERVAL
-"""Steps that the first part does of the twelve."""
-
-
-def first_part(salt: int = 0) -> TinyTask:
-    """The beginning of the tiny task's schedule."""
-    tiny = tiny_task(salt, audits=2)
-    return dataclasses.replace(tiny, spec=replace(tiny.spec, steps=FIRST))
-
-
-def last_part(market: Market, base: bytes, salt: int = 0, **changes: object) -> TinyTask:
-    """The rest of it."""
-    tiny = tiny_task(salt, audits=1)
-    start = market.task(base).final_root
-    part = {"init_program": b"", "base": base, "start": start, "first_step": FIRST, "steps": STEPS - FIRST}
-    return dataclasses.replace(tiny, spec=replace(tiny.spec, **part, **changes))
 
 
 @pytest.fixture
@@ -154,14 +138,6 @@ def test_a_false_initialisation_of_a_fine_tuned_model_is_disputed_like_any_other
     market.solver("//Mallory", "wrong-start")
     name = market.submit(dataclasses.replace(tiny, spec=replace(tiny.spec, **named), init_program=init))
     expect_a_false_initialisation(market, name)
-
-
-def with_uploaded_layer(layer: Tensors) -> TinyTask:
-    """The tiny task with a layer of its submitter's own; the other is drawn."""
-    tiny = tiny_task()
-    init = check_program(inherit(tiny.init_program, layout_of(layer), set(layer)))
-    named = {"init_program": init.root, "start": compute_state_root(layer)}
-    return dataclasses.replace(tiny, spec=replace(tiny.spec, **named), init_program=init)
 
 
 @pytest.mark.extended

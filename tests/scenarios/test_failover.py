@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from solvent.runtime.pallets import tasks
-from tests.scenarios.test_network import SETTLING_SECONDS, SHORT_BEACON, has_status, submit
+from tests.scenarios.real_nodes import SETTLING_SECONDS, SHORT_BEACON, has_status, submit
 from tests.support.network import running_network
 
 

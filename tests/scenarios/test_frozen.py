@@ -19,7 +19,7 @@ from solvent.ml.privacy import packs
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.tasks.key_rotation import change_keys
-from solvent.ml.submitter.tasks.private_tasks import readable_blobs, resolve_allowlist
+from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.submitter.tasks.task_files import capture, keep_bundle
 from solvent.ml.training import hashing
@@ -29,7 +29,7 @@ from solvent.ml.training.checkpoints import checkpoint_writer as saving
 from solvent.ml.training.checkpoints import partial_checkpoints as lean
 from solvent.ml.training.checkpoints.store import Manifest, decode_manifest
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.proof import READS_PARTIAL, read_manifest
+from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
@@ -39,29 +39,14 @@ from solvent.ml.workers.resources.limits import BLOBS as DOWNLOADS
 from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, groups, proofs, tasks
+from tests.scenarios.direct_stages import DirectStage
+from tests.scenarios.frozen_task import FOR_ALL, FOR_SOME, SOURCE, submit
+from tests.scenarios.holder_markets import NodeOperator, market_with_holders
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_private_tasks import CHOSEN, NodeOperator, market_with_holders
-from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account, secret_key_of
 
-SOURCE = """
-import numpy as np, torch
-from torch import nn, optim
-def DATA():
-    x = np.sin(np.arange(40 * 128, dtype="float32")).reshape(40, 128)
-    y = (x[:, 0] > 0).astype("int32")
-    return {"x": x, "y": y}, {"x": x[::2], "y": y[::2]}
-BATCH_SIZE, STEPS = 8, 6
-def build():
-    model = nn.Sequential(nn.Linear(128, 256, bias=False), nn.Tanh(), nn.Linear(256, 2))
-    model[0].weight.data = torch.cos(torch.arange(256 * 128.0)).reshape(256, 128) / 16
-    model[0].requires_grad_(False)
-    return model, nn.CrossEntropyLoss(), optim.Adam(model[2].parameters(), lr=0.05)
-"""
 FROZEN, FROZEN_BYTES = "model.0.weight", 4 * 256 * 128
-FOR_ALL, FOR_SOME = (), tuple(to_ss58(account(who)) for who in (*CHOSEN, "//Solver2"))
 EITHER = pytest.mark.parametrize("readers", [FOR_ALL, FOR_SOME], ids=["for everybody", "for chosen workers"])
 
 
@@ -76,17 +61,6 @@ def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
 def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     return Market(tmp_path)
-
-
-def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, audits: int = 3) -> bytes:
-    client = cast(Client, market.chain)
-    offer, _, state = prepare(client, given, replace(REQUEST, audits=audits, seed=1))
-    # In some orders of the samples a cheat's error is rounded away.
-    data = codec.replace(offer.spec.data, order_seed=bytes(32))
-    spec = codec.replace(offer.spec, salt=READS_PARTIAL + bytes(24), data=data)
-    return submit_bundle(
-        client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state, resolve_allowlist(client, readers)
-    )
 
 
 def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:

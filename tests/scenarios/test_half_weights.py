@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import numpy as np
 import pytest
@@ -15,17 +15,14 @@ from click.testing import CliRunner
 from safetensors.torch import load_file
 
 import solvent
-from solvent.bench.market.harness.ledger import LedgerConnection
-from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
+from solvent.bench.market.shard_faults import REQUEST
 from solvent.cli.cache import command as cache
-from solvent.client import Client
 from solvent.machine.directories import data_path
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.submitter.train_call import fingerprint, plain_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
@@ -35,34 +32,14 @@ from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.ml.workers.service.session import claim_folder
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, tasks
-from solvent.runtime.releases.versions import draft_version
-from tests.scenarios.market import BALANCES, SUBMITTER, Market
+from tests.scenarios.half_weights_task import SOURCE, STORED, client_of, compile_source, start_market, submit
+from tests.scenarios.market import SUBMITTER, Market
 from tests.solvent.certificates.chains import Site, rewrite_digests, start_development
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.chain import account, secret_key_of
 
-SOURCE = """
-import numpy as np, torch
-from torch import nn, optim
-def DATA():
-    x = np.sin(np.arange(40 * 128, dtype="float32")).reshape(40, 128)
-    y = (x[:, 0] > 0).astype("int32")
-    return {"x": x, "y": y}, {"x": x[::2], "y": y[::2]}
-BATCH_SIZE, STEPS, IS_FROZEN = 8, 6, True
-def build():
-    model = nn.Sequential(nn.Linear(128, 512, bias=False), nn.Tanh(), nn.Linear(512, 2)).bfloat16()
-    model[0].load_state_dict({"weight": (torch.arange(512 * 128) * 37 % 255 - 127).view(512, 128) / 2048})
-    model[0].requires_grad_(not IS_FROZEN)
-    return model, nn.CrossEntropyLoss(), optim.Adam(model.parameters(), lr=0.05)
-"""
 BASE = ((torch.arange(512 * 128) * 37 % 255 - 127).view(512, 128) / 2048).bfloat16()
-STORED = "model.0.weight:bf16"
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("home")]
-
-
-def compile_source(folder: Path, source: str = SOURCE) -> Bundle:
-    (folder / "model.py").write_text(source)
-    return capture(folder / "model.py", folder / "out")
 
 
 def run_source() -> dict[str, Any]:
@@ -75,34 +52,12 @@ def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
     return compile_source(tmp_path_factory.mktemp("half"))
 
 
-def start_market(folder: Path) -> Market:
-    chain = LedgerConnection(BALANCES, {"market": {"challenge_blocks": 4}}, draft_version())
-    chain.skip(2)
-    return Market(folder / "market", chain)
-
-
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
     market = start_market(tmp_path)
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market
-
-
-def client_of(market: Any) -> Client:
-    def turn() -> None:
-        later = market.number + 1
-        assert later < 500, "the run does not end"
-        market.run(lambda: market.number >= later)
-
-    return cast(Client, TurnTakingClient(market.chain, turn))
-
-
-def submit(market: Any, source: Any, request: Request = REQUEST, **more: Any) -> solvent.Run:
-    request = replace(request, seed=None if request.start.continues else 1)
-    return solvent.submit(
-        source, budget=50, request=request, account=secret_key_of(SUBMITTER), node=client_of(market), **more
-    )
 
 
 def certify(site: Site, bundle: Bundle, folder: Path) -> Trained:

@@ -15,8 +15,8 @@ from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import compute_task_id
+from tests.scenarios.holder_markets import submit_for
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_private_tasks import submit_for
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.web import reply, serve_files, serving
 

@@ -19,13 +19,13 @@ from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from tests.ml.capture.passes.test_int8 import SOURCE
-from tests.scenarios.test_half_weights import client_of, compile_source, start_market, submit
+from tests.scenarios.half_weights_task import client_of, compile_source, start_market, submit
 from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account
+from tests.support.task_sources import INT8_TASK
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("home")]
-FROZEN = SOURCE.replace("    return model", "    model[0].requires_grad_(False)\n    return model")
+FROZEN = INT8_TASK.replace("    return model", "    model[0].requires_grad_(False)\n    return model")
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -11,41 +10,17 @@ import pytest
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
-from solvent.ml.workers.service.session import Worker
-from solvent.ml.workers.solver import Solver
-from solvent.ml.workers.verifier import Verifier
-from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, Dispute
 from solvent.runtime.pallets.tasks import compute_task_id
 from tests.scenarios.market import Market
-from tests.scenarios.test_processes import answers, start_node, wait
+from tests.scenarios.real_nodes import answers, start_node, wait
+from tests.scenarios.restarting_market import RestartingMarket
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.audit import require_sound_chain
 from tests.support.chain import TestChain, account
-
-
-class RestartingMarket(Market):
-    """A market whose workers are killed after every single turn: they begin anew with their folder and the chain."""
-
-    def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
-        def killed_after_its_turn() -> bool:
-            self.workers = {suri: restarted(worker) for suri, worker in self.workers.items()}
-            return until()
-
-        super().run(killed_after_its_turn, blocks)
-
-
-def restarted(worker: Worker) -> Worker:
-    """What a restarted process knows: its options and its folder."""
-    if isinstance(worker, Solver):
-        return Solver(worker.session, worker.offer, worker.strategy)
-    if isinstance(worker, Verifier):
-        return Verifier(worker.session, worker.offer, worker.strategy)
-    assert isinstance(worker, Whistleblower)
-    return Whistleblower(worker.session, worker.extra_segments, worker.price)
 
 
 class Snapshot:

@@ -6,46 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from solvent.client import Client
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
-from solvent.runtime.pallets import disputes, tasks, treasury
-from solvent.runtime.pallets.tasks import Task, compute_task_id
-from tests.scenarios.tiny import program_bytes, tiny_task
+from solvent.runtime.pallets import disputes, treasury
+from tests.scenarios.real_nodes import SETTLING_SECONDS, SHORT_BEACON, final_task, has_status, submit
 from tests.support.audit import require_sound_chain
 from tests.support.network import Network, running_network
-
-SHORT_BEACON = {"consensus": {"beacon_outputs": 3}}
-"""Every draw waits for so many blocks; a network that somebody attacks needs sixteen."""
-SETTLING_SECONDS = 400.0
-SUBMITTER = derive_seed("//Submitter")
-
-
-def submit(client: Client, salt: int) -> bytes:
-    """A tiny task, all of whose segments are audited."""
-    tiny = tiny_task(salt)
-    for blob in (tiny.data_blob, tiny.scalars_blob):
-        client.put_blob(blob, SUBMITTER)
-    submission = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
-    outcome = client.submit_and_wait(SUBMITTER, "tasks", submission)
-    assert outcome.ok, outcome.error
-    return compute_task_id(tiny.spec)
 
 
 def start_worker(network: Network, name: str, role: str, suri: str, node: int, *options: str) -> None:
     """A worker at one of the nodes."""
     common = ("--url", network.clients[node].url, "--work-dir", str(network.folder / "workers"))
     network.processes.start(name, "worker", role, "--from", suri, *common, *options)
-
-
-def final_task(client: Client, name: bytes) -> Task | None:
-    task: Task | None = client.read(tasks.TASKS, name, client.finalized_hash())
-    return task
-
-
-def has_status(client: Client, name: bytes, *statuses: str) -> bool:
-    task = final_task(client, name)
-    return task is not None and task.status in statuses
 
 
 @pytest.mark.slow

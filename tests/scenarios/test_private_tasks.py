@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import patch
 
-import numpy as np
 import pytest
 
 from solvent.client import Client
@@ -23,27 +20,24 @@ from solvent.ml.submitter.tasks.key_rotation import KeyWatch, change_keys, rescu
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, keep_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.submitter.tasks.snapshots import follow
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.inputs.private_tasks import UntaggedKeys, can_read
 from solvent.ml.workers.inputs.task_inputs import admit_task
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed
 from solvent.runtime.pallets import disputes, groups, tasks
-from tests.scenarios.market import BOND, HOLDERS, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_continued_tasks import first_part, last_part
-from tests.scenarios.test_withholding import BLOBS
-from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
+from tests.scenarios.holder_markets import CHOSEN, NodeOperator, bundle_of, market_with_holders, submit_for
+from tests.scenarios.market import BOND, SUBMITTER, Market
+from tests.scenarios.task_parts import first_part, last_part
+from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, secret_key_of
 from tests.support.copied_tasks import copy_task
 
-CHOSEN = ("//Solver1", "//Mallory", "//Verifier1", "//Verifier2")
 STRANGERS = ("//Solver2", "//Whistle", "//Holder1")
 
 
@@ -51,41 +45,6 @@ STRANGERS = ("//Solver2", "//Whistle", "//Holder1")
 def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     return Market(tmp_path)
-
-
-def bundle_of(market: Market, tiny: TinyTask) -> Bundle:
-    """What the command line has of a task before it puts that on the market."""
-    file = market.folder / "data.safetensors"
-    write_atomically(file, tiny.data_blob)
-    init = program_bytes(tiny.init_program) if tiny.spec.init_program else b""
-    record = SimpleNamespace(train=program_bytes(tiny.program), init=init)
-    return cast(Bundle, SimpleNamespace(data_file=file, scalars=tiny.scalars_blob, record=record, start_layout={}))
-
-
-def submit_for(market: Market, tiny: TinyTask, state: Tensors | None = None) -> bytes:
-    """Put a task on the market for those who are chosen alone."""
-    client, chosen = cast(Client, market.chain), Allowlist("", tuple(map(account, CHOSEN)))
-    return submit_bundle(client, secret_key_of(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), state, chosen)
-
-
-@dataclass
-class NodeOperator:
-    """Somebody with a whole node: its blobs, every entry of its state, and every block that there was."""
-
-    market: Market
-
-    @cached_property
-    def everything(self) -> bytes:
-        chain = self.market.chain
-        blocks = (encode(block) for block in chain.chain.blocks)
-        return b"\n".join((*chain.blobs.values(), *chain.chain.backend.entries.values(), *blocks))
-
-    def finds(self, rows: np.ndarray) -> list[int]:
-        """The samples whose bytes stand anywhere in that."""
-        return [number for number, row in enumerate(rows) if row.tobytes() in self.everything]
-
-    def finds_weights(self, state: dict[str, Any]) -> list[str]:
-        return [name for name, array in state.items() if array.tobytes()[:64] in self.everything]
 
 
 @pytest.mark.extended
@@ -352,15 +311,6 @@ def test_a_submitter_that_cannot_pay_uploads_no_samples(market: Market) -> None:
             Allowlist("", (account("//Solver1"),)),
         )
     assert market.chain.blobs == {}
-
-
-def market_with_holders(market: Market) -> Market:
-    """The same, on a network that has states placed."""
-    found = Market(market.folder, DirectChain({"blobs": BLOBS}))
-    for suri in HOLDERS:
-        found.holder(suri)
-    found.verifier("//Verifier1")
-    return found
 
 
 @pytest.mark.extended

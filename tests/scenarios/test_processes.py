@@ -7,7 +7,7 @@ import random
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -19,9 +19,9 @@ from solvent.client import Client
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import derive_seed
-from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, compute_task_id
+from tests.scenarios.real_nodes import answers, connect_to_new_node, start_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.audit import require_sound_chain
 from tests.support.packages import hide_other_packages
@@ -34,22 +34,6 @@ def processes(tmp_path: Path) -> Iterator[ChildProcesses]:
     with ChildProcesses(tmp_path / "logs") as children:
         yield children
     require_sound_chain(tmp_path / "chain")
-
-
-def wait(happened: Callable[[], bool], seconds: float = 60.0, log: Callable[[], str] = str) -> None:
-    """Poll other processes until something is true."""
-    deadline = time.monotonic() + seconds
-    while not happened():
-        assert time.monotonic() < deadline, log()
-        time.sleep(0.05)
-
-
-def answers(client: Client) -> bool:
-    try:
-        client.head()
-    except SolventError:
-        return False
-    return True
 
 
 def submit_long_task(client: Client, salt: int = 0) -> bytes:
@@ -66,16 +50,6 @@ def submit_long_task(client: Client, salt: int = 0) -> bytes:
     outcome = client.submit_and_wait(seed, "tasks", submission)
     assert outcome.ok, outcome.error
     return compute_task_id(spec)
-
-
-def start_node(processes: ChildProcesses, folder: Path, port: int, *options: str) -> Child:
-    places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
-    return processes.start("node", "dev", *places, "--no-prometheus", "--quiet", *options)
-
-
-def connect_to_new_node(processes: ChildProcesses, folder: Path, *options: str, patience: float = 0.5) -> Client:
-    """Start a development node on a port of its choice, and return a client once it serves RPC."""
-    return Client(start_node(processes, folder, 0, *options).wait_for_url(), patience=patience)
 
 
 @pytest.mark.story

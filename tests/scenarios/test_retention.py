@@ -20,9 +20,9 @@ from solvent.ml.workers.service.retention import KEPT_SECONDS, Sweeper
 from solvent.ml.workers.service.session import Worker, run
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.tasks.storage import LIVE
+from tests.scenarios.holder_markets import submit_for
 from tests.scenarios.market import BALANCES, Market
-from tests.scenarios.test_continued_tasks import first_part, last_part
-from tests.scenarios.test_private_tasks import submit_for
+from tests.scenarios.task_parts import first_part, last_part
 from tests.scenarios.tiny import STEPS, tiny_task, tolerant_task
 
 pytestmark = pytest.mark.extended

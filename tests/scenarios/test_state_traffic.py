@@ -44,9 +44,9 @@ from solvent.ml.workers.inputs.private_tasks import KEY_FILE
 from solvent.runtime import commitments
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from tests.scenarios.frozen_task import FOR_SOME, submit
+from tests.scenarios.frozen_task import SOURCE as FROZEN_SOURCE
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_frozen import FOR_SOME, submit
-from tests.scenarios.test_frozen import SOURCE as FROZEN_SOURCE
 from tests.support.chain import secret_key_of
 from tests.support.node import running_node
 

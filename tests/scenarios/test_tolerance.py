@@ -19,10 +19,10 @@ from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from solvent.runtime.vm.job import Job
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import long_task, tolerant_task
+from tests.scenarios.understated_task import VERIFIER1, VERIFIER2, WHISTLE, understate_unseen
 from tests.support.chain import account
 
 SOLVER1, MALLORY = account("//Solver1"), account("//Mallory")
-VERIFIER1, VERIFIER2, WHISTLE = account("//Verifier1"), account("//Verifier2"), account("//Whistle")
 INFINITY = 0x7F800000
 TENTH, TENTHOUSANDTH = 100_000_000, 100_000
 
@@ -158,21 +158,6 @@ def test_a_leap_in_one_segment_is_audited_though_nobody_drew_it(market: Market) 
     assert max(proof.magnitudes) == proof.magnitudes[0]
     assert (board.required, board.audits[0].failed) == ((1,), (1,))
     assert market.slashes(name) == {MALLORY: market.task(name).estimate.solver_lock}
-
-
-def understate_unseen(market: Market) -> tuple[bytes, int]:
-    """The first task in which a solver understates its leap and the verifier finds nothing in what it draws; and the
-    dispute that a whistleblower has about that."""
-    market.verifier("//Verifier1")
-    market.solver("//Mallory", "understate")
-    market.whistleblower("//Whistle")
-    for salt in range(10):
-        name = market.submit(long_task(salt))
-        market.run(lambda name=name: bool(market.slashes(name)))  # type: ignore[misc]
-        for number, dispute in market.chain.items(disputes.DISPUTES):
-            if dispute.challenger == WHISTLE:
-                return name, number
-    raise AssertionError("one in twelve is drawn, and that was always the leap, or what followed from it")
 
 
 @pytest.mark.extended

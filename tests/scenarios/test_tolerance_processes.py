@@ -16,7 +16,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
 from solvent.runtime.pallets.tasks import Task, compute_task_id
-from tests.scenarios.test_processes import connect_to_new_node, wait
+from tests.scenarios.real_nodes import connect_to_new_node, wait
 from tests.scenarios.tiny import TinyTask, program_bytes, tolerant_task
 from tests.support.audit import require_sound_chain
 from tests.support.node import solvent

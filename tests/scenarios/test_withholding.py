@@ -14,12 +14,11 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import blobs, disputes
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.parameters import TOKEN
+from tests.scenarios.holder_markets import BLOBS, LOCK
 from tests.scenarios.market import BALANCE, BOND, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
 
-LOCK = 10 * TOKEN
-BLOBS = {"receipts": 3, "lock": LOCK, "placement_blocks": 30, "answer_blocks": 30, "challenge_blocks": 20}
 FEES = TOKEN // 10
 """More than what anybody here pays for calls."""
 

@@ -10,7 +10,7 @@ from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, 
 from solvent.runtime.pallets.proofs.storage import REVEALING, WINDOW
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import DirectChain, Market
-from tests.scenarios.test_interruptions import RestartingMarket
+from tests.scenarios.restarting_market import RestartingMarket
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, secret_key_of
 

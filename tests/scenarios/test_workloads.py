@@ -17,7 +17,6 @@ from solvent.bench.market.shard_faults import (
     REQUEST,
     ROUNDS,
     SOURCE,
-    VERIFIERS,
     Play,
     TurnTakingClient,
     make_workload,
@@ -27,16 +26,14 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workers.registration import Offer
-from solvent.ml.workers.solver import Solver
 from solvent.ml.workloads import shards
 from solvent.ml.workloads.estimate import forecast_training
 from solvent.rpc.views.origins import origins_of
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, tasks, workers
-from solvent.runtime.state import State
+from tests.scenarios.direct_stages import DirectStage, ReadyStage
+from tests.scenarios.holder_markets import BLOBS
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_withholding import BLOBS
 from tests.support.chain import account, secret_key_of
 
 
@@ -45,42 +42,6 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
     folder = tmp_path_factory.mktemp("whole")
     (folder / "model.py").write_text(SOURCE)
     return capture(folder / "model.py", folder / "out", shards=4)
-
-
-class DirectStage:
-    """The market in one process. Mutable."""
-
-    def __init__(self, folder: Path, market: Market | None = None) -> None:
-        self.market = market or Market(folder)
-        for name in VERIFIERS:
-            self.market.verifier(f"//{name}")
-
-    @property
-    def state(self) -> State:
-        return self.market.chain.chain.state
-
-    def enter(self, name: str, strategy: SolverStrategy, capacity: int) -> None:
-        session = self.market.session(f"//{name}", "solver")
-        self.market._join(f"//{name}", Solver(session, Offer(10, BOND, capacity), strategy))
-
-    def leave(self, name: str, is_dead: bool = False) -> None:
-        if is_dead:
-            del self.market.workers[f"//{name}"]
-        else:
-            self.market.leave(f"//{name}")
-
-    def turn(self) -> None:
-        busy = [worker.turn() for worker in list(self.market.workers.values())]
-        if not any(busy):
-            self.market.chain.chain.skip(1)
-
-
-class ReadyStage(DirectStage):
-    """Solvers declare their runtime version as they enter."""
-
-    def enter(self, name: str, strategy: SolverStrategy, capacity: int) -> None:
-        super().enter(name, strategy, capacity)
-        self.market.workers[f"//{name}"].turn()
 
 
 def play_fault(title: str, whole: Bundle, folder: Path) -> Play:

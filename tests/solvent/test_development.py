@@ -18,7 +18,7 @@ from solvent.client import Client
 from solvent.development import LOG_FILE, URL_VARIABLE
 from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable
 from solvent.runtime.pallets import workers
-from tests.scenarios.test_processes import answers, wait
+from tests.scenarios.real_nodes import answers, wait
 from tests.support.node import running_node
 from tests.support.terminals import blocks
 

@@ -18,7 +18,7 @@ from solvent.following import follow_loss
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import balances
 from tests.deploy.machines import commands_under
-from tests.scenarios.test_processes import wait
+from tests.scenarios.real_nodes import wait
 from tests.support.node import running_node
 from tests.support.terminals import Terminals, assert_shown, blocks, open_terminals
 

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from solvent.client import Client
-from solvent.errors import BadAnswer, RpcFailed, StaleHead
+from solvent.errors import BadAnswer, StaleHead
 from solvent.light import LightClient
 from solvent.node.config import development_genesis
-from solvent.rpc.errors import RpcError
 from solvent.rpc.methods.registry import TABLE
 from solvent.runtime import crypto
 from solvent.runtime.block import Header, header_hash
@@ -23,6 +20,7 @@ from solvent.runtime.finality import Justification, TrustedSet, decode_justifica
 from solvent.runtime.known_answers import WrongLibrary
 from solvent.runtime.pallets import balances, session
 from solvent.runtime.votes import sign_vote
+from tests.solvent.lying_node import Lie, Node, client_of
 from tests.support.chain import account
 from tests.support.ledger import DevChain
 from tests.support.passive_network import PassiveNetwork
@@ -30,31 +28,6 @@ from tests.support.validators import NAMES, START, network_genesis
 
 SLOTS = 44
 """Blocks at two seconds: about three authority sets."""
-Lie = Callable[[str, tuple[Any, ...], Any], Any]
-
-
-class Node:
-    """A node's methods without a socket, whose answers pass through ``lie``. Mutable."""
-
-    def __init__(self, ledger: Any, genesis: dict[str, Any]) -> None:
-        self.view: Any = SimpleNamespace(ledger=ledger, genesis=genesis)
-        self.lie: Lie = lambda method, params, result: result
-
-    def call(self, method: str, *params: Any) -> Any:
-        try:
-            return self.lie(method, params, TABLE.call(self.view, method, list(params)))
-        except RpcError as error:
-            raise RpcFailed(error.code, error.message) from None
-
-    def batch(self, calls: list[tuple[str, list[Any]]]) -> list[Any]:
-        return [self.call(method, *params) for method, params in calls]
-
-
-def client_of(node: Node) -> Client:
-    client = Client()
-    client.close()
-    client._transport = node  # type: ignore[assignment]
-    return client
 
 
 @pytest.fixture(scope="module")

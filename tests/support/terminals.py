@@ -20,7 +20,7 @@ from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.runtime.pallets import workers
-from tests.scenarios.test_processes import answers, wait
+from tests.scenarios.real_nodes import answers, wait
 
 ROOT = Path(__file__).resolve().parents[2]
 NUMBER = r"\d(?:[\d,.]*\d)?"

@@ -25,17 +25,9 @@ from tests.cli.tree import get_options, walk
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
+from tests.support.task_sources import BUDGET_TASK
 
 pytestmark = pytest.mark.extended
-SOURCE = """
-import torch
-INPUTS = torch.arange(120.0).reshape(40, 3) / 120
-DATA = (INPUTS, INPUTS[:, :1]), (INPUTS[:8], INPUTS[:8, :1])
-STEPS, BATCH_SIZE, COMPARE = 8, 4, False
-def build():
-    model = torch.nn.Linear(3, 1)
-    return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=0.1)
-"""
 NEW_RUNS = [
     "submit COMPILED --wait --name public",
     "train COMPILED --part 4",
@@ -96,7 +88,7 @@ class Payer:
 @pytest.fixture(scope="module")
 def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     folder = tmp_path_factory.mktemp("budget")
-    (folder / "line.py").write_text(SOURCE)
+    (folder / "line.py").write_text(BUDGET_TASK)
     compiled = capture(folder / "line.py", folder / "line")
     return {"FILE": str(folder / "line.py"), "COMPILED": str(compiled.folder)}
 
@@ -173,7 +165,7 @@ def test_the_budget_of_a_resumed_run_includes_what_it_paid_before(
 @pytest.mark.thorough
 @pytest.mark.parametrize("line", ["submit {} --name public", "train {} --part 4"])
 def test_a_files_budget_is_refused_before_the_comparison(payer: Payer, tmp_path: Path, line: str) -> None:
-    (tmp_path / "compared.py").write_text(SOURCE + "COMPARE = True\n")
+    (tmp_path / "compared.py").write_text(BUDGET_TASK + "COMPARE = True\n")
     line = line.format("compared.py")
     quote = payer.quote(line)
     assert not data_path("compared").exists()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from contextlib import nullcontext
 from pathlib import Path
@@ -18,42 +17,20 @@ from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part
 from solvent.client import Client
-from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.schedule_parts import choose_part
-from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_start
-from solvent.ml.submitter.pricing.task_terms import spec_of
-from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.inputs.start_state import Start, choose_start
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.proof import fetch_manifest, fetch_state, state_layout
 from solvent.ml.training.tensor_files import encode_tensors
-from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from solvent.runtime.pallets.tasks import Task, compute_task_id
+from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import check_program, decode_program
+from solvent.runtime.vm.check import decode_program
+from tests.cli.task.commands import SOURCE, fetch_checkpoint, settle
 from tests.scenarios.market import SUBMITTER, Market
-from tests.support.chain import secret_key_of
 from tests.support.web import serve_files, serving
-
-SOURCE = """
-import numpy as np
-from torch import nn, optim
-def DATA():
-    x = np.arange(240, dtype="float32").reshape(40, 6) / 240
-    y = (np.arange(40) % 3).astype("int32")
-    return {"x": x[:30], "y": y[:30]}, {"x": x[30:], "y": y[30:]}
-BATCH_SIZE, STEPS = 10, 6
-def LEARNING_RATES(step):
-    return 0.01 / (1 + step)
-def build():
-    model = nn.Sequential(nn.Linear(6, 4), nn.ReLU(), nn.Dropout(0.5), nn.Linear(4, 3))
-    return model, nn.CrossEntropyLoss(), optim.AdamW(model.parameters(), lr=0.01)
-"""
-"""Everything that goes on from step to step: averages, bias corrections, a schedule, random numbers, half an epoch."""
-REQUEST = Request(seed=5, checkpoint_interval=2, training_blocks=200)
 
 
 @pytest.fixture(scope="module")
@@ -79,16 +56,6 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Market:
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market
-
-
-def settle(market: Market, bundle: Bundle, start: Start, order: bytes = b"", seed_of_weights: int | None = 5) -> Task:
-    """Submit a bundle and have it trained; ``order`` takes the place of a random order of the samples."""
-    client, request = cast(Client, market.chain), dataclasses.replace(REQUEST, start=start, seed=seed_of_weights)
-    bundle = choose_start(client, bundle, start)
-    spec = spec_of(client, bundle, request)
-    spec = replace(spec, data=replace(spec.data, order_seed=order or spec.data.order_seed))
-    name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, spec, state=fetch_start(client, bundle, spec))
-    return market.run_until(name, "settled")
 
 
 @pytest.mark.extended
@@ -163,14 +130,6 @@ def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     market.chain.chain.submit(SUBMITTER, tasks.Cancel(name))  # its server is gone
     fresh = CliRunner().invoke(command, [*submission, "--start-url", site.url + "state"])
     assert "--start-url needs --continue or --fine-tune" in fresh.output
-
-
-def fetch_checkpoint(market: Market, proof: proofs.Proof, task: Task, number: int) -> Tensors:
-    """One of the states of a proof."""
-    program = check_program(decode_program(market.chain.read(tasks.PROGRAMS, task.spec.program)))
-    blobs = cast(Client, market.chain)
-    manifest = fetch_manifest(blobs, proof.manifest, proof.task, task.spec, proof.checkpoints)
-    return fetch_state(blobs, manifest.states[number], state_layout(program))
 
 
 def run(*arguments: object) -> Any:

@@ -18,7 +18,7 @@ import solvent
 from solvent.cli.task.main import command
 from solvent.cli.verify import command as verify_command
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended

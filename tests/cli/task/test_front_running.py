@@ -14,7 +14,7 @@ from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import compute_task_id
-from tests.cli.task.test_continued_tasks import REQUEST, SOURCE
+from tests.cli.task.commands import REQUEST, SOURCE
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account, secret_key_of
 

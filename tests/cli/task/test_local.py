@@ -15,29 +15,15 @@ from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks
 from tests.support.node import running_node
+from tests.support.task_sources import LOCAL_TASK
 from tests.support.web import serve_files, serving
-
-SOURCE = """
-import numpy as np
-from torch import nn, optim
-def DATA():
-    x = np.arange(240, dtype="float32").reshape(40, 6) / 240
-    y = (np.arange(40) % 3).astype("int32")
-    return {"x": x[:30], "y": y[:30]}, {"x": x[30:], "y": y[30:]}
-BATCH_SIZE, STEPS, CLIP_NORM = 10, 6, 1.0
-def LEARNING_RATES(step):
-    return 0.01 / (1 + step)
-def build():
-    model = nn.Sequential(nn.Linear(6, 4), nn.GELU(), nn.LayerNorm(4), nn.Linear(4, 3))
-    return model, nn.CrossEntropyLoss(), optim.AdamW(model.parameters(), lr=0.01)
-"""
 
 
 @pytest.fixture(scope="module")
 def compiled(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, object]]:
     """A compiled task's folder, and what `compile` said about it."""
     folder = tmp_path_factory.mktemp("task")
-    (folder / "model.py").write_text(SOURCE)
+    (folder / "model.py").write_text(LOCAL_TASK)
     result = CliRunner().invoke(command, ["compile", str(folder / "model.py"), "--out", str(folder / "out"), "--json"])
     assert result.exit_code == 0, result.output
     return folder / "out", json.loads(result.output)
@@ -80,9 +66,9 @@ def test_running_twice_ends_in_one_state_root_and_another_seed_in_another(
     assert "6 steps" in spoken.output
 
 
-NUMBERS = SOURCE.replace('(np.arange(40) % 3).astype("int32")', "np.sin(x[:, :3])").replace("CrossEntropy", "MSE")
+NUMBERS = LOCAL_TASK.replace('(np.arange(40) % 3).astype("int32")', "np.sin(x[:, :3])").replace("CrossEntropy", "MSE")
 PLACES = (
-    SOURCE.replace('(np.arange(40) % 3).astype("int32")', 'np.where(x > 0.5, (x * 240 % 3).astype("int32"), -100)')
+    LOCAL_TASK.replace('(np.arange(40) % 3).astype("int32")', 'np.where(x > 0.5, (x * 240 % 3).astype("int32"), -100)')
     .replace("nn.Linear(6, 4), ", "nn.Unflatten(1, (1, 6)), nn.Conv1d(1, 4, 3, padding=1), ")
     .replace("nn.LayerNorm(4), nn.Linear(4, 3)", "nn.Conv1d(4, 3, 1)")
 )
@@ -102,7 +88,7 @@ def test_accuracy_is_reported_only_for_classifiers_whatever_their_class_axis(
 
 @pytest.mark.extended
 def test_an_unsupported_operator_is_refused_by_name_and_line(tmp_path: Path) -> None:
-    source = SOURCE.replace("nn.GELU()", "nn.RReLU()")
+    source = LOCAL_TASK.replace("nn.GELU()", "nn.RReLU()")
     (tmp_path / "model.py").write_text(source)
     line = next(number for number, text in enumerate(source.splitlines(), 1) if "RReLU" in text)
     result = CliRunner().invoke(command, ["compile", str(tmp_path / "model.py")])

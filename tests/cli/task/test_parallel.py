@@ -26,8 +26,8 @@ from solvent.ml.workloads.released import Division, Round, train_together
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 from solvent.runtime.parameters import TOKEN
+from tests.scenarios.direct_stages import DirectStage
 from tests.scenarios.market import BALANCE, SUBMITTER
-from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account
 
 pytestmark = pytest.mark.extended

@@ -6,8 +6,6 @@ import json
 from pathlib import Path
 
 import pytest
-from click import Command
-from click.testing import CliRunner
 
 from solvent.cli.client.group import command as group
 from solvent.cli.task.main import command as task
@@ -15,22 +13,17 @@ from solvent.ml.submitter.tasks.private_tasks import keys_folder
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
-from tests.cli.task.test_local import SOURCE
+from tests.cli.task.commands import invoke
 from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
+from tests.support.task_sources import LOCAL_TASK
 
 pytestmark = pytest.mark.extended
 
 
-def invoke(command: Command, *arguments: str) -> str:
-    """What a command says, on one line."""
-    result = CliRunner().invoke(command, arguments)
-    return " ".join((result.output + str(result.exception or "")).split())
-
-
 def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(LOCAL_TASK)
     file = str(capture(tmp_path / "model.py", tmp_path / "out").folder)
     bob, dave = (to_ss58(account(who)) for who in ("//Bob", "//Dave"))
     with running_node(tmp_path / "node") as (_, client):
@@ -80,7 +73,7 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(LOCAL_TASK)
     members = [to_ss58(account(who)) for who in ("//Bob", "//Charlie", "//Eve", "//Dave")]
     with running_node(tmp_path / "node") as (_, client):
         url = ("--url", client.url)
@@ -112,7 +105,7 @@ def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_working_o
 ) -> None:
     """It has a stake in that, which it could not defend without."""
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(LOCAL_TASK)
     with running_node(tmp_path / "node") as (_, client):
         owner = ("--from", "//Alice", "--url", client.url)
         offer = workers.Register("verifier", 10**13, 1, 4), workers.SetTerms("verifier", 10**13, private=True)

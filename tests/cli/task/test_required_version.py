@@ -20,9 +20,9 @@ from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.tasks.programs import CACHE
 from solvent.runtime.pallets.tasks.storage import EXPIRED
 from solvent.runtime.vm.operators import OPERATORS
-from tests.cli.task.test_local import SOURCE
 from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
+from tests.support.task_sources import LOCAL_TASK
 
 NOW = system.RULES_VERSION
 BOND = 10**13
@@ -41,7 +41,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
 ) -> None:
     request.addfinalizer(CACHE.clear)
     monkeypatch.setenv("HOME", str(tmp_path))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(LOCAL_TASK)
     bundle = capture(tmp_path / "model.py", tmp_path / "out")
     assert describe_networks(outline(bundle).rules, "any") == "every network"
 

@@ -8,9 +8,9 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task.main import command
-from tests.cli.task.test_budget import SOURCE
 from tests.scenarios.market import SUBMITTER
 from tests.support.notebook import Notebook
+from tests.support.task_sources import BUDGET_TASK
 
 
 @pytest.mark.extended
@@ -19,7 +19,7 @@ def test_a_sweep_names_the_best_variant_or_warns_before_paying(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_test_set: bool
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    Path("line.py").write_text(SOURCE if has_test_set else f"{SOURCE}DATA = DATA[0]\n")
+    Path("line.py").write_text(BUDGET_TASK if has_test_set else f"{BUDGET_TASK}DATA = DATA[0]\n")
     arguments = ["sweep", "line.py", "--set", "lr=0.1,0.01", "--price-limit", "10", "--from", SUBMITTER, "--yes"]
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         for name in ("cli.task.sweep", "cli.task.options", "ml.submitter.run"):

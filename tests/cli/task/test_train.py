@@ -31,28 +31,15 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, groups, tasks
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account
+from tests.support.task_sources import TASK_IN_PARTS
 
 POLL_TASK = snapshots.poll_task
-SOURCE = """
-import numpy as np
-from torch import nn, optim
-def DATA():
-    x, y = np.ones((20, 2), "float32"), np.ones(20, "int32")
-    return {"x": x, "y": y}, {"x": x[:10], "y": y[:10]}
-BATCH_SIZE, STEPS, INITIAL = 5, 8, {"weight": (0.0, 0.0), "bias": (0.0, 0.0)}
-def LEARNING_RATES(step):
-    return 0.0 if step < 2 else 0.5
-def build():
-    model = nn.Linear(2, 2)
-    return model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.5)
-"""
-"""It learns nothing in the first two steps, when it finds the wrong class everywhere, and all there is in the third."""
 
 
 @pytest.fixture(scope="module")
 def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
     folder = tmp_path_factory.mktemp("training")
-    (folder / "model.py").write_text(SOURCE)
+    (folder / "model.py").write_text(TASK_IN_PARTS)
     return capture(folder / "model.py", folder / "out")
 
 

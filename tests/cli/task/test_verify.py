@@ -14,7 +14,7 @@ from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import disputes, system, tasks
-from tests.scenarios.test_processes import answers, connect_to_new_node, wait
+from tests.scenarios.real_nodes import answers, connect_to_new_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 
 pytestmark = pytest.mark.story

@@ -22,7 +22,7 @@ from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.tasks import compute_task_id
-from tests.cli.task.test_continued_tasks import fetch_checkpoint, settle
+from tests.cli.task.commands import fetch_checkpoint, settle
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.web import serve_files, serving
 

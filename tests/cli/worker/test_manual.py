@@ -13,6 +13,7 @@ from click.testing import CliRunner
 
 from solvent.cli.processes import ChildProcesses
 from solvent.cli.root import solvent
+from tests.cli.worker.sessions import add_proxy
 from tests.deploy.machines import commands_under
 from tests.support.node import dev_process
 from tests.support.waiting import until
@@ -20,17 +21,6 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.story
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs/tutorials/running-a-worker.md").read_text("utf-8")
-
-
-def run(command: str) -> str:
-    done = CliRunner().invoke(solvent, shlex.split(command)[1:])
-    assert done.exit_code == 0, done.output
-    return done.stdout
-
-
-def add_proxy() -> None:
-    """Write the tutorial's ``solver.proxy``, for an account that has tokens."""
-    run("solvent proxy add --from //Alice --kind worker --cap 1000 --out solver.proxy")
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import io
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,8 +17,6 @@ from solvent.cli.worker import main as worker
 from solvent.cli.worker.earnings import collect_earnings, print_earnings
 from solvent.cli.worker.metrics import MetricsPortTaken, serve_metrics
 from solvent.ml.workers.resources.limits import Limits, Need
-from solvent.ml.workers.service.session import Session
-from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.rpc.index.earnings import PREPAID
 from solvent.runtime.codec import replace
@@ -27,12 +24,13 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, blobs, disputes, timestamp, workers
 from solvent.runtime.pallets.workers import Worker
 from solvent.runtime.releases.versions import newest_version
+from tests.cli.worker.sessions import session_of
 from tests.rpc.market_chains import LedgerChain
-from tests.rpc.transport.test_protocol import View, ask
-from tests.scenarios.market import BALANCE, HOLDERS, InlineJobs, Market
-from tests.scenarios.test_withholding import BLOBS
+from tests.rpc.view import View, ask
+from tests.scenarios.holder_markets import BLOBS
+from tests.scenarios.market import BALANCE, HOLDERS, Market
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, secret_key_of
+from tests.support.chain import account
 from tests.support.node import solvent
 
 
@@ -107,12 +105,6 @@ def test_options_above_a_containers_limits_are_named(
     monkeypatch.setattr(worker, "total_memory", lambda: 2**30)
     options = worker.solver.make_context("solver", ["--from", "//Solver", *arguments.split()]).params
     assert [excess.split()[0] for excess in worker._list_excesses(options)] == named
-
-
-def session_of(folder: Path) -> Session:
-    chain: Any = None
-    log = EventLog("solver", stream=io.StringIO())
-    return Session(chain, secret_key_of("//Solver1"), folder, log, InlineJobs(), limits=Limits(1000, 2000))
 
 
 def scrape(port: int) -> dict[tuple[str, ...], float]:

@@ -34,7 +34,7 @@ from tests.finetuning.claims import scripts
 from tests.finetuning.claims.cases import ADAPTER
 from tests.finetuning.claims.worlds import World
 from tests.solvent.certificates.chains import rewrite_digests
-from tests.solvent.test_light import client_of
+from tests.solvent.lying_node import client_of
 
 CERTIFICATE, CARD = "certificate.json", "README.md"
 ADDED_FILE = "special_tokens_map.json"

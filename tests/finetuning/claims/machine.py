@@ -24,7 +24,7 @@ from click.testing import CliRunner
 from solvent.cli.verify import command
 from solvent.ml.capture import compile_file
 from solvent.runtime.errors import SolventError
-from tests.solvent.test_light import Node
+from tests.solvent.lying_node import Node
 
 URL = "http://node.invalid"
 

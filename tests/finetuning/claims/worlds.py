@@ -41,7 +41,7 @@ from tests.finetuning.claims.cases import KINDS, PLAIN, Kind
 from tests.finetuning.claims.machine import Compiler
 from tests.finetuning.claims.scripts import STEPS, Script
 from tests.solvent.certificates.chains import SOLVER, SUBMITTER, VERIFIER, Site, start_development
-from tests.solvent.test_light import Node
+from tests.solvent.lying_node import Node
 from tests.support.evaluations import copying_labels
 from tests.support.notebook import Notebook
 from tests.support.seeds import seed_generators, seed_secrets

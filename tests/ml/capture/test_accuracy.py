@@ -13,7 +13,7 @@ from torch.nn import functional
 
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.datasets.data import Dataset, load_mnist
-from tests.ml.capture.test_vision import Residual
+from tests.ml.capture.image_models import Residual
 from tests.ml.capture.training import job_of, load_example, train_both
 
 SIDE, BATCH, TESTED = 14, 32, 384

@@ -6,40 +6,15 @@ import numpy as np
 import pytest
 import torch
 from torch import Tensor, nn
-from torch.nn import functional
 
-from solvent.ml.training.datasets.data import Dataset
+from tests.ml.capture.image_models import CLASSES, Residual, images
 from tests.ml.capture.training import train_both
-
-SIZE, CLASSES = 8, 4
-
-
-def images(samples: int = 40, channels: int = 3) -> Dataset:
-    generator = np.random.default_rng(5)
-    image = generator.standard_normal((samples, channels, SIZE, SIZE), np.float32)
-    return Dataset({"image": image, "label": (np.abs(image).sum(axis=(1, 2, 3)) % CLASSES).astype(np.int32)})
 
 
 def follow(model: nn.Module, steps: int = 4) -> None:
     """Train both ways with SGD and compare everything, buffers too."""
     optimizer = torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9)
     train_both(model, optimizer, nn.CrossEntropyLoss(), images(), steps=steps).assert_close(2e-3, 2e-5)
-
-
-class Residual(nn.Module):
-    """The basic block of a ResNet (He et al. 2016)."""
-
-    def __init__(self, inner: int, outer: int, stride: int) -> None:
-        super().__init__()
-        self.first = nn.Conv2d(inner, outer, 3, stride, 1, bias=False)
-        self.norm = nn.BatchNorm2d(outer)
-        self.second = nn.Conv2d(outer, outer, 3, 1, 1, bias=False)
-        self.norm_again = nn.BatchNorm2d(outer)
-        self.shortcut = nn.Sequential(nn.Conv2d(inner, outer, 1, stride, bias=False), nn.BatchNorm2d(outer))
-
-    def forward(self, x: Tensor) -> Tensor:
-        y = functional.relu(self.norm(self.first(x)))
-        return functional.relu(self.norm_again(self.second(y)) + self.shortcut(x))
 
 
 @pytest.mark.extended

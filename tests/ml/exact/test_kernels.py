@@ -17,29 +17,9 @@ from solvent.ml.exact.backend import FpuModeError, Instruction, KernelMismatch
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS, KERNELS
 from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend, KernelsStale, PlacedInstructions, Pool
-from solvent.ml.exact.selftest import ELEMENTS, ordinary_floats, wild_floats, words
+from solvent.ml.exact.selftest import ELEMENTS, words
 from tests.ml.exact.kernel_cases import BACKENDS, execute, interpret, one_operator
-
-seeds = st.integers(0, 2**32 - 10)
-small = st.integers(1, 6)
-
-
-def floats(shape: tuple[int, ...], seed: int, wild: bool) -> np.ndarray:
-    count = int(np.prod(shape))
-    return (wild_floats if wild else ordinary_floats)(count, seed).reshape(shape)
-
-
-def labels(count: int, seed: int, classes: int) -> np.ndarray:
-    """Labels of which some lie just outside the classes."""
-    return (words(count, seed) % np.uint32(classes + 2)).astype(np.int32) - np.int32(1)
-
-
-def assert_defined(op: str, attributes: tuple[int, ...], arrays: list[np.ndarray]) -> None:
-    """Every backend gives the bits of the interpreter, for every output, in both placements."""
-    checked = one_operator(op, attributes, arrays)
-    expected = interpret(checked, arrays)
-    for backend in BACKENDS:
-        assert execute(checked, arrays, backend=backend) == expected, (op, backend.name)
+from tests.ml.exact.operands import assert_defined, floats, labels, seeds, small
 
 
 @settings(max_examples=12, deadline=None)

@@ -12,7 +12,7 @@ from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.runtime.errors import ProgramError
 from tests.ml.exact.kernel_cases import execute, one_operator
-from tests.ml.exact.test_kernels import assert_defined, floats, labels, seeds
+from tests.ml.exact.operands import assert_defined, floats, labels, seeds
 
 few = st.integers(1, 3)
 Pair = tuple[int, int]

@@ -12,7 +12,7 @@ from solvent.runtime.vm.opcodes import OPCODES, Opcode
 from solvent.runtime.vm.operators_map import CODES
 from solvent.runtime.vm.types import Kind
 from tests.ml.exact.kernel_cases import BACKENDS, execute, interpret, one_operator
-from tests.ml.exact.test_kernels import assert_defined, floats, labels, seeds, small
+from tests.ml.exact.operands import assert_defined, floats, labels, seeds, small
 
 ONE, HALF = 0x3F800000, 0x3F000000
 

@@ -11,9 +11,8 @@ from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.ml.training.hashing import compute_state_root
-from solvent.runtime.vm.operators_int8 import list_packed_types
 from tests.ml.exact.kernel_cases import BACKENDS, execute, one_operator
-from tests.ml.exact.test_kernels import assert_defined, floats
+from tests.ml.exact.operands import assert_defined, floats, packed
 
 
 def assert_as_numpy(op: str, attributes: tuple[int, ...], arrays: list[np.ndarray]) -> None:
@@ -21,13 +20,6 @@ def assert_as_numpy(op: str, attributes: tuple[int, ...], arrays: list[np.ndarra
     expected = execute(checked, arrays, backend=NumpyBackend())
     for backend in (*BACKENDS, *(CpuBackend(3, name) for name in INSTRUCTION_SETS)):
         assert execute(checked, arrays, backend=backend) == expected, backend.name
-
-
-def packed(rows: int, inner: int, seed: int, wild: bool = False, among: tuple[int, ...] = ()) -> list[np.ndarray]:
-    """An operand with any bytes, or with those ``among``."""
-    scales, numbers = list_packed_types(rows, inner)
-    chosen = np.random.default_rng(seed).choice(among or range(-128, 128), numbers.shape)
-    return [floats(scales.shape, seed, wild), chosen.astype(np.uint8)]
 
 
 @pytest.mark.parametrize("backend", BACKENDS, ids=lambda backend: backend.name)

@@ -6,7 +6,7 @@ import pytest
 from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from tests.ml.exact.kernel_cases import execute, one_operator
-from tests.ml.exact.test_kernels import assert_defined, floats
+from tests.ml.exact.operands import assert_defined, floats
 
 KINDS = ["ordinary", "wild", "signed zeros", "sums that round to -0", "an infinity", "some zeros", "one side differs"]
 

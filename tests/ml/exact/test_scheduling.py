@@ -5,32 +5,18 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.exact.numpy.backend import NumpyBackend
-from solvent.ml.training.hashing import compute_state_root, tensor_content
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import replay
-from solvent.runtime.commitments import tensor_root
 from solvent.runtime.vm.blocks import SOFTMAXES, find_blocked
-from solvent.runtime.vm.schedule import BLOCK_ELEMENTS, Schedule, find_schedule
-from tests.ml.exact.long_rows import KINDS, Captured, capture
+from solvent.runtime.vm.schedule import BLOCK_ELEMENTS, find_schedule
+from tests.ml.exact.long_rows import KINDS, capture
+from tests.ml.exact.recomputation import assert_same_bits
 
 pytestmark = pytest.mark.extended
-
-
-def assert_same_bits(case: Captured, schedule: Schedule, backend: Backend | None = None) -> None:
-    """Every value of a step, and the state and the loss after it."""
-    whole, runner = case.runner(False).step(case.start, 0), case.runner(schedule, backend)
-    assert whole.values is not None
-    roots = RecomputedValues(runner.executor, runner.describe(case.start, 0)).compute_roots()
-    assert [
-        value for value, array in enumerate(whole.values) if tensor_root(tensor_content(array)) != roots[value]
-    ] == []
-    runner.load(case.start)
-    assert runner.advance(0)["loss"].tobytes() == whole.metrics["loss"].tobytes()
-    assert compute_state_root(runner.state()) == compute_state_root(whole.state)
 
 
 @pytest.mark.thorough(except_cases=["causal-256 rows", "masked-512 rows", "eager-whole heads", "dropout-256 rows"])

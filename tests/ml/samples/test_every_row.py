@@ -3,31 +3,16 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 from typing import Any
 
 import numpy as np
 import pytest
 import torch
-from torch.utils.data import DataLoader, Dataset, Subset, TensorDataset, default_collate
+from torch.utils.data import DataLoader, Subset, TensorDataset, default_collate
 
 from solvent.ml.samples import every_row
 from solvent.ml.samples.loaders import find_loader
-
-X = torch.sin(torch.arange(192.0)).reshape(64, 3)
-Y = X.argmax(1)
-RARE = 5
-
-
-class RareNoise(Dataset[Any]):
-    def __init__(self, draw: Callable[[], float]) -> None:
-        self.draw = draw
-
-    def __len__(self) -> int:
-        return len(X)
-
-    def __getitem__(self, row: int) -> Any:
-        return X[row] + (self.draw() if row == RARE else 0), Y[row]
+from tests.ml.samples.rare_noise import RARE, RareNoise, X, Y
 
 
 class Batched(TensorDataset):

@@ -11,7 +11,7 @@ from solvent.cli.processes import ChildProcesses
 from solvent.ml.submitter import Submitter
 from solvent.node.config import development_genesis
 from solvent.runtime.pallets import workers
-from tests.scenarios.test_processes import connect_to_new_node, wait
+from tests.scenarios.real_nodes import connect_to_new_node, wait
 
 
 @pytest.fixture(scope="module")

@@ -36,7 +36,7 @@ from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.runtime.pallets import tasks, workers
 from tests.solvent.certificates.chains import SOLVER
-from tests.solvent.certificates.test_command import list_standings, verify
+from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.chain import account, secret_key_of
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.notebook import Notebook

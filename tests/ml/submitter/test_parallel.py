@@ -18,10 +18,10 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.snapshots import find_tasks
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
-from tests.ml.submitter.compat.test_submitter import SOURCE
-from tests.ml.submitter.test_run import open_market
+from tests.ml.submitter.honest_market import open_market
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account, secret_key_of
+from tests.support.task_sources import NOTEBOOK_TASK
 
 
 @pytest.mark.story
@@ -30,7 +30,7 @@ def test_several_train_one_model_and_the_chain_knows_what_it_was_made_of(
 ) -> None:
     """For chosen workers alone, who merge what nobody else can read."""
     file, out = tmp_path / "shared.py", tmp_path / "model.safetensors"
-    file.write_text(SOURCE)
+    file.write_text(NOTEBOOK_TASK)
     sizes = (
         "--parallel",
         "2",
@@ -89,7 +89,7 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
     me: Submitter, url: str, tmp_path: Path
 ) -> None:
     file, before = tmp_path / "shared.py", dict(find_tasks(me.client))
-    file.write_text(SOURCE)
+    file.write_text(NOTEBOOK_TASK)
     sizes = ("--parallel", "2", "--rounds", "1", "--steps", "20", "--merge", "mean", "--audits", "1", "--yes", "--json")
     places = ("--from", "//Submitter", "--url", url, "--out", str(tmp_path / "model.safetensors"))
     command = ("task", "train", str(file), *sizes, *places)
@@ -104,7 +104,7 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
 
 @pytest.mark.extended
 def test_the_price_covers_every_round(tmp_path: Path) -> None:
-    (tmp_path / "shared.py").write_text(SOURCE)
+    (tmp_path / "shared.py").write_text(NOTEBOOK_TASK)
     client = open_market(tmp_path)
     run = Run.create(
         secret_key_of(SUBMITTER), client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30
@@ -118,7 +118,7 @@ def test_the_price_covers_every_round(tmp_path: Path) -> None:
 @pytest.mark.story
 def test_of_several_learning_rates_the_best_continues(me: Submitter, url: str, tmp_path: Path) -> None:
     file, out = tmp_path / "compared.py", tmp_path / "best.safetensors"
-    file.write_text(SOURCE)
+    file.write_text(NOTEBOOK_TASK)
     sizes = ("--set", "lr=0.05,0.000001", "--steps", "200", "--audits", "1", "--yes", "--json")
     sizes += ("--seed", "1")  # some initial weights classify these samples perfectly, untrained
     done = CliRunner().invoke(

@@ -17,10 +17,10 @@ from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.submitter.train_call.earlier_releases.request_text import describe_terms
-from tests.cli.task.test_train import SOURCE
-from tests.ml.submitter.test_run import open_market
+from tests.ml.submitter.honest_market import open_market
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import secret_key_of
+from tests.support.task_sources import TASK_IN_PARTS
 
 PRICING_COMMANDS = {
     "estimate": [],
@@ -104,7 +104,7 @@ def test_a_request_refuses_values_outside_the_declared_ones(arguments: dict[str,
 @pytest.mark.extended
 def test_every_option_survives_the_journal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(TASK_IN_PARTS)
     bundle = capture(tmp_path / "model.py", tmp_path / "compiled")
     client = open_market(tmp_path)
     for name in TASK_OPTIONS:

@@ -20,11 +20,10 @@ import torch
 
 import solvent
 from solvent import Parts, Rule, Run, Shards, Single, Sweep
-from solvent.bench.market.shard_faults import REQUEST, SOURCE, TurnTakingClient
+from solvent.bench.market.shard_faults import REQUEST, SOURCE
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed, UnknownTask
 from solvent.machine.directories import data_path
-from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter import retry
 from solvent.ml.submitter.accounting.budget import Budget
@@ -44,9 +43,8 @@ from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, proofs, system, tasks, timestamp
 from solvent.runtime.parameters import TOKEN
-from tests.scenarios.market import BALANCE, HOLDERS, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_withholding import BLOBS
-from tests.scenarios.test_workloads import DirectStage
+from tests.ml.submitter.honest_market import open_market
+from tests.scenarios.market import BALANCE, SUBMITTER
 from tests.support.chain import account, secret_key_of
 
 pytestmark = pytest.mark.extended
@@ -80,18 +78,6 @@ def compiled(tmp_path_factory: pytest.TempPathFactory) -> Compile:
 def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
-
-
-def open_market(folder: Path, has_holders: bool = False, has_validator: bool = False) -> Any:
-    """Return the submitter's client of a market with honest workers. Only a validator can hold a demanded state."""
-    market = Market(folder, DirectChain({"blobs": BLOBS | {"placement_blocks": 200}} if has_holders else None))
-    for suri in HOLDERS if has_holders else ():
-        market.holder(suri)
-    if has_validator:
-        market.validator("//Alice")
-    stage = DirectStage(folder, market)
-    stage.enter("Solver1", SolverStrategy(), 4)
-    return TurnTakingClient(market.chain, stage.turn)
 
 
 def start(client: Any, compiled: Compile, plan: Plan) -> Run:

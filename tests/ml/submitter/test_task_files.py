@@ -8,7 +8,7 @@ from solvent.downloads.url_policy import PUBLIC_ONLY
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import list_shared
-from tests.scenarios.test_half_weights import SOURCE, STORED
+from tests.scenarios.half_weights_task import SOURCE, STORED
 
 
 @pytest.mark.extended

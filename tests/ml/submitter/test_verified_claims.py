@@ -16,7 +16,7 @@ from solvent.ml.submitter import Start
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import RECORD_FILE
 from solvent.runtime import codec
-from tests.solvent.certificates.test_command import list_standings, verify
+from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
 

@@ -6,18 +6,14 @@ import numpy as np
 import pytest
 import torch
 
-from solvent.ml.tolerant.measuring import Measurement, Meter
+from solvent.ml.tolerant.measuring import Measurement
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner, replay
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import check_job
 from solvent.runtime.vm.tolerance import PARTS, PRECISIONS, judge_figures
-from tests.ml.tolerant.test_runner import Task, perceptron
-
-
-def meter_of(task: Task, precision: str) -> Meter:
-    return Meter(StepRunner(task.checked, task.job, task.inputs), precision, replays=2)
+from tests.ml.tolerant.captured_tasks import Task, meter_of, perceptron
 
 
 def is_accepted(task: Task, found: Measurement) -> bool:

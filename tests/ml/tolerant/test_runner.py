@@ -11,21 +11,17 @@ import pytest
 import torch
 from torch import nn
 
-from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import Executor, ExecutorError
 from solvent.ml.tolerant.layout_ops import truncate
 from solvent.ml.tolerant.runner import TorchRunner, round_to_tf32
-from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.replay import Inputs, StepRunner
-from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.tolerance import PRECISIONS
-from tests.ml.capture.test_transformers import gpt, sentences, small_gpt
-from tests.ml.capture.test_vision import CLASSES, Residual, images
-from tests.ml.capture.training import job_of, start_state
+from tests.ml.capture.image_models import CLASSES, Residual, images
+from tests.ml.capture.language_models import gpt, sentences, small_gpt
+from tests.ml.tolerant.captured_tasks import Task, perceptron
 from tests.runtime.dispute.toy import all_operators
 
 NOTHING = Inputs({}, np.zeros((0, 0), np.float32))
@@ -48,41 +44,6 @@ def test_every_operator_of_the_table_is_close_to_the_exact_one() -> None:
         assert np.allclose(found[name], array, rtol=2e-6, atol=1e-6, equal_nan=True), (operator, output)
         if operator in ("uniform", "dither", "key"):
             assert found[name].tobytes() == array.tobytes(), "random numbers are the same everywhere"
-
-
-class Task:
-    """A captured model with what its steps read, run by either kind of kernels."""
-
-    def __init__(
-        self, model: nn.Module, loss: Any, data: Dataset, optimizer: torch.optim.Optimizer, **how: Any
-    ) -> None:
-        initial = {name: Normal(0.0, 1.0) for name, _ in model.named_parameters()}
-        task = capture_task(model, loss, optimizer, data.layout, batch_size=8, steps=6, initial=initial, **how)
-        self.checked: CheckedProgram = task.check()[0]
-        self.job = job_of(self.checked, task, data, 8)
-        self.inputs = Inputs(data.fields, task.scalars)
-        self.start = start_state(task, model)
-
-    def train(self, runner: StepRunner | TorchRunner) -> np.ndarray:
-        """All numbers of the state after the steps, in a row."""
-        runner.load(self.start)
-        for step in range(6):
-            metrics = runner.advance(step)
-            assert np.isfinite(metrics["loss"])
-        return np.concatenate([array.reshape(-1) for _, array in sorted(runner.state().items())])
-
-    def distance(self, precision: str) -> float:
-        """How far PyTorch ends from the exact kernels, relative to how far these went."""
-        exact = self.train(StepRunner(self.checked, self.job, self.inputs))
-        found = self.train(TorchRunner(self.checked, self.job, self.inputs, precision))
-        moved = exact - np.concatenate([array.reshape(-1) for _, array in sorted(self.start.items())])
-        return float(np.linalg.norm(found - exact) / np.linalg.norm(moved))
-
-
-def perceptron() -> Task:
-    layers = nn.Flatten(), nn.Linear(192, 24), nn.ReLU(), nn.Dropout(0.3), nn.Linear(24, CLASSES)
-    model = nn.Sequential(*layers)
-    return Task(model, nn.CrossEntropyLoss(), images(), torch.optim.SGD(model.parameters(), 0.05, 0.9))
 
 
 def convolutions() -> Task:

@@ -16,8 +16,7 @@ from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.tolerance import PARTS, Judgement
-from tests.ml.tolerant.test_measuring import meter_of
-from tests.ml.tolerant.test_runner import Task, perceptron
+from tests.ml.tolerant.captured_tasks import Task, meter_of, perceptron
 from tests.scenarios.tiny import tolerant_task
 
 

@@ -3,54 +3,39 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import pytest
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms, key_of
 from solvent.connection import blobs as downloads
 from solvent.ml.privacy.keys import public_keys, seal_keys
 from solvent.ml.workers.admission.declining import SPARE_BLOCKS, downloading_before
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, system, tasks
+from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, tasks
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.blobs.test_markets import phase
+from tests.ml.workers.shipped_workers import (
+    BALANCE,
+    FEES,
+    FRIENDS,
+    HOLDERS,
+    SALT,
+    SOLVER,
+    SUBMITTER,
+    VERIFIER,
+    WATCHER,
+    decide,
+    playing,
+)
+from tests.runtime.pallets.blobs.preset_markets import phase
 
 pytestmark = pytest.mark.extended
-
-SUBMITTER, SOLVER, VERIFIER, WATCHER = "//Submitter", "//Solver", "//Verifier", "//Whistleblower"
-FRIENDS = [f"//Friend{number}" for number in range(16)]
-HOLDERS = [f"//Holder{number}" for number in range(3)]
-BALANCE, FEES, SALT = 1_000_000 * TOKEN, TOKEN // 10, bytes(32)
-
-
-@contextmanager
-def playing(solver: str = "honest", verifier: str = "honest") -> Iterator[PalletMarket]:
-    people = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, WATCHER, *FRIENDS, *HOLDERS), BALANCE)
-    parameters = {"market": {"forced_rarity": 2**31}}
-    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=10, parameters=parameters) as market:
-        market.solver(SOLVER, solver, price=1, bond=BALANCE // 10)
-        market.verifier(VERIFIER, verifier, price=1, bond=BALANCE // 10)
-        market.whistleblower(WATCHER, extra_segments=2)
-        for name in HOLDERS:
-            market.holder(name)
-        market.play(lambda: False, 4)
-        yield market
-        market.check()
 
 
 def gain(market: PalletMarket, *names: str) -> int:
     return sum(market.wealth(name) - BALANCE for name in names)
-
-
-def decide(market: PalletMarket, task: bytes) -> str:
-    market.run(lambda: phase(market, task) in ("void", "done"))
-    return phase(market, task)
 
 
 def bet(market: PalletMarket, task: bytes, friends: list[str]) -> None:

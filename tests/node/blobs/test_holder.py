@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,6 +23,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.trees import verify_path
+from tests.node.blobs.sites import wait
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.node import running_node
 
@@ -54,13 +53,6 @@ def holding(tmp_path: Path) -> Iterator[tuple[Node, Client]]:
     genesis["parameters"] = {"blobs": {"receipts": 1, "challenge_blocks": 1000}}
     with running_node(tmp_path, genesis=genesis, holder=SeedSigner(HOLDER)) as running:
         yield running
-
-
-def wait(happened: Callable[[], bool]) -> None:
-    deadline, pause = time.monotonic() + 60, threading.Event()
-    while not happened():
-        assert time.monotonic() < deadline
-        pause.wait(0.05)
 
 
 def place(client: Client, upload: bool = True, size: int | None = None, tiny: TinyTask = TINY) -> bytes:

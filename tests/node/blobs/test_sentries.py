@@ -11,8 +11,7 @@ import pytest
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.test_exchange import MIB, Liar, Site, content, sites
-from tests.node.blobs.test_store import put
+from tests.node.blobs.sites import MIB, Liar, Site, content, put, sites
 from tests.p2p.conftest import connect
 
 pytestmark = pytest.mark.trio

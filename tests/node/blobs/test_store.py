@@ -14,23 +14,13 @@ from solvent.node.blobs.errors import BlobBusy, BlobError, BlobMismatch, BlobOff
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UnitHasher
 from solvent.runtime.commitments import tensor_root
+from tests.node.blobs.sites import put
 
 MIB = 1024 * 1024
 
 
 def store(folder: Path, capacity: int = MIB, account: int = MIB, pinned: tuple[bytes, ...] = ()) -> BlobStore:
     return BlobStore(folder, capacity, account, lambda owners: set(pinned))
-
-
-def put(blobs: BlobStore, data: bytes, owner: str = "alice") -> bytes:
-    root = tensor_root(data)
-    upload = blobs.begin(root, len(data), owner, 0)
-    upload.write(data)
-    for _ in upload.verify():
-        pass
-    upload.sync()
-    upload.finish()
-    return root
 
 
 def read(blobs: BlobStore, root: bytes) -> bytes:

@@ -15,8 +15,7 @@ from solvent.node.blobs.window import LARGEST, QUEUE_SECONDS, Window
 from solvent.p2p.host import SocketHost
 from solvent.p2p.interface import Limits, PeerId
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.test_exchange import Liar, Site, content, reading, sites, until
-from tests.node.blobs.test_store import put
+from tests.node.blobs.sites import Liar, Site, content, put, reading, sites, until
 from tests.p2p.conftest import connect
 
 

@@ -17,7 +17,7 @@ from solvent.runtime.releases.versions import newest_version
 from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
-from tests.scenarios.test_continued_tasks import FIRST, first_part, last_part, with_uploaded_layer
+from tests.scenarios.task_parts import FIRST, first_part, last_part, with_uploaded_layer
 from tests.scenarios.tiny import HIDDEN, PIXELS, STEPS, program_bytes
 
 

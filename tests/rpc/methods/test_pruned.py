@@ -16,7 +16,7 @@ from solvent.runtime.releases.versions import newest_version
 from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_continued_tasks import first_part, last_part
+from tests.scenarios.task_parts import first_part, last_part
 from tests.scenarios.tiny import tiny_task
 
 SPACE, LONG = 30, 200

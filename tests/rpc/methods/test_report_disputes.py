@@ -12,8 +12,8 @@ from solvent.runtime.pallets import disputes
 from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
-from tests.scenarios.test_tolerance import understate_unseen
 from tests.scenarios.tiny import tolerant_task
+from tests.scenarios.understated_task import understate_unseen
 from tests.support.chain import account
 
 

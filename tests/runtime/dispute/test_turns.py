@@ -11,7 +11,7 @@ from solvent.ml.workers.resources.compute import Compute
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes
-from tests.runtime.dispute.test_pallet import ALICE, BOB, HONEST, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, DisputeMarket
 from tests.support.chain import account
 
 CROWD = ((ALICE, 2), (BOB, 2), ("//Verifier3", 2), ("//Verifier4", 2))

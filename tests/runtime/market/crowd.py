@@ -23,8 +23,8 @@ from tests.runtime.market.market import BOND, PEOPLE, SHORT, SPEC, SUBMITTER, TO
 from tests.runtime.market.market import SOLVERS as ALL_SOLVERS
 from tests.runtime.market.market import VERIFIERS as ALL_VERIFIERS
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
+from tests.runtime.pallets.private_market import keys_for
 from tests.runtime.pallets.tasks.continued import identity_init
-from tests.runtime.pallets.test_groups import keys_for
 from tests.support.chain import CountedChain, account
 
 SOLVERS, VERIFIERS, WATCHMAN = ALL_SOLVERS[:5], ALL_VERIFIERS, WHISTLEBLOWERS[0]

@@ -11,7 +11,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes, proofs, reports, tasks, workers
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS
 from tests.runtime.market.tolerant import FAR, NEAR, Tolerant
-from tests.runtime.pallets.test_reports import challenge, reveal_call
+from tests.runtime.pallets.report_challenges import challenge, reveal_call
 
 
 def useful_act(market: Tolerant, kind: int) -> tuple[str, Record] | None:

@@ -7,7 +7,7 @@ import pytest
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs
 from tests.runtime.market.market import FALSE, WHISTLEBLOWERS
-from tests.runtime.pallets.jackpot.test_pot import LIGHT, UnforcedPassMarket
+from tests.runtime.pallets.jackpot.pot_markets import LIGHT, UnforcedPassMarket
 
 
 @pytest.mark.extended

@@ -40,7 +40,7 @@ from tests.runtime.market.crowd import PROGRAMS, READERS, SECRET, SOLVERS, VERIF
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN
 from tests.runtime.market.tolerant import TOLERANT, init_program, training_program
 from tests.runtime.pallets.governance.governance_chain import LOWER_FEE, GovernanceChain
-from tests.runtime.pallets.test_groups import keys_for
+from tests.runtime.pallets.private_market import keys_for
 from tests.support.chain import TestChain, account
 
 LARGEST = 2**63 - 1

@@ -12,9 +12,9 @@ from solvent.runtime.pallets.tasks import storage
 from tests.runtime.market import referee
 from tests.runtime.market.market import SUBMITTER, WHISTLEBLOWERS, Market
 from tests.runtime.market.tolerant import SEGMENTS, Tolerant, tensor
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket
-from tests.runtime.pallets.proofs.test_outcomes import open_dispute, win
-from tests.runtime.pallets.test_profiles import ANNA, BERT, SALT, challenge, reveal_call, to_hearing
+from tests.runtime.pallets.blobs.withholding_markets import OUTSIDER, WithholdingMarket
+from tests.runtime.pallets.profile_challenges import ANNA, BERT, SALT, challenge, reveal_call, to_hearing
+from tests.runtime.pallets.proofs.dispute_outcomes import open_dispute, win
 from tests.support.chain import account
 
 

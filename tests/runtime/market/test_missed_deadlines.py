@@ -24,8 +24,8 @@ from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, 
 from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
 from tests.runtime.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
-from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
+from tests.runtime.market.upgrades import upgrade_from_version_1
 from tests.support.chain import account
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "design" / "incentives.md"

@@ -13,7 +13,7 @@ from solvent.runtime.pallets.workers.storage import RESERVED
 from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, TOKEN, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
+from tests.runtime.pallets.blobs.withholding_markets import WithholdingMarket
 from tests.support.chain import account
 
 

@@ -27,7 +27,7 @@ from tests.runtime.market.shams import (
     with_matmul,
 )
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_markets import upgraded
+from tests.runtime.pallets.blobs.preset_markets import upgraded
 
 HUGE = with_matmul(2**14)
 """A segment of it takes over 8,000 blocks to replay."""

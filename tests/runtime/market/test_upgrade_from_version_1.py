@@ -7,11 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from solvent.runtime.codec import replace
-from solvent.runtime.executive import upgrade
 from solvent.runtime.pallets import proofs, system, workers
 from solvent.runtime.state import State
 from tests.runtime.market.market import SPEC, WHISTLEBLOWERS, Market
-from tests.runtime.pallets.jackpot.test_jackpot import NEVER, FullPotMarket
+from tests.runtime.market.upgrades import upgrade_from_version_1
+from tests.runtime.pallets.jackpot.pot_markets import NEVER, FullPotMarket
 
 STAGES: list[Callable[[Market], Market]] = [
     Market.to_pooled,
@@ -22,16 +22,6 @@ STAGES: list[Callable[[Market], Market]] = [
     Market.to_opened,
     Market.to_window,
 ]
-
-
-def upgrade_from_version_1(market: Market, change: Callable[[State], None] = lambda state: None) -> None:
-    """Let the chain have run under version 1 until now."""
-    state = market.state
-    change(state)
-    system.RUNTIME_VERSION.put(state, system.FIRST_RULES)
-    upgrade(state)
-    market._commit(state.changes())
-    market.check()
 
 
 def finish(market: Market) -> None:

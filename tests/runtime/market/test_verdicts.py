@@ -11,7 +11,7 @@ from solvent.runtime.pallets.proofs.storage import QUIET
 from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.shams import BANK, SOLVER, VERIFIER, ShamMarket, with_matmul
-from tests.runtime.pallets.blobs.test_markets import upgraded
+from tests.runtime.pallets.blobs.preset_markets import upgraded
 
 HEAD_START = 100
 """Blocks by which the deadline of the bonded dispute precedes that of the duty."""

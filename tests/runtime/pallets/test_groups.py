@@ -2,57 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.pallets import balances, disputes, groups, jackpot, system, tasks, treasury, workers
+from solvent.runtime.pallets import balances, disputes, groups, jackpot, tasks, treasury, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.groups.storage import BOX_BYTES, DEPOSIT, KEY_BYTES, MAXIMUM_KEYS, START_BLOBS
 from solvent.runtime.pallets.tasks import storage
-from tests.runtime.market.market import FALSE, PEOPLE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market, with_salt
+from tests.runtime.market.market import FALSE, SALT, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market, with_salt
+from tests.runtime.pallets.private_market import BOX, CHOSEN, OWNER, PrivateMarket, keys_for
 from tests.support.chain import account
 
-BOX = bytes(BOX_BYTES + KEY_BYTES)
-PUBLIC = bytes(32)
 GROUP = "hospitals"
-OWNER = "//Solver7"
-CHOSEN = ("//Solver3", "//Solver4", "//Verifier1", "//Verifier2", "//Verifier5", WHISTLEBLOWERS[0])
-
-
-def keys_for(*people: str, box: bytes = BOX) -> tuple[groups.SealedKeys, ...]:
-    return tuple(groups.SealedKeys(account(who), box) for who in people)
-
-
-class PrivateMarket(Market):
-    """A market whose task only some can read. Every worker declares this runtime, and has opted in."""
-
-    __test__ = False
-
-    def __init__(self, group: str = "", chosen: tuple[str, ...] = CHOSEN, **changes: Any) -> None:
-        self.group, self.chosen = group, chosen
-        super().__init__(**{"solvers": 6, "verifiers": 6, "spec": SPEC, **changes})
-        for who in PEOPLE:
-            for role in workers.ROLES:
-                if workers.WORKERS.contains(self.state, (account(who), role)):
-                    terms = workers.SetTerms(role, workers.consent.ANY_STAKE, private=True)
-                    assert all(
-                        one.ok for one in self.author((who, workers.Declare(role, system.RULES_VERSION)), (who, terms))
-                    )
-        if group:
-            self.submit(OWNER, groups.Create(group))
-            self.author(*[(OWNER, groups.Admit(group, account(who))) for who in chosen])
-
-    def submit_for(self, *people: str, **changes: Any) -> tasks.SubmitFor:
-        submission = self.submission()
-        counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, workers.parameters(self.state)))
-        whole = tasks.SubmitFor(counted, self.group, keys_for(SUBMITTER, *(people or self.chosen)), (), PUBLIC)
-        return replace(whole, **changes)
-
-    def to_pooled(self) -> Market:
-        self.submit(SUBMITTER, self.submit_for())
-        return self
 
 
 def test_an_owner_manages_the_allowlist_that_workers_ask_to_join() -> None:

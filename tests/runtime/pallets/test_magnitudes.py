@@ -5,26 +5,15 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from solvent.runtime.codec import Record, replace
-from solvent.runtime.pallets import disputes, magnitudes, proofs
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.proofs.draw import find_largest, required_segments
-from tests.runtime.market.market import BOND, WHISTLEBLOWERS, Market, bits
+from tests.runtime.market.market import BOND, Market, bits
 from tests.runtime.market.tolerant import TOLERANT, Tolerant, tensor
+from tests.runtime.pallets.magnitude_claims import ANNA, BERT, SALT, ClaimedMagnitudesMarket, commitment, reveal_call
 from tests.support.chain import account
 
-ANNA, BERT = WHISTLEBLOWERS
-SALT = bytes(range(32))
 NAN, INFINITY, NEGATIVE = 0x7FC00000, 0x7F800000, 0xBF800000
-
-
-class ClaimedMagnitudesMarket(Tolerant):
-    """A solver says something else than that all segments moved alike."""
-
-    __test__ = False
-    claimed: tuple[int, ...] = tuple(map(bits, (3.0, 2.0, 9.0, 2.5)))
-
-    def magnitudes(self) -> tuple[int, ...]:
-        return self.claimed
 
 
 def test_every_verifier_audits_the_segment_of_the_largest_magnitude_besides_those_that_it_draws() -> None:
@@ -69,15 +58,6 @@ def test_nan_counts_as_the_largest_magnitude_and_ties_go_to_the_first() -> None:
     assert find_largest([bits(5.0), INFINITY, NAN, bits(7.0), NAN], 3) == [3, 5, 2]
     assert find_largest([bits(1.0)] * 4, 2) == [1, 2]
     assert find_largest([0, bits(1e-45), bits(3e38)], 2) == [3, 2]
-
-
-def commitment(market: Tolerant, who: str, segment: int) -> Record:
-    return disputes.Commit(market.task, disputes.commitment_of(market.task, segment, SALT, account(who)))
-
-
-def reveal_call(segment: int, number: int = 0) -> magnitudes.Reveal:
-    """Of the states that the solver has registered."""
-    return magnitudes.Reveal(number, segment, SALT, (tensor(f"end {segment - 1}"),), (tensor(f"end {segment}"),))
 
 
 def test_refuting_a_magnitude_voids_the_proof_and_penalizes_no_verifier() -> None:

@@ -8,13 +8,12 @@ from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import disputes, profiles, tasks
 from solvent.runtime.vm.noise import judge_noise
-from tests.runtime.market.market import BOND, NAMES, SOLVERS, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
+from tests.runtime.market.market import BOND, NAMES, SOLVERS, SUBMITTER, VERIFIERS, Market
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
+from tests.runtime.pallets.profile_challenges import ANNA, BERT, challenge, reveal_call, to_hearing
 from tests.support.chain import account
 from tests.support.finality import finalized_by
 
-ANNA, BERT = WHISTLEBLOWERS
-SALT = bytes(range(32))
 FAR = 2.2e-3
 """A squared distance: 4.7 % of the way, where the task tolerates 5 %, is no margin."""
 
@@ -119,26 +118,6 @@ def test_a_submitter_may_cancel_a_task_until_a_verifier_works_on_it() -> None:
     waiting = Tolerant(verifiers=0).to_sought()
     waiting.submit(SUBMITTER, tasks.Cancel(waiting.task))
     assert waiting.record.status == "cancelled"
-
-
-def challenge(market: Tolerant, who: str, part: int) -> profiles.Commit:
-    hidden = profiles.challenge_of(market.task, account(market.profiler), part, SALT, account(who))
-    return profiles.Commit(market.task, hidden)
-
-
-def reveal_call(market: Tolerant, number: int, part: int) -> profiles.Reveal:
-    return profiles.Reveal(number, account(market.profiler), part, SALT)
-
-
-def to_hearing(market: Tolerant, *challenges: tuple[str, int], noise: tuple[float, ...] = ()) -> str:
-    """A verifier has reported, people have committed to challenges of its claims, and may open them now."""
-    market.to_profiling()
-    market.submit(market.profiler, market.profile(*noise))
-    for who, part in challenges:
-        market.submit(who, challenge(market, who, part))
-    while not 0 < market.found_profile(market.profiler).heard <= market.number:
-        market.skip(1)
-    return market.profiler
 
 
 @pytest.mark.parametrize("noise", [(1e-6,) * 3, (FAR,) * 3], ids=["fit", "unfit"])

@@ -8,10 +8,10 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
 from tests.runtime.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market, secret_of
 from tests.runtime.market.tolerant import TOLERANT, Tolerant, pack_distances, tensor
+from tests.runtime.pallets.report_challenges import SALT, challenge, reveal_call
 from tests.support.chain import account
 
 ANNA, BERT = WHISTLEBLOWERS
-SALT = bytes(range(32))
 NAN, INFINITY = float("nan"), float("inf")
 
 
@@ -133,15 +133,6 @@ def test_sham_disputes_neither_save_a_cheat_nor_hold_up_its_end() -> None:
     market.until("pooled", 5)
     assert market.owned(verifier) > before + bonds
     assert market.record.slashes[0] == tasks.Payment(account(solver), "solver", market.record.estimate.solver_lock)
-
-
-def challenge(market: Tolerant, who: str, verifier: str, segment: int, part: int) -> disputes.Commit:
-    hidden = reports.challenge_of(market.task, account(verifier), segment, part, SALT, account(who))
-    return disputes.Commit(market.task, hidden)
-
-
-def reveal_call(market: Tolerant, verifier: str, segment: int, part: int, number: int = 0) -> reports.Reveal:
-    return reports.Reveal(number, account(verifier), segment, part, SALT)
 
 
 def test_a_whistleblower_refutes_a_false_pass_and_the_proof_is_audited_again() -> None:

@@ -28,6 +28,7 @@ from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
 from solvent.runtime.vm.types import TensorType
+from tests.runtime.vm.operator_checks import applied, refuse
 from tests.runtime.vm.programs import ROOT, classifier, classifier_job, job_for
 
 BASE = classifier()
@@ -42,16 +43,6 @@ def changed(**changes: Any) -> Program:
 
 def unary(op: str, *attributes: int, source: Input = X) -> Program:
     return Program(1, (source,), (Node(op, attributes, (0,)),), (), (Named("out", 1),))
-
-
-def applied(op: str, attributes: tuple[int, ...], *types: tuple[str, tuple[int, ...]]) -> Program:
-    inputs = tuple(Input("state", f"x{i}", dtype, shape) for i, (dtype, shape) in enumerate(types))
-    return Program(1, inputs, (Node(op, attributes, tuple(range(len(types)))),), (), (Named("out", len(types)),))
-
-
-def refuse(program: Program, message: str) -> None:
-    with pytest.raises(ProgramError, match=re.escape(message)):
-        check_program(program)
 
 
 def test_a_checked_program_knows_its_root_values_and_producers() -> None:

@@ -7,7 +7,7 @@ import pytest
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.operators_map import CODES, MAX_CELLS
 from solvent.runtime.vm.program import Named, Node, Program
-from tests.runtime.vm.test_check import applied, refuse
+from tests.runtime.vm.operator_checks import applied, refuse
 
 X, V, INDEX = ("f32", (3, 4)), ("f32", (4,)), ("i32", (3,))
 PRODUCT = (1, 1, 3, 4, 2, 0, 0, 0, 2, 1, 0, 0, 0, 4, 1, 0)

@@ -7,9 +7,9 @@ import pytest
 
 from tests.runtime.vm import numeric as ref
 from tests.runtime.vm.numeric import F
+from tests.runtime.vm.operator_checks import draw, same
 from tests.runtime.vm.programs import Array
 from tests.runtime.vm.programs import run_operator as run
-from tests.runtime.vm.test_operators import draw, same
 
 
 def spread_and_pad(image: Array, spread: tuple[int, int], sides: tuple[int, int, int, int]) -> Array:

@@ -13,10 +13,9 @@ from solvent.runtime.vm.opcodes import OPCODES, Opcode
 from solvent.runtime.vm.operators_map import CODES
 from tests.runtime.vm import numeric as ref
 from tests.runtime.vm.numeric import SPECIALS_F32, F, bits_of, f32_array
+from tests.runtime.vm.operator_checks import applied, bits, draw, elementwise, same
 from tests.runtime.vm.programs import Array
 from tests.runtime.vm.programs import run_operator as run
-from tests.runtime.vm.test_check import applied
-from tests.runtime.vm.test_operators import bits, draw, elementwise, same
 
 # -- Functions of one number ------------------------------------------------------------------------------------------
 

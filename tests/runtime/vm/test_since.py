@@ -15,7 +15,7 @@ from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operator_base import Feature
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.program import INPUT_KINDS
-from tests.runtime.vm.test_check import applied
+from tests.runtime.vm.operator_checks import applied
 
 
 @pytest.mark.parametrize("version", DIGESTS)

@@ -43,7 +43,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system
 from solvent.runtime.releases.versions import draft_version, import_runtime
 from solvent.runtime.vm.check import decode_program
-from tests.solvent.test_light import Node, client_of
+from tests.solvent.lying_node import Node, client_of
 from tests.support.chain import account
 
 SOLVER, VERIFIER = "//Worker1", "//Worker2"

@@ -25,23 +25,11 @@ from solvent.ml.training.tensor_files import write_tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs
 from solvent.runtime.vm.program import Node
-from tests.solvent.certificates.chains import PLAN, SUBMITTER, Site, start_development
+from tests.solvent.certificates.chains import PLAN, SUBMITTER, start_development
 from tests.solvent.certificates.conftest import Settled
+from tests.solvent.certificates.verifying import list_standings, verify
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
-
-
-def verify(site: Site, folder: Path, *options: object) -> dict[str, Any]:
-    arguments = [str(folder), "--json", "--genesis", site.genesis.hex(), *map(str, options)]
-    result = CliRunner().invoke(command, arguments, catch_exceptions=False)
-    document = json.loads(result.stdout)
-    assert result.exit_code == {"verified": 0, "unconfirmed": 3, "failed": 1, "unchecked": 4}[document["verdict"]]
-    assert document["ok"] == (result.exit_code == 0) == ("error" not in document)
-    return document
-
-
-def list_standings(document: dict[str, Any]) -> dict[str, str]:
-    return {claim["subject"]: claim["standing"] for claim in document["claims"]}
 
 
 @pytest.mark.extended

@@ -16,7 +16,7 @@ from solvent.certificates.redirects import find_redirects
 from solvent.formats.model_format import ModelFormat
 from tests.solvent.certificates.chains import PLAN
 from tests.solvent.certificates.conftest import Settled
-from tests.solvent.certificates.test_verdicts import FORMAT
+from tests.solvent.certificates.model_formats import FORMAT
 
 pytestmark = pytest.mark.extended
 ATTRIBUTES = APPLE_DOUBLE + b"\0\2\0\0Mac OS X"

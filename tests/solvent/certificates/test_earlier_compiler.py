@@ -14,8 +14,7 @@ from solvent.ml.submitter import Start
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.tasks import task_files
 from solvent.runtime.errors import SolventError
-from tests.solvent.certificates.test_command import verify
-from tests.solvent.certificates.test_task_files import capture_here
+from tests.solvent.certificates.verifying import capture_here, verify
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.thorough]

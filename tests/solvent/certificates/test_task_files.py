@@ -14,13 +14,12 @@ from solvent import Run, Shards
 from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
 from solvent.compat.shims.certified_shards import rebuild_shards
-from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.inputs import OTHER_CPU, open_source
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.submitter.tasks import task_files
 from solvent.runtime import codec
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import capture_here, verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended
@@ -44,16 +43,6 @@ class Sharded(NamedTuple):
     notebook: Notebook
     file: Path
     folder: Path
-
-
-def capture_here(file: Path, arguments: list[str]) -> None:
-    """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
-    flags = ("--for-verification", "--cache-weights", "--as-script", "--as-0-5")
-    folder, *words = (word for word in arguments if word not in flags)
-    options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
-    sizes = (options.get("--steps"), options.get("--batch-size"))
-    caches_weights = "--cache-weights" in arguments
-    capture_file(file, Path(folder), *sizes, shards=options.get("--shards", 1), caches_weights=caches_weights)
 
 
 @pytest.fixture(scope="module")

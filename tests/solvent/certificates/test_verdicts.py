@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import shutil
@@ -20,7 +19,7 @@ from solvent.certificates.records import Certified
 from solvent.certificates.statement import CARD_FILE, MODEL_FILE
 from solvent.certificates.weights import Leaf
 from solvent.cli.verify import command
-from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, ModelFormat, digest_names
+from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, ModelFormat
 from solvent.ml.certificates import formats
 from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
@@ -29,31 +28,17 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.proofs import Origin
 from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, forge_certificate, read_evidence, rewrite_digests
 from tests.solvent.certificates.conftest import Settled
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.model_formats import FORMAT, PART, STAMPED, TOKENIZER, configure, digest_texts
+from tests.solvent.certificates.verifying import verify
 
 pytestmark = pytest.mark.extended
-PART = {"model_type": "clip", "transformers_version": "5.0"}
-SETTINGS = {"alpha_pattern": {"a": 1, "b": 2}, "hidden_act": "silu", "transformers_version": "5.0", "text": PART}
 DOUBLED = {"attention.base_layer.out_proj.lora_B.weight": "w"}
-STAMPED = "config_sentence_transformers.json"
-TOKENIZER = {"vocab.txt": "good\nbad\n", "1_Pooling/config.json": "{}", STAMPED: '{"__version__": {"pytorch": "2"}}'}
-
-
-def digest_texts(texts: dict[str, str]) -> dict[str, str]:
-    return {name: hashlib.sha256(text.encode()).hexdigest() for name, text in texts.items()}
 
 
 def write_texts(folder: Path, texts: dict[str, str]) -> None:
     for name, text in texts.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-
-
-def configure(**changes: object) -> dict[str, str]:
-    return {"config.json": json.dumps(SETTINGS | changes)}
-
-
-FORMAT = ModelFormat(digest_names(["w"]), files=configure(), companions=digest_texts(TOKENIZER))
 
 
 @pytest.fixture(scope="module")

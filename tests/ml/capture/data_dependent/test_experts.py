@@ -14,7 +14,7 @@ from torch.nn import functional
 
 from solvent.ml.capture.data_dependent.experts import LIBRARY, WAYS, ask_every_expert, asking_every_expert
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, STEPS, WIDTH, vectors
+from tests.ml.capture.lowering.layer_cases import BOUND, CLASSES, STEPS, WIDTH, vectors
 
 
 class Functions(dict[str, Callable[..., Any]]):

@@ -11,8 +11,7 @@ from torch.nn.utils.rnn import pack_padded_sequence, pad_packed_sequence
 
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, LENGTH, LETTERS, STEPS, WIDTH
-from tests.ml.capture.lowering.test_gathering import sentences
+from tests.ml.capture.lowering.layer_cases import BOUND, CLASSES, LENGTH, LETTERS, STEPS, WIDTH, labelled_sentences
 
 
 class Reader(nn.Module):
@@ -57,10 +56,10 @@ LAYERS = {
 @pytest.mark.parametrize("name", LAYERS)
 def test_packed_sequences_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
-    error, where = Double(LAYERS[name](), nn.CrossEntropyLoss(), sentences()).train(STEPS).worst
+    error, where = Double(LAYERS[name](), nn.CrossEntropyLoss(), labelled_sentences()).train(STEPS).worst
     assert error < BOUND, (where, error)
 
 
 def test_dropout_between_packed_layers_is_refused_with_a_workaround() -> None:
     with pytest.raises(UnsupportedOperator, match="dropout between recurrent layers"):
-        Double(reader(nn.LSTM, num_layers=2, dropout=0.5)(), nn.CrossEntropyLoss(), sentences()).train(STEPS)
+        Double(reader(nn.LSTM, num_layers=2, dropout=0.5)(), nn.CrossEntropyLoss(), labelled_sentences()).train(STEPS)

@@ -13,7 +13,7 @@ from torch.nn import functional
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, STEPS, WIDTH, Apply, Loss, between, vectors
+from tests.ml.capture.lowering.layer_cases import BOUND, CLASSES, STEPS, WIDTH, Apply, Loss, between, vectors
 
 
 class Mixture(nn.Module):

@@ -15,7 +15,7 @@ from torch.nn import functional
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.training.bundle import Bundle
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import (
+from tests.ml.capture.lowering.layer_cases import (
     BOUND,
     LETTERS,
     STEPS,

@@ -15,48 +15,24 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.double import Double, Optimize
-
-BOUND, STEPS = 2e-6, 3
-WIDTH, CLASSES, LETTERS, LENGTH, SIZE = 12, 4, 11, 6, 9
-Build = Callable[[], nn.Module]
-Loss = Callable[[Tensor, Tensor], Tensor]
-
-
-def generator() -> np.random.Generator:
-    return np.random.default_rng(5)
-
-
-def vectors() -> Dataset:
-    x = generator().standard_normal((24, WIDTH), np.float32)
-    return Dataset({"x": x, "label": (np.arange(24) % CLASSES).astype(np.int32)})
-
-
-def images() -> Dataset:
-    image = generator().standard_normal((24, 3, SIZE, SIZE), np.float32)
-    return Dataset({"image": image, "label": (np.arange(24) % CLASSES).astype(np.int32)})
-
-
-def sentences() -> Dataset:
-    tokens = generator().integers(0, LETTERS, (24, LENGTH), dtype=np.int32)
-    return Dataset({"tokens": tokens, "next": ((tokens * 3 + 1) % LETTERS).astype(np.int32)})
-
-
-class Apply(nn.Module):
-    """A function as a layer."""
-
-    def __init__(self, function: Callable[..., Tensor]) -> None:
-        super().__init__()
-        self.function = function
-
-    def forward(self, x: Tensor) -> Tensor:
-        return self.function(x)
-
-
-def between(middle: nn.Module) -> nn.Module:
-    """A layer between two linear ones."""
-    return nn.Sequential(nn.Linear(WIDTH, WIDTH), middle, nn.Linear(WIDTH, CLASSES))
+from tests.ml.capture.lowering.layer_cases import (
+    BOUND,
+    CLASSES,
+    LENGTH,
+    LETTERS,
+    STEPS,
+    WIDTH,
+    Apply,
+    Build,
+    Loss,
+    OnTokens,
+    between,
+    images,
+    on_images,
+    sentences,
+    vectors,
+)
 
 
 def fill_products(x: Tensor) -> Tensor:
@@ -65,27 +41,6 @@ def fill_products(x: Tensor) -> Tensor:
     products = torch.einsum("ash,bth->abst", tokens, tokens)
     products.masked_fill_(tokens[None, :, None, :, 0] > 0.5, 0.0)
     return x * products.mean((1, 2, 3)).unsqueeze(1)
-
-
-def on_images(*layers: nn.Module) -> nn.Module:
-    """Layers on images, then a linear one."""
-    body = nn.Sequential(*layers, nn.Flatten()).eval()
-    with torch.no_grad():
-        features = body(torch.zeros(2, 3, SIZE, SIZE)).shape[1]
-    return nn.Sequential(*body, nn.Linear(features, CLASSES)).train()
-
-
-class OnTokens(nn.Module):
-    """An embedding, a layer on [batch, length, width], and an output for every place."""
-
-    def __init__(self, middle: nn.Module) -> None:
-        super().__init__()
-        self.token = nn.Embedding(LETTERS, WIDTH)
-        self.middle = middle
-        self.output = nn.Linear(WIDTH, LETTERS)
-
-    def forward(self, tokens: Tensor) -> Tensor:
-        return self.output(self.middle(self.token(tokens)))
 
 
 class First(nn.Module):

@@ -11,7 +11,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.graph.builder import UnsupportedOperator
-from tests.ml.capture.trace.test_rewinding import compile_with
+from tests.ml.capture.trace.augmented_model import compile_with
 
 pytestmark = pytest.mark.extended
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import numpy as np
 import pytest
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import (
+from tests.ml.capture.lowering.layer_cases import (
     BOUND,
     CLASSES,
     LENGTH,
@@ -22,14 +20,9 @@ from tests.ml.capture.lowering.test_coverage import (
     Apply,
     Build,
     between,
-    generator,
+    labelled_sentences,
     vectors,
 )
-
-
-def sentences() -> Dataset:
-    tokens = generator().integers(0, LETTERS, (24, LENGTH), dtype=np.int32)
-    return Dataset({"tokens": tokens, "label": (np.arange(24) % CLASSES).astype(np.int32)})
 
 
 class Bags(nn.Module):
@@ -105,6 +98,6 @@ BAGS: dict[str, Build] = {
 @pytest.mark.parametrize("name", [*LAYERS, *BAGS])
 def test_gathering_layers_and_embedding_bags_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
-    model, data = (LAYERS[name](), vectors()) if name in LAYERS else (BAGS[name](), sentences())
+    model, data = (LAYERS[name](), vectors()) if name in LAYERS else (BAGS[name](), labelled_sentences())
     error, where = Double(model, functional.cross_entropy, data).train(STEPS).worst
     assert error < BOUND, (where, error)

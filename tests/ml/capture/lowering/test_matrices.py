@@ -10,7 +10,7 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, STEPS, WIDTH, Apply, between, vectors
+from tests.ml.capture.lowering.layer_cases import BOUND, STEPS, WIDTH, Apply, between, vectors
 
 
 def square(x: Tensor) -> Tensor:

@@ -8,17 +8,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import (
-    BOUND,
-    STEPS,
-    WIDTH,
-    Apply,
-    Build,
-    between,
-    images,
-    on_images,
-    vectors,
-)
+from tests.ml.capture.lowering.layer_cases import BOUND, STEPS, WIDTH, Apply, Build, between, images, on_images, vectors
 
 
 def waves(x: Tensor) -> Tensor:

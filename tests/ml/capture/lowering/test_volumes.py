@@ -9,7 +9,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from tests.ml.capture.double import Double
-from tests.ml.capture.lowering.test_coverage import BOUND, STEPS, Apply, Build, images, on_images
+from tests.ml.capture.lowering.layer_cases import BOUND, STEPS, Apply, Build, images, on_images
 
 VOLUMES: dict[str, nn.Module] = {
     "max pool": nn.MaxPool3d(2),

@@ -17,7 +17,7 @@ from solvent.ml.training.updates import ACCUMULATED
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.schedule import compute_schedule
 from tests.ml.capture.batches.recorded import given, record
-from tests.ml.capture.passes.test_unpadding import LENGTHS, Encoder, build_batch, compute_loss
+from tests.ml.capture.passes.padded_encoder import LENGTHS, Encoder, build_batch, compute_loss
 
 ROWS = 512
 WIDTH = 16

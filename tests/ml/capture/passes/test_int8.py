@@ -17,22 +17,12 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.precision.int8_programs import estimate_saving, uses_int8
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from tests.support.task_sources import INT8_TASK
 
 pytestmark = pytest.mark.extended
 WIDTH = 256
 X = np.random.default_rng(0).normal(size=(WIDTH, WIDTH)).astype(np.float32)
 Y = X.argmax(1).astype(np.int32)
-SOURCE = """
-import numpy as np
-from torch import nn, optim
-def DATA():
-    x = np.random.default_rng(0).normal(size=(256, 256)).astype("float32")
-    return {"x": x, "y": x.argmax(1).astype("int32")}, None
-BATCH_SIZE, STEPS = 256, 6
-def build():
-    model = nn.Sequential(nn.Linear(256, 256), nn.Tanh(), nn.Linear(256, 256))
-    return model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.5)
-"""
 
 
 def build_mlp(bias=True):
@@ -114,7 +104,7 @@ def test_a_model_that_int8_would_harm_is_refused(tmp_path):
 
 def test_a_task_file_has_the_switch_and_keeps_its_own_name_matmul(tmp_path):
     def compile_source(name, more, **figures):
-        (tmp_path / f"{name}.py").write_text(SOURCE + more)
+        (tmp_path / f"{name}.py").write_text(INT8_TASK + more)
         capture_file(tmp_path / f"{name}.py", tmp_path / name, figures=figures)
         return Bundle.open(tmp_path / name)
 
@@ -128,7 +118,7 @@ def test_a_task_file_has_the_switch_and_keeps_its_own_name_matmul(tmp_path):
 @pytest.mark.thorough
 def test_a_custom_step_with_two_optimizers_is_converted_in_both_halves(tmp_path):
     (tmp_path / "task.py").write_text(
-        SOURCE.partition("def build")[0]
+        INT8_TASK.partition("def build")[0]
         + """
 SOLVENT_MATMUL = "int8"
 def build():

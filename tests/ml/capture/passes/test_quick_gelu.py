@@ -14,7 +14,7 @@ from solvent.ml.training.local import programs
 from solvent.runtime.pallets.tasks import require_feature
 from solvent.runtime.pallets.tasks.spec import SpecError
 from solvent.runtime.vm.check import check_program, decode_program
-from tests.cli.task.test_local import SOURCE
+from tests.support.task_sources import LOCAL_TASK
 
 
 def compiled(folder: Path, source: str, **figures: object) -> Bundle:
@@ -26,7 +26,10 @@ def compiled(folder: Path, source: str, **figures: object) -> Bundle:
 
 @pytest.mark.extended
 def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> None:
-    usual, quick = compiled(tmp_path / "usual", SOURCE), compiled(tmp_path / "quick", SOURCE + "QUICK_GELU = True")
+    usual, quick = (
+        compiled(tmp_path / "usual", LOCAL_TASK),
+        compiled(tmp_path / "quick", LOCAL_TASK + "QUICK_GELU = True"),
+    )
     for data in (usual.record.train, usual.record.evaluation):
         released.check_program(released.decode_program(data))
     assert check_program(decode_program(quick.record.evaluation)).newest == (2, "quick_gelu_f32")
@@ -40,10 +43,10 @@ def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> 
 
 @pytest.mark.extended
 def test_a_task_without_gelu_runs_on_every_network(tmp_path: Path) -> None:
-    bundle = compiled(tmp_path / "task", SOURCE.replace("GELU", "Tanh"), QUICK_GELU=True)
+    bundle = compiled(tmp_path / "task", LOCAL_TASK.replace("GELU", "Tanh"), QUICK_GELU=True)
     assert programs(bundle)[0].newest.since == 1
 
 
 def test_the_variable_is_true_or_false(tmp_path: Path) -> None:
     with pytest.raises(TaskFileError, match=r"QUICK_GELU .* 'no'"):
-        compiled(tmp_path / "task", SOURCE + "SOLVENT_QUICK_GELU = 'no'")
+        compiled(tmp_path / "task", LOCAL_TASK + "SOLVENT_QUICK_GELU = 'no'")

@@ -19,7 +19,7 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.errors import TrainingDiffers
 from solvent.ml.submitter.train_call.earlier_releases import earlier_calls
 from solvent.runtime.errors import SolventError
-from tests.ml.samples.test_every_row import RareNoise
+from tests.ml.samples.rare_noise import RareNoise
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended

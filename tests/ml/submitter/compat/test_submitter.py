@@ -36,21 +36,10 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.support.chain import account
 from tests.support.node import running_node
+from tests.support.task_sources import NOTEBOOK_TASK
 from tests.support.web import serve_files, serving
 
 ROOT = Path(__file__).resolve().parents[4]
-SOURCE = """
-import numpy as np
-from torch import nn, optim
-def DATA():
-    x = np.arange(240, dtype="float32").reshape(40, 6) / 240
-    y = (x[:, 0] > 0.5).astype("int32")
-    return {"x": x, "y": y}, {"x": x[::2], "y": y[::2]}
-BATCH_SIZE, STEPS = 10, 60
-def build():
-    model = nn.Sequential(nn.Linear(6, 8), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, 2))
-    return model, nn.CrossEntropyLoss(), optim.Adam(model.parameters(), lr=0.05)
-"""
 SAMPLES = torch.arange(240, dtype=torch.float32).reshape(40, 6)[::2] / 240
 
 
@@ -61,7 +50,7 @@ def build(classes: int = 2) -> nn.Module:
 @pytest.fixture(scope="module")
 def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("file") / "model.py"
-    path.write_text(SOURCE)
+    path.write_text(NOTEBOOK_TASK)
     return path
 
 
@@ -138,7 +127,7 @@ def test_a_task_file_is_compiled_with_fewer_steps_and_trained(url: str) -> None:
 def test_private_samples_give_a_model_that_reads_plain_ones(me: Submitter, file: Path) -> None:
     """Each choice of the guide, and a tolerant task for chosen workers, at the same time."""
     chosen = Request(readers=tuple(to_ss58(account(who)) for who in ("//Solver", "//Verifier")))
-    plain = SOURCE.replace("nn.BatchNorm1d(8), ", "")
+    plain = NOTEBOOK_TASK.replace("nn.BatchNorm1d(8), ", "")
     submitted = []
     for number, (choice, request) in enumerate(
         (

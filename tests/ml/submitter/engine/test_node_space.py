@@ -26,8 +26,8 @@ from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.admission import upload_room
 from solvent.runtime.pallets import system, tasks
+from tests.scenarios.direct_stages import DirectStage
 from tests.scenarios.market import SUBMITTER, Market
-from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account, secret_key_of
 from tests.support.node import dev_process
 

@@ -21,7 +21,7 @@ from solvent.certificates.scores import name_statement, prove_score
 from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.runtime.errors import SolventError
-from tests.solvent.certificates.test_command import verify
+from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -17,11 +17,9 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import WIDTH, TaskTerms, key_of
 from solvent.client import Client
 from solvent.ml.adversaries.cheats import Forger, train_segment
-from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.outputs import segment_replays
-from solvent.ml.submitter.outputs.delivery import Delivery
-from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
+from solvent.ml.submitter.outputs.verification import Outcome, Verified
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
@@ -34,7 +32,8 @@ from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.blobs.test_markets import (
+from tests.ml.submitter.outputs.players import ACQUITS, Check, watch
+from tests.runtime.pallets.blobs.preset_markets import (
     FEES,
     HOLDERS,
     PRESETS,
@@ -50,7 +49,6 @@ from tests.runtime.pallets.blobs.test_markets import (
 
 pytestmark = pytest.mark.extended
 READERS = {"public": (), "private": (SOLVER, VERIFIER)}
-ACQUITS = verifier_strategy("acquit")
 
 
 @pytest.fixture(autouse=True)
@@ -59,31 +57,6 @@ def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         withheld_checkpoints, "GRACE_SECONDS", 0.0
     )  # seconds of the wall clock, and blobs take none here
-
-
-class Buyer:
-    """Gives a step of the submitter's client its turns, as a worker has them. Mutable: it keeps what was said."""
-
-    def __init__(self, session: Session, step: Callable[[], Iterable[object]]) -> None:
-        self.session, self.step, self.messages = session, step, list[str]()
-
-    def turn(self) -> bool:
-        self.messages += map(str, self.step())
-        self.session.wake_timer.follows_blocks = True
-        return False
-
-    def leave(self) -> None:
-        """Do nothing, since it has no ask."""
-
-
-def watch(market: PalletMarket, task: bytes, secret: bytes | None = None) -> list[str]:
-    """Let the submitter follow its task; returns what it is told, from now on."""
-
-    def build(session: Session) -> Buyer:
-        delivery = Delivery(cast(Client, session.chain), session.secret_key if secret is None else secret)
-        return Buyer(session, lambda: delivery.secure(task))
-
-    return market.enrol(SUBMITTER, "whistleblower", build).messages
 
 
 @contextmanager
@@ -182,27 +155,6 @@ def test_a_submitter_that_is_offline_throughout_pays() -> None:
 
 
 # --- task verify
-
-
-class Check:
-    """`task verify` as a player, which can be killed and started again. Mutable."""
-
-    def __init__(self, market: PalletMarket, task: bytes, segments: int | None = None, who: str = SUBMITTER) -> None:
-        self.market, self.task, self.segments, self.who = market, task, segments, who
-        self.start()
-
-    def start(self) -> None:
-        def build(session: Session) -> Buyer:
-            self.check = Verification(session, self.task, self.segments)
-            self.check.demander.grace = 0.0
-            return Buyer(session, lambda: () if self.check.result else self.check.step())
-
-        self.messages = self.market.enrol(self.who, "whistleblower", build).messages
-
-    def finish(self) -> Verified:
-        self.market.run(lambda: self.check.result is not None, 3_000)
-        assert self.check.result is not None
-        return self.check.result
 
 
 def plant(market: PalletMarket, segment: int, **plan: Any) -> bytes:

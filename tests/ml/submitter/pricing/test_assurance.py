@@ -20,8 +20,8 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.ml.submitter.compat.test_submitter import SOURCE
 from tests.support.chain import account
+from tests.support.task_sources import NOTEBOOK_TASK
 
 HUNDRED = {"checkpoint_interval": 2, "price_limit": 10**7}
 """Terms at which the task has a hundred segments, and costs a few tokens."""
@@ -30,7 +30,7 @@ HUNDRED = {"checkpoint_interval": 2, "price_limit": 10**7}
 @pytest.fixture(scope="module")
 def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     path = tmp_path_factory.mktemp("file") / "model.py"
-    path.write_text(SOURCE.replace("10, 60", "10, 200"))
+    path.write_text(NOTEBOOK_TASK.replace("10, 60", "10, 200"))
     return path
 
 

@@ -21,8 +21,8 @@ from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
+from tests.scenarios.direct_stages import ReadyStage
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
-from tests.scenarios.test_workloads import ReadyStage
 from tests.support.chain import secret_key_of
 
 pytestmark = pytest.mark.extended

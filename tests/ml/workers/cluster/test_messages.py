@@ -23,7 +23,7 @@ from solvent.ml.workers.resources.compute import Allocation
 from solvent.ml.workers.resources.limits import Limits, Need, NoRoom, Reservations
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.vm.schedule import compute_schedule
-from tests.cli.worker.test_worker import session_of
+from tests.cli.worker.sessions import session_of
 from tests.scenarios.tiny import tiny_task
 
 TINY = tiny_task()

@@ -8,21 +8,17 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from solvent.ml.exact.executor import Executor
-from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.replay import Inputs, StepRunner
-from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.cluster.gradient_host import GradientRunner
 from solvent.ml.workers.cluster.split import CannotSpread, split_step
 from solvent.ml.workers.cluster.split_costs import prepare_split
-from solvent.ml.workers.cluster.updater import Updater
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram, check_program
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import CODES
 from solvent.runtime.vm.program import Named, Program
+from tests.ml.workers.cluster.split_steps import assert_same_bits
 from tests.runtime.dispute.toy import Builder, bits
 
 SHAPE = (2, 2)
@@ -46,30 +42,6 @@ def open_runner(program: CheckedProgram, table: np.ndarray) -> StepRunner:
     data = DataSource(bytes(32), len(samples), (Field("x", "f32", (2,)),), bytes(32), 2)
     job = replace(standalone_job(program, SCALARS), data=data, scalar_rows=len(table), seed=5)
     return StepRunner(program, job, Inputs({"x": samples}, table.astype("<f4")))
-
-
-def assert_same_bits(runner: StepRunner, start: Tensors, reload_at: int = -1) -> None:
-    """Compute each update's gradients last to first, and compare state and metrics after every step."""
-    split = split_step(runner.checked)
-    updater = Updater(split, runner)
-    updater.load(start)
-    runner.load(start)
-    executor = Executor(split.compute_gradients)
-    machine = GradientRunner(executor, runner.job, updater.get_frozen(), split.weights, split.gradients)
-    end = len(runner.scalars)
-    gradients: dict[int, np.ndarray] = {}
-    for number in range(end):
-        if number == reload_at:
-            updater.load(updater.state())
-            gradients.clear()
-        if not gradients:
-            machine.load(updater.copy_weights())
-            for later in reversed(updater.list_steps_with_these_weights(number, end)):
-                step = runner.describe({}, later)
-                gradients[later] = machine.compute(later, step.batch, step.scalars)
-        metrics = updater.advance(number, gradients.pop(number))
-        assert compute_state_root(metrics) == compute_state_root(runner.advance(number)), number
-        assert compute_state_root(updater.state()) == compute_state_root(runner.state()), number
 
 
 def draw_program(draw: random.Random) -> CheckedProgram:

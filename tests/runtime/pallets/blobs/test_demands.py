@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import itertools
-from typing import Any
 
 import pytest
 
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.commitments import state_tree, tensor_root
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.blobs.placements import process_releases
@@ -18,81 +17,9 @@ from solvent.runtime.pallets.tasks.reserves import RESERVES, reserves_of
 from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import MAINNET
 from solvent.runtime.weights import CALLS
-from tests.runtime.market.market import NAMES, WHISTLEBLOWERS, secret_of
-from tests.runtime.pallets.blobs.holder_market import HolderMarket
+from tests.runtime.market.market import WHISTLEBLOWERS, secret_of
+from tests.runtime.pallets.blobs.withholding_markets import OUTSIDER, WithholdingMarket, tensor
 from tests.support.chain import account
-
-OUTSIDER = "//Verifier5"
-
-
-def tensor(number: int) -> bytes:
-    """The only tensor of the state after ``number`` segments: four f32."""
-    return bytes([number + 1]) * 16
-
-
-class WithholdingMarket(HolderMarket):
-    """A market whose solver registers roots of real states, and places none of its own will. Mutable."""
-
-    __test__ = False
-
-    def __init__(self, **changes: Any) -> None:
-        super().__init__(holders=6, **changes)
-
-    def checkpoints(self, mark: int = 0) -> tuple[bytes, ...]:
-        roots = (tensor_root(tensor(number)) for number in range(tasks.segment_count(self.spec)))
-        return tuple(state_tree([("w", "f32", (4,), root)]).root for root in roots)
-
-    def to_drawn(self) -> str:
-        """Every verifier knows its segments; returns one that drew segment 1 or later."""
-        self.to_placed()
-        self.to_opened()
-        return self.auditors("opened")[0]
-
-    def drawn(self, verifier: str) -> int:
-        return next(segment for segment in self.segments(verifier) if segment)
-
-    def demand(self, verifier: str) -> disputes.DemandState:
-        return disputes.DemandState(self.task, self.drawn(verifier), secret_of(verifier))
-
-    def pay_for_demand(self, who: str, demand: disputes.DemandState) -> int:
-        """Make a demand, and return its transaction fee together with those that it pays in advance."""
-        fee = self.submit(who, demand).fee
-        (prepaid,) = self.events(balances.HeldMoved)
-        assert (prepaid.account, prepaid.to) == (account(who), balances.TREASURY)
-        return int(fee + prepaid.amount)
-
-    def answer_demand(self, segment: int, root: bytes | None = None) -> disputes.PlaceState:
-        return disputes.PlaceState(self.task, segment, (root or tensor_root(tensor(segment - 1)),))
-
-    def record_of(self, segment: int) -> disputes.Demand:
-        found = disputes.DEMANDS.get(self.state, disputes.DemandKey(self.task, segment))
-        assert found is not None
-        return found
-
-    def sign_state(self, segment: int, receipts: int = 3) -> None:
-        """Let so many of the committee sign for the state."""
-        name = self.record_of(segment).placement
-        while blobs.status(self.state, name) == "drawing":
-            self.skip(1)
-        placement = blobs.PLACEMENTS.get(self.state, name)
-        assert placement is not None
-        for seat in placement.seats[:receipts]:
-            self.submit(NAMES[seat.holder], blobs.SignReceipt(name))
-
-    def until_event(self, kind: type[Any], blocks: int = 200) -> Any:
-        for _ in range(blocks):
-            if self.events(kind):
-                return self.events(kind)[0]
-            self.skip(1)
-        raise AssertionError(f"no {kind.__name__}")
-
-    def until_void(self) -> proofs.ProofVoided:
-        """Let the verifiers that have begun to replay find nothing, and the solver be punished."""
-        for one in self.auditors("opened"):
-            self.submit(one, self.verdict(one))
-        voided = self.until_event(proofs.ProofVoided)
-        assert isinstance(voided, proofs.ProofVoided)
-        return voided
 
 
 @pytest.fixture

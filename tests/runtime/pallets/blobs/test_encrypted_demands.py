@@ -2,48 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from solvent.ml.privacy.demanded_states import seal_tensor, show_part
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.crypto import public_key
-from solvent.runtime.pallets import disputes, groups, workers
+from solvent.runtime.pallets import disputes, workers
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateRejected, StateWithheld
-from tests.runtime.market.market import SUBMITTER
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
-from tests.runtime.pallets.test_groups import keys_for
+from tests.runtime.pallets.blobs.withholding_markets import (
+    OUTSIDER,
+    PrivateWithholdingMarket,
+    WithholdingMarket,
+    tensor,
+)
 from tests.support.chain import account
-
-SEED = bytes([5]) * 32
-
-
-class PrivateWithholdingMarket(WithholdingMarket):
-    """A market whose task only its submitter and its workers can read, and whose verifiers have drawn. Mutable."""
-
-    __test__ = False
-
-    def __init__(self, **changes: Any) -> None:
-        super().__init__(**changes)
-        self.verifier = self.to_drawn()
-        self.segment = self.drawn(self.verifier)
-        readers = keys_for(SUBMITTER, self.solver, *self.auditors())
-        state = self.state
-        groups.READERS.put(state, self.task, groups.Readers(account(SUBMITTER), "", readers, (), (public_key(SEED),)))
-        self._commit(state.changes())
-
-    def seal(self, content: bytes) -> bytes:
-        return seal_tensor(SEED, self.record_of(self.segment).placement, 0, content)
-
-    def place(self, sealed: bytes, root: bytes | None = None) -> disputes.PlaceSealed:
-        true = tensor_root(tensor(self.segment - 1))
-        return disputes.PlaceSealed(self.task, self.segment, (root or true,), (tensor_root(sealed),), public_key(SEED))
-
-    def reject_state(self, sealed: bytes, **changes: Any) -> disputes.RejectState:
-        parts = show_part(SEED, self.record_of(self.segment).placement, 0, sealed, 16, 0)
-        whole = {"task": self.task, "segment": self.segment, "item": 0, "part": 0, "parts": parts, **changes}
-        return disputes.RejectState(**whole)
 
 
 @pytest.fixture

@@ -10,50 +10,33 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import VALIDATORS, Rules
+from solvent.bench.market.harness.rules import VALIDATORS
 from solvent.bench.market.harness.tasks import TaskTerms
-from solvent.chain.rules import rules_of_block
 from solvent.errors import WaitTimedOut
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.admission.demand_costs import compute_answer_fee
 from solvent.ml.workers.resources.limits import Limits
 from solvent.runtime.codec import Record, replace
-from solvent.runtime.pallets import balances, blobs, disputes, jackpot, proofs, system, tasks
+from solvent.runtime.pallets import balances, blobs, disputes, jackpot, proofs, tasks
 from solvent.runtime.pallets.disputes.fees import compute_receipt_fees
 from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
 from solvent.runtime.parameters import TOKEN
-from solvent.runtime.releases.versions import draft_version
+from tests.runtime.pallets.blobs.preset_markets import (
+    FEES,
+    HOLDERS,
+    PRESETS,
+    SOLVER,
+    STRANGER,
+    SUBMITTER,
+    VERIFIER,
+    gain,
+    phase,
+    playing,
+    require_paid,
+    upgraded,
+)
 
 pytestmark = pytest.mark.extended
-
-SUBMITTER, SOLVER, VERIFIER, STRANGER = "//Submitter", "//Solver", "//Verifier", "//Stranger"
-HOLDERS = [f"//Holder{number}" for number in range(6)]
-PEOPLE = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, STRANGER, *HOLDERS), 20_000 * TOKEN)
-PRESETS = ("dev", "testnet", "mainnet")
-FEES = TOKEN // 2
-"""More than anybody here pays for calls and holders."""
-
-
-@contextmanager
-def playing(preset: str, version: int = system.RULES_VERSION, **parameters: Any) -> Iterator[PalletMarket]:
-    """A market with one solver and one verifier, whose validators run their nodes."""
-    with PalletMarket(Rules.of(version), preset, PEOPLE, faster=10, parameters=parameters) as market:
-        market.solver(SOLVER)
-        market.verifier(VERIFIER)
-        for name in HOLDERS if preset == "mainnet" else ():
-            market.holder(name, bond=1_000 * TOKEN)
-        market.play(lambda: False, 4)
-        yield market
-        market.check()
-
-
-def gain(market: PalletMarket, name: str) -> int:
-    return market.wealth(name) - PEOPLE[name]
-
-
-def phase(market: PalletMarket, task: bytes) -> str:
-    board = proofs.AUDITS.get(market.state, task)
-    return board.phase if board else ""
 
 
 def to_window(market: PalletMarket, **plan: Any) -> bytes:
@@ -72,12 +55,6 @@ def serve_nothing(market: PalletMarket, task: bytes) -> None:
     """Let the solver register its proof, and from then on answer demands without serving a byte."""
     market.run(lambda: bool(phase(market, task)))
     market.set_offline(SOLVER)
-
-
-def require_paid(market: PalletMarket, task: bytes) -> None:
-    record = market.run_until(task, "settled")
-    assert (record.attempt, record.slashes) == (1, ())
-    assert gain(market, SOLVER) > record.estimate.solver_fee - FEES
 
 
 def require_slashed(market: PalletMarket, task: bytes) -> None:
@@ -326,18 +303,6 @@ def test_a_placement_leaves_a_solver_the_time_that_the_slowest_link_needs(preset
     with playing(preset) as market:
         seconds = blobs.transfer_time(market.state, [blobs.Item(bytes(32), 1_500 * 2**20)]) * 2
         assert seconds >= 1_500 * 2**20 // NETWORK_BANDWIDTH
-
-
-def upgraded(market: PalletMarket) -> None:
-    """Migrate the chain to the draft, as a node does; the players go on."""
-    state = market.state
-    rules_of_block(state, market.number + 1, {draft_version(): market.number + 1})
-    assert system.RUNTIME_VERSION.get(state) == draft_version(), "a migration has failed"
-    market.chain.commit(state)
-    market.chain.rules = market.rules = Rules.of(system.RULES_VERSION)
-    for name in VALIDATORS:
-        if name not in market.workers:
-            market.validator(name)
 
 
 def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of() -> None:

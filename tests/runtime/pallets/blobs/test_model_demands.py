@@ -11,8 +11,12 @@ from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, t
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateRejected, StateWithheld
 from solvent.runtime.parameters import MAINNET, TOKEN
 from tests.runtime.market.market import SALT, SUBMITTER
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
-from tests.runtime.pallets.blobs.test_encrypted_demands import PrivateWithholdingMarket
+from tests.runtime.pallets.blobs.withholding_markets import (
+    OUTSIDER,
+    PrivateWithholdingMarket,
+    WithholdingMarket,
+    tensor,
+)
 from tests.support.chain import account
 
 FINAL = 5

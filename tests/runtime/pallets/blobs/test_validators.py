@@ -2,76 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, workers
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, workers
 from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementLost
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
 from solvent.runtime.pallets.workers.consent import has_declared
-from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.market import NAMES
 from tests.runtime.pallets.blobs.holder_market import BOND, HolderMarket
-from tests.runtime.pallets.blobs.test_demands import OUTSIDER, WithholdingMarket, tensor
-from tests.runtime.pallets.staking.network import Network
-from tests.support.chain import TestChain, account
-
-ALICE, BOB, CHARLIE = "//Alice", "//Bob", "//Charlie"
-STAKES = {ALICE: 4_000 * TOKEN, BOB: 3_000 * TOKEN, CHARLIE: 2_000 * TOKEN}
-"""Bob has exactly a third, and the others exactly two thirds."""
-
-
-def key(validator: str) -> str:
-    return f"{validator}//session"
-
-
-class ValidatorHolderMarket(WithholdingMarket, Network):
-    """Three validators, no holders, and a state that a verifier has demanded and the solver has named. Mutable."""
-
-    def __init__(self, rules: int = system.RULES_VERSION) -> None:
-        self.stakes, self.skip_slots, self.lag = STAKES, 0, 1
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(Network, "__init__", TestChain.__init__)
-            HolderMarket.__init__(self, holders=0, receipts=0)
-        self.to_opened()
-        while not self.auditors("opened") or self.auditors("accepted"):
-            self.skip(1)
-        self.verifier, self.cheat = self.auditors("opened")[0], self.solver
-        self.segment = self.drawn(self.verifier)
-        self.submit(self.solver, workers.Declare(workers.SOLVER, rules))
-        self.stake = workers.locked(self.state, account(self.solver), self.task)
-        self.submit(self.verifier, self.demand(self.verifier))
-        self.name = self.record_of(self.segment).placement
-
-    def other_parameters(self) -> dict[str, dict[str, Any]]:
-        return {"blobs": self.figures, "consensus": {"beacon_outputs": 1}}
-
-    def answered(self) -> ValidatorHolderMarket:
-        self.submit(self.solver, self.answer_demand(self.segment))
-        return self
-
-    def to_reports(self) -> None:
-        placement = blobs.PLACEMENTS.get(self.state, self.name)
-        assert placement is not None
-        self.skip(placement.deadline - REPORT_BLOCKS - system.CLOCK.get(self.state))
-
-    def until_asked_again(self) -> None:
-        """Let the validators' round end, which must decide nothing."""
-        self.skip(1)
-        assert len(self.until_event(CommitteeDrawn).committee) == len(STAKES)
-        assert blobs.status(self.state, self.name) == "placing"
-        assert self.record_of(self.segment).open
-
-    def loss_when_void(self) -> int:
-        """What the solver loses from now until its proof is void."""
-        before = self.owned(self.cheat)
-        self.until_event(StateWithheld)
-        self.until_void()
-        assert self.record.status == "pooled"
-        return before - self.owned(self.cheat)
+from tests.runtime.pallets.blobs.withholding_markets import (
+    ALICE,
+    BOB,
+    CHARLIE,
+    OUTSIDER,
+    STAKES,
+    ValidatorHolderMarket,
+    WithholdingMarket,
+    key,
+    tensor,
+)
+from tests.support.chain import account
 
 
 def test_session_keys_sign_for_free_and_more_than_a_third_of_the_stake_places_the_state() -> None:

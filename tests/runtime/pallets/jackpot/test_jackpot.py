@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from solvent.rpc.index.earnings import find_earnings
@@ -13,55 +11,11 @@ from solvent.runtime.pallets import balances, disputes, jackpot, proofs, treasur
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.transaction_payment import FeePaid
 from solvent.runtime.trees import hash_tagged
-from tests.runtime.market.market import FALSE, NAMES, SALT, SPEC, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
+from tests.runtime.market.market import FALSE, NAMES, SPEC, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
+from tests.runtime.pallets.jackpot.pot_markets import ALWAYS, FULL, NEVER, FullPotMarket
 from tests.support.chain import account
 
 ANNA, BERT = WHISTLEBLOWERS
-ALWAYS, NEVER = 1, 2**31
-FULL = 10**12
-
-
-class FullPotMarket(Market):
-    """A market with a full pot and one verifier for each proof, in its window. ``rarity`` decides about the error."""
-
-    __test__ = False
-
-    def __init__(self, rarity: int, pot: int = FULL, **changes: int) -> None:
-        self.rarity = rarity
-        spec = replace(SPEC, verifiers=1)
-        super().__init__(spec=spec, forced_rarity=rarity, challenge_blocks=12, reveal_blocks=12, **changes)
-        self.submit("//Alice", balances.Transfer(treasury.POT, pot))
-        self.to_window()
-        (self.verifier,) = self.auditors()
-        self.jackpot = self.audit(self.verifier).jackpot
-
-    def other_parameters(self) -> dict[str, dict[str, Any]]:
-        return {"disputes": {"clock_blocks": 10}}
-
-    def commit(self, who: str, witness: bytes, salt: bytes = SALT) -> None:
-        self.submit(who, self.commitment(who, witness, salt))
-
-    def commitment(self, who: str, witness: bytes, salt: bytes = SALT) -> jackpot.Commit:
-        verifier = account(self.verifier)
-        hidden = jackpot.commitment_of(self.task, verifier, witness, salt, account(who))
-        return jackpot.Commit(self.task, verifier, hidden)
-
-    def reveal(self, witness: bytes, leaf: int = 0) -> jackpot.Reveal:
-        return jackpot.Reveal(self.task, account(self.verifier), witness, SALT, leaf)
-
-    def to_revealing(self) -> None:
-        while self.board.phase == "window":
-            self.skip(1)
-        assert self.board.phase == "revealing", "nobody has bet"
-
-    def replayed(self, verifier: str) -> int:
-        """What the replays are worth that the verifier's witness proves."""
-        gas = proofs.witnessed_gas(self.spec, self.record.estimate, self.segments(verifier))
-        return gas * self.spec.price_limit
-
-    @property
-    def truth(self) -> bytes:
-        return self.true_witness(self.verifier)
 
 
 @pytest.mark.parametrize("rarity", [ALWAYS, NEVER])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import pytest
 
@@ -11,41 +10,15 @@ from solvent.bench.market.harness.chain import MemoryChain
 from solvent.bench.market.harness.rules import Rules
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
-from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury, workers
-from tests.runtime.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market
-from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
+from solvent.runtime.pallets import disputes, jackpot, proofs, system, tasks, workers
+from tests.runtime.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS
+from tests.runtime.market.upgrades import upgrade_from_version_1
+from tests.runtime.pallets.jackpot.pot_markets import LIGHT, UnforcedPassMarket
 from tests.support.chain import account
 
 PUPPET = WHISTLEBLOWERS[0]
-LIGHT = replace(SPEC, checkpoint_interval=50, audits=1, verifiers=1, price_limit=10**8)
 HEAVY = replace(SPEC, checkpoint_interval=1000, audits=1, verifiers=3, price_limit=10**8)
 """Its audits cost three times its training, so that half of the solver's stake is less than their share of the pot."""
-
-
-class UnforcedPassMarket(Market):
-    """Every verifier has sealed a pass, and knows that its error is not forced."""
-
-    __test__ = False
-
-    def __init__(self, spec: tasks.TaskSpec, spare: int = 0, solvers: int = 1) -> None:
-        super().__init__(solvers, spec.verifiers + spare, spec, forced_rarity=2**31, challenge_blocks=8)
-        self.submit("//Alice", balances.Transfer(treasury.POT, 5_000 * TOKEN))
-        self.to_opened()
-        self.author(*[(who, self.verdict(who)) for who in self.auditors("opened")])
-        while self.auditors("sealed"):
-            self.skip(1)
-        self.due = sum(audit.jackpot for audit in self.board.audits) // DEV_MARKET.forced_rarity
-        self.before = self.pot, self.owned(SUBMITTER)
-
-    def other_parameters(self) -> dict[str, dict[str, Any]]:
-        return {"disputes": {"clock_blocks": 6}}
-
-    @property
-    def pot(self) -> int:
-        return balances.free(self.state, treasury.POT)
-
-    def open_witnesses(self) -> None:
-        self.author(*[(who, self.witness_to_open(who)) for who in self.auditors("called")])
 
 
 def walk_away(market: UnforcedPassMarket) -> None:

@@ -10,6 +10,7 @@ import pytest
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, treasury, workers
 from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market
+from tests.runtime.pallets.proofs.dispute_outcomes import open_dispute, win
 from tests.support.chain import account
 
 ANNA, BERT = WHISTLEBLOWERS
@@ -19,16 +20,6 @@ ANNA, BERT = WHISTLEBLOWERS
 def _referee() -> Iterator[None]:
     with referee.registered():
         yield
-
-
-def open_dispute(market: Market, challenger: str, segment: int) -> None:
-    market.submit(challenger, referee.Open(market.task, segment))
-
-
-def win(market: Market, challenger: str, segment: int) -> None:
-    """Decide a dispute for the challenger; where it was the last one, the next block punishes the solver."""
-    market.submit("//Alice", referee.Win(market.task, segment, account(challenger)))
-    market.skip(1)
 
 
 def lose(market: Market, challenger: str, segment: int) -> None:

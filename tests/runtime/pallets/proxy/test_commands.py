@@ -24,10 +24,10 @@ from solvent.node.config import development_genesis
 from solvent.runtime.crypto import KeyFormatError, to_ss58
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.parameters import TOKEN
-from tests.cli.task.test_local import SOURCE
-from tests.cli.task.test_readers import invoke
+from tests.cli.task.commands import invoke
 from tests.support.chain import account, secret_key_of
 from tests.support.node import running_node
+from tests.support.task_sources import LOCAL_TASK
 
 ALICE, BOB, DAVE = (to_ss58(account(who)) for who in ("//Alice", "//Bob", "//Dave"))
 
@@ -63,7 +63,7 @@ def test_a_proxy_is_added_submits_a_private_task_and_is_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    (tmp_path / "model.py").write_text(SOURCE)
+    (tmp_path / "model.py").write_text(LOCAL_TASK)
     file, mine, bobs = str(capture(tmp_path / "model.py", tmp_path / "out").folder), tmp_path / "a", tmp_path / "b"
     with running_node(tmp_path / "node") as (_, client):
         url = ["--url", client.url]

@@ -11,15 +11,15 @@ from solvent.runtime.pallets.disputes.storage import StateDelivered
 from solvent.runtime.pallets.tasks import pruning, storage
 from solvent.runtime.pallets.tasks.storage import PROGRAMS, USES
 from solvent.runtime.state import Map, State
-from tests.runtime.dispute.test_pallet import DisputeMarket
+from tests.runtime.dispute.dispute_market import DisputeMarket
 from tests.runtime.market import referee
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, WHISTLEBLOWERS, Market, submission, with_salt
-from tests.runtime.market.test_upgrade_from_version_1 import upgrade_from_version_1
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
-from tests.runtime.pallets.proofs.test_outcomes import open_dispute, win
+from tests.runtime.market.upgrades import upgrade_from_version_1
+from tests.runtime.pallets.blobs.withholding_markets import WithholdingMarket
+from tests.runtime.pallets.magnitude_claims import ANNA, ClaimedMagnitudesMarket, commitment, reveal_call
+from tests.runtime.pallets.proofs.dispute_outcomes import open_dispute, win
 from tests.runtime.pallets.tasks.continued import ContinuedMarket
-from tests.runtime.pallets.test_magnitudes import ANNA, ClaimedMagnitudesMarket, commitment, reveal_call
 from tests.support.chain import account
 
 PALLETS = (tasks, proofs, disputes, reports, profiles, jackpot)

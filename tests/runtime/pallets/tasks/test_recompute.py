@@ -25,7 +25,7 @@ from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from solvent.runtime.vm.schedule import compute_schedule, require_schedule
 from tests.ml.exact.kernel_cases import job_of
-from tests.ml.workers import test_under_attack as shipped
+from tests.ml.workers import shipped_workers
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.support.chain import CountedChain
 
@@ -128,7 +128,7 @@ def test_a_tolerant_task_cannot_ask_for_recomputation() -> None:
 def test_the_shipped_workers_refute_a_lie_without_storing_values(monkeypatch: pytest.MonkeyPatch) -> None:
     hashed, compute_roots = list[RecomputedValues](), RecomputedValues.compute_roots
     monkeypatch.setattr(RecomputedValues, "compute_roots", lambda self: hashed.append(self) or compute_roots(self))  # type: ignore[func-returns-value]
-    with shipped.playing(solver="corrupt") as market:
-        task = market.submit(shipped.SUBMITTER, TaskTerms(segments=2, audits=2, recompute=True))
-        assert shipped.decide(market, task) == "void"
+    with shipped_workers.playing(solver="corrupt") as market:
+        task = market.submit(shipped_workers.SUBMITTER, TaskTerms(segments=2, audits=2, recompute=True))
+        assert shipped_workers.decide(market, task) == "void"
     assert len({id(one.executor) for one in hashed}) >= 2

@@ -9,7 +9,7 @@ from solvent.runtime.pallets import blobs, disputes, tasks, workers
 from solvent.runtime.pallets.tasks.reserves import reserves_of
 from tests.runtime.market.market import SPEC, SUBMITTER, TOKEN, VERIFIERS, Market
 from tests.runtime.market.tolerant import Tolerant
-from tests.runtime.pallets.blobs.test_demands import WithholdingMarket
+from tests.runtime.pallets.blobs.withholding_markets import WithholdingMarket
 
 
 def maximum_dispute_cost(market: Market) -> int:

@@ -11,7 +11,7 @@ from solvent.runtime.pallets import groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
-from tests.runtime.pallets.test_groups import BOX, PUBLIC, PrivateMarket, keys_for
+from tests.runtime.pallets.private_market import BOX, PUBLIC, PrivateMarket, keys_for
 from tests.support.chain import account
 
 NOW, VICTIM, PUPPET = system.RULES_VERSION, "//Solver3", "//Verifier1"

@@ -1,0 +1,107 @@
+"""Small trainers that evaluate and save as they train, and comparisons of their results."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import lightning
+import pytest
+import torch
+from lightning.pytorch.callbacks import ModelCheckpoint
+from torch import Tensor, nn
+from torch.utils.data import DataLoader, TensorDataset
+from transformers import Trainer, TrainerCallback, TrainingArguments
+
+X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
+Y = X[:, :3].argmax(1)
+ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
+QUIET: dict[str, Any] = {"use_cpu": True, "disable_tqdm": True, "report_to": "none", "logging_steps": 1}
+EVERY_TWO: dict[str, Any] = {"eval_strategy": "steps", "eval_steps": 2, "save_strategy": "steps", "save_steps": 2}
+
+
+class Net(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.layer = nn.Linear(6, 3)
+        for one in self.parameters():
+            one.data = torch.cos(torch.arange(one.numel()) ** 2.0).view_as(one) / 2
+
+    def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
+        return {"loss": nn.functional.cross_entropy(logits := self.layer(x), labels), "logits": logits}
+
+
+class Reporter(TrainerCallback):  # type: ignore[misc]
+    """Gets the logs as a ``report_to`` integration does, and may interrupt the training at a step."""
+
+    def __init__(self, interrupts: int = 0) -> None:
+        self.losses, self.interrupts = list[float](), interrupts
+
+    def on_log(self, _: Any, state: Any, __: Any, logs: dict[str, float], **___: Any) -> None:
+        self.losses += [logs["loss"]] if "loss" in logs else []
+        if state.global_step == self.interrupts:
+            self.interrupts = 0
+            raise KeyboardInterrupt
+
+
+def make(folder: Path, *callbacks: Any, held_out: Any = ROWS, **more: Any) -> Any:
+    usual = {"max_steps": 6, "per_device_train_batch_size": 4, "gradient_accumulation_steps": 2, "learning_rate": 0.1}
+    arguments = TrainingArguments(str(folder), warmup_steps=1, **QUIET | usual | more)
+    return Trainer(Net(), arguments, train_dataset=ROWS, eval_dataset=held_out, callbacks=list(callbacks))
+
+
+def list_logged(trainer: Any, key: str) -> list[float]:
+    return [entry[key] for entry in trainer.state.log_history if key in entry]
+
+
+def assert_alike(ours: Any, theirs: Any, keys: tuple[str, ...] = ("loss", "eval_loss", "learning_rate")) -> None:
+    for key in keys:
+        assert list_logged(ours, key) == pytest.approx(list_logged(theirs, key), rel=1e-3), key
+    for part in ("model", "optimizer"):
+        one, other = (getattr(trainer, part).state_dict() for trainer in (ours, theirs))
+        torch.testing.assert_close(one.get("state", one), other.get("state", other), rtol=1e-3, atol=1e-5)
+    assert ours.lr_scheduler.last_epoch == theirs.lr_scheduler.last_epoch
+
+
+class Lit(lightning.LightningModule):
+    def __init__(self) -> None:
+        super().__init__()
+        self.net = Net()
+
+    def training_step(self, batch: Any, _: int) -> Any:
+        return self.net(*batch)["loss"]
+
+    def validation_step(self, batch: Any, _: int) -> None:
+        self.log("val_loss", self.net(*batch)["loss"])
+
+    def configure_optimizers(self) -> Any:
+        optimizer = torch.optim.Adam(self.parameters(), lr=0.1)
+        return [optimizer], [torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)]
+
+
+def assert_same_bits(first: Any, second: Any) -> None:
+    torch.testing.assert_close(first.model.state_dict(), second.model.state_dict(), rtol=0, atol=0)
+    assert list_logged(first, "eval_loss") == list_logged(second, "eval_loss")
+
+
+def train_locally(folder: Path, *callbacks: Any, **options: Any) -> Any:
+    trainer = make(folder, *callbacks, **EVERY_TWO | options)
+    trainer.train()
+    return trainer
+
+
+class Data(lightning.LightningDataModule):
+    def __init__(self, shuffle: bool) -> None:
+        super().__init__()
+        self.shuffle = shuffle
+
+    def train_dataloader(self) -> Any:
+        return DataLoader(TensorDataset(X, Y), batch_size=8, shuffle=self.shuffle)
+
+    def val_dataloader(self) -> Any:
+        return DataLoader(TensorDataset(X, Y), batch_size=8)
+
+
+def build_lightning(folder: Path, epochs: int, *callbacks: Any) -> Any:
+    saving = ModelCheckpoint(folder, save_last=True, save_top_k=-1)
+    return lightning.Trainer(max_epochs=epochs, logger=False, enable_progress_bar=False, callbacks=[saving, *callbacks])
