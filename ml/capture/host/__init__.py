@@ -1,0 +1,1 @@
+"""The Python process that runs the user's code: its memory, threads, variables, source lines and child process."""

@@ -1,0 +1,1 @@
+"""The records of what was submitted and paid: a run's journal and budget, and the names of tasks."""
