@@ -1,1 +1,1 @@
-"""The user's step in PyTorch: its objective, wrappers, weights, Python state and side effects, and its eager run."""
+"""The user's step in PyTorch: its objective, wrappers, devices, modes and side effects, and its eager run."""

@@ -1,1 +1,1 @@
-"""What keeps the interfaces and tasks of earlier releases working."""
+"""The submitter's interface of release 0.2.0."""

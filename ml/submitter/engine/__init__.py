@@ -1,1 +1,1 @@
-"""The parts of `Run`: its journal and budget, and building, submitting and following its tasks."""
+"""The parts of `Run`: building, submitting and following its tasks."""

@@ -1,1 +1,1 @@
-"""What a task starts from: its compiled files, start state, base model and encryption keys."""
+"""What a task starts from: its start state, its base model and its part of the schedule."""

@@ -1,1 +1,1 @@
-"""What a task delivers: downloading, verifying and saving its model."""
+"""What a solver must deliver: downloading a task's states, demanding them, and verifying its proof."""

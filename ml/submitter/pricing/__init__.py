@@ -1,1 +1,1 @@
-"""What a task costs and guarantees on today's market: workers, audits and deadlines. Start at `offer.py`."""
+"""A task's terms, audits and cost on today's market. Start at `offer.py`."""
