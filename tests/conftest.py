@@ -35,7 +35,7 @@ pytest.register_assert_rewrite(
     "tests.ml.tolerant.captured_tasks",
     "tests.ml.workers.cluster.split_steps",
     "tests.node.blobs.demanded_state",
-    "tests.node.blobs.sites",
+    "tests.node.blobs.stores",
     "tests.runtime.dispute.dispute_market",
     "tests.runtime.pallets.blobs.preset_markets",
     "tests.runtime.pallets.blobs.withholding_markets",

@@ -40,7 +40,7 @@ from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, system, tasks, workers
-from tests.node.blobs.sites import wait
+from tests.node.blobs.stores import wait
 from tests.scenarios.frozen_task import FOR_SOME
 from tests.scenarios.holder_markets import market_with_holders
 from tests.scenarios.hub_tasks import FILE, INDEX, ask, list_uploaded, submit

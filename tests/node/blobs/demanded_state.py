@@ -8,7 +8,7 @@ from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
-from tests.node.blobs.sites import wait
+from tests.node.blobs.stores import wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import pallet_of
 

@@ -1,9 +1,7 @@
-"""Blob stores that exchange blobs: filling them, serving false chunks, and waiting for a transfer."""
+"""Blob stores that exchange blobs: connecting them, serving false chunks, and waiting for a transfer."""
 
 from __future__ import annotations
 
-import threading
-import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
@@ -24,21 +22,9 @@ from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, unit_tree
 from solvent.p2p.interface import Host, PeerId
-from solvent.runtime.commitments import tensor_root
 from tests.p2p.conftest import hosts
 
 MIB = 1024 * 1024
-
-
-def put(blobs: BlobStore, data: bytes, owner: str = "alice") -> bytes:
-    root = tensor_root(data)
-    upload = blobs.begin(root, len(data), owner, 0)
-    upload.write(data)
-    for _ in upload.verify():
-        pass
-    upload.sync()
-    upload.finish()
-    return root
 
 
 def content(units: int, salt: int = 0) -> bytes:
@@ -123,10 +109,3 @@ async def until(is_so: Callable[[], bool]) -> None:
     with trio.fail_after(30):
         while not is_so():
             await trio.sleep(0.01)
-
-
-def wait(happened: Callable[[], bool]) -> None:
-    deadline, pause = time.monotonic() + 60, threading.Event()
-    while not happened():
-        assert time.monotonic() < deadline
-        pause.wait(0.05)

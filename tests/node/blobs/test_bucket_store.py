@@ -19,7 +19,8 @@ from solvent.node.blobs.bucket_store import BucketStore
 from solvent.node.blobs.errors import BlobUnavailable
 from solvent.node.blobs.exchange import BlobExchange, StoredBlob
 from solvent.node.blobs.units import UNIT_BYTES
-from tests.node.blobs.sites import MIB, content, put, sites, until
+from tests.node.blobs.sites import MIB, content, sites, until
+from tests.node.blobs.stores import put
 from tests.p2p.conftest import connect
 
 

@@ -31,7 +31,8 @@ from solvent.node.blobs.window import LARGEST
 from solvent.p2p.host import SocketHost
 from solvent.p2p.interface import PeerId, RequestRefused
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.sites import MIB, Liar, Site, content, put, reading, sites, until
+from tests.node.blobs.sites import MIB, Liar, Site, content, reading, sites, until
+from tests.node.blobs.stores import put
 from tests.p2p.conftest import connect
 
 BOTH = pytest.mark.parametrize("kind", ["socket", "memory"])

@@ -23,7 +23,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import compute_task_id
 from solvent.runtime.trees import verify_path
-from tests.node.blobs.sites import wait
+from tests.node.blobs.stores import wait
 from tests.scenarios.tiny import TinyTask, program_bytes, tiny_task
 from tests.support.node import running_node
 

@@ -11,7 +11,8 @@ import pytest
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.sites import MIB, Liar, Site, content, put, sites
+from tests.node.blobs.sites import MIB, Liar, Site, content, sites
+from tests.node.blobs.stores import put
 from tests.p2p.conftest import connect
 
 pytestmark = pytest.mark.trio

@@ -14,7 +14,7 @@ from solvent.node.blobs.errors import BlobBusy, BlobError, BlobMismatch, BlobOff
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UnitHasher
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.sites import put
+from tests.node.blobs.stores import put
 
 MIB = 1024 * 1024
 

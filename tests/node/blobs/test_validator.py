@@ -32,7 +32,7 @@ from tests.node.blobs.demanded_state import (
     demand,
     send,
 )
-from tests.node.blobs.sites import wait
+from tests.node.blobs.stores import wait
 from tests.runtime.pallets.blobs.withholding_markets import ALICE, ValidatorHolderMarket, key
 from tests.support.network import running_network
 from tests.support.node import running_node

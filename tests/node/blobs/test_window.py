@@ -15,7 +15,8 @@ from solvent.node.blobs.window import LARGEST, QUEUE_SECONDS, Window
 from solvent.p2p.host import SocketHost
 from solvent.p2p.interface import Limits, PeerId
 from solvent.runtime.commitments import tensor_root
-from tests.node.blobs.sites import Liar, Site, content, put, reading, sites, until
+from tests.node.blobs.sites import Liar, Site, content, reading, sites, until
+from tests.node.blobs.stores import put
 from tests.p2p.conftest import connect
 
 

@@ -20,7 +20,7 @@ from solvent.node.blobs.store import BlobStore
 from solvent.rpc.views import scores
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import groups, proofs, tasks
-from tests.node.blobs.sites import put
+from tests.node.blobs.stores import put
 from tests.rpc.view import View, ask
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook

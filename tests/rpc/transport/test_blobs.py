@@ -18,7 +18,7 @@ from solvent.node.service import Node
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import derive_seed, public_key, sign, to_ss58
-from tests.node.blobs.sites import put
+from tests.node.blobs.stores import put
 from tests.support.node import running_node
 
 ALICE, BOB = derive_seed("//Alice"), derive_seed("//Bob")
