@@ -22,6 +22,7 @@ from tests.support.tiers import except_cases, find_marking_mistake, find_require
 
 # pytest shows the values of a failed assertion only in test files, and in these support modules.
 pytest.register_assert_rewrite(
+    "tests.bench.reports",
     "tests.cli.worker.sessions",
     "tests.cluster.submission",
     "tests.finetuning.comparisons",

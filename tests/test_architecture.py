@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from functools import cache
 from graphlib import TopologicalSorter
@@ -420,6 +421,21 @@ def test_only_the_entry_points_import_compat_and_nothing_imports_a_shim() -> Non
     users = {path for path, name in imports if name.startswith(("solvent.compat", "solvent.moved"))}
     assert users == {"solvent/__init__.py", "solvent/moved.py", "solvent/compat/importer.py"}
     assert not [path for path, name in imports if name.startswith("solvent.compat.shims")]
+
+
+IMPORT_FROM_TESTS = re.compile(r"^ *(?:from|import) tests\b[^(\n]*(?:\([^)]*\))?", re.MULTILINE)
+
+
+def test_no_test_file_is_imported_by_another_file() -> None:
+    """This searches the text, since parsing every file would take seconds."""
+    wrong = [
+        f"{path.relative_to(ROOT)} imports {name}"
+        for path in sorted((ROOT / "tests").rglob("*.py"))
+        for statement in IMPORT_FROM_TESTS.findall(path.read_text(encoding="utf-8"))
+        for name in re.findall(r"\btest_\w+", statement)
+        if name != path.stem  # a script in a string may import the test file that holds it
+    ]
+    assert not wrong, "move what is shared into a support module:\n" + "\n".join(wrong)
 
 
 def test_a_node_never_loads_torch_or_numpy() -> None:

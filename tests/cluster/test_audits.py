@@ -16,7 +16,7 @@ from solvent.ml.workers.cluster import coordinator
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.runtime.pallets import disputes, proofs
-from tests.bench.test_benchmarks import require_document
+from tests.bench.reports import require_document
 from tests.cluster.conftest import Dask
 from tests.scenarios.audits import Audit
 from tests.support.waiting import until

@@ -7,7 +7,7 @@ import pytest
 from solvent.bench.report import silent
 from solvent.bench.training import spread
 from solvent.ml.workers.cluster import split_costs
-from tests.bench.test_benchmarks import require_document
+from tests.bench.reports import require_document
 from tests.cluster.accumulating import UPDATES, compile_bundle
 
 pytestmark = pytest.mark.story

@@ -30,6 +30,10 @@ return [...new Set(mixed.map((element) => element.getAttribute("class")))];
 """Lists the elements of a page that components of two stylesheets style at once."""
 
 
+HOSTILE = '<img src=x onerror="document.title=1">"\'><script>document.title=2</script>\u202eevil\u0000\u2066'
+U64_MAX = str(2**63 - 1)
+
+
 def fill(window: Browser, form: str, **values: str) -> None:
     for name, text in values.items():
         control = window.one(f"#{form} [name={name}]")

@@ -10,13 +10,12 @@ import pytest
 from selenium.webdriver.common.keys import Keys
 
 from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
+from tests.explorer.page_checks import HOSTILE, U64_MAX
 from tests.explorer.recorded import RecordedNode, Refused
 
 pytestmark = pytest.mark.timeout(300)
 
 EXPECTED = (NO_SOCKET,)
-HOSTILE = '<img src=x onerror="document.title=1">"\'><script>document.title=2</script>\u202eevil\u0000\u2066'
-U64_MAX = str(2**63 - 1)
 
 
 def test_without_a_websocket_the_page_polls_over_http(recorded: RecordedNode, window: Browser) -> None:

@@ -8,10 +8,9 @@ import pytest
 
 from solvent.runtime.crypto import to_ss58
 from tests.explorer.browser import NO_SOCKET, PHONE, Browser
-from tests.explorer.page_checks import MIXED_COMPONENTS
+from tests.explorer.page_checks import HOSTILE, MIXED_COMPONENTS, U64_MAX
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
-from tests.explorer.test_edge_cases import HOSTILE, U64_MAX
 from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 from tests.support.chain import account
 

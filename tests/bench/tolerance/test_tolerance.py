@@ -11,7 +11,7 @@ import solvent.bench.tolerance.distances
 import solvent.bench.tolerance.leaps
 import solvent.bench.tolerance.noise
 from solvent.bench.report import silent
-from tests.bench.test_benchmarks import require_document
+from tests.bench.reports import require_document
 
 
 @pytest.mark.extended
