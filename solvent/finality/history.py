@@ -15,6 +15,8 @@ from solvent.errors import BadAnswer, RpcFailed
 from solvent.finality.steps import MAX_PATH_HEADERS, HeaderPath, Step, StoredHash, proves_ancestry
 from solvent.outcomes import bytes_of_hex, decode_answer, decode_proof
 from solvent.runtime.block import Header, header_hash
+from solvent.runtime.codec import decode
+from solvent.runtime.errors import CodecError
 from solvent.runtime.finality import Justification
 from solvent.runtime.pallets import system
 
@@ -27,7 +29,7 @@ HEADERS_PER_BATCH = 32
 def _parsing(what: str) -> Iterator[None]:
     try:
         yield
-    except (AttributeError, LookupError, TypeError, ValueError):
+    except (AttributeError, CodecError, LookupError, TypeError, ValueError):
         raise BadAnswer(f"the node sent malformed {what}; try another node") from None
 
 
@@ -100,11 +102,11 @@ def _fetch_headers_below(client: Client, header: Header) -> list[Header]:
 
 def prove_ancestry(client: Client, ancestor: Header, header: Header) -> HeaderPath | StoredHash | None:
     """Return a proof that one block descends from another; None if the node has neither the state nor the headers."""
-    block = header_hash(header)
-    page_number = ancestor.number // system.PAGE_LINKS
+    block = "0x" + header_hash(header).hex()
+    key = "0x" + system.LINKS.key(ancestor.number // system.PAGE_LINKS).hex()
     with suppress(RpcFailed), _parsing("storage proofs"):
-        page = client.read(system.LINKS, page_number, at=block) or ()
-        answer = client.call("state_getReadProof", ["0x" + system.LINKS.key(page_number).hex()], "0x" + block.hex())
+        value, answer = client.batch([("state_getStorage", [key, block]), ("state_getReadProof", [[key], block])])
+        page: tuple[system.Link, ...] = decode(bytes_of_hex(value), tuple[system.Link, ...]) if value else ()
         stored = StoredHash(page, decode_proof(answer))
         if proves_ancestry(stored, ancestor, header):
             return stored

@@ -97,17 +97,25 @@ class _Search:
         yield from self._sample_changes(trusted.number, end)
 
     def _sample_changes(self, start: int, end: int) -> Iterator[Step]:
-        """Yield set changes from near ``end`` down to ``start``, at doubling distances."""
-        seen = set()
+        """Yield the last set change before ``end``, and then earlier ones after ``start``, at doubling distances."""
+        upper = end
         distance = 1
-        while (number := end - distance) > start:
+        while upper > start + 1:
+            lower = max(upper - distance, start + 1)
+            set_id = self._fetch_set_id(upper)
+            if self._fetch_set_id(lower) < set_id:
+                first_of_set = bisect_left(range(upper), set_id, lower + 1, key=self._fetch_set_id)
+                if change := self._find_change(first_of_set - 1):
+                    yield change
+            upper = lower
             distance *= 2
-            justification = self._fetch_justification(number)
-            if justification is None or justification.set_id in seen:
-                continue
-            seen.add(justification.set_id)
-            if change := self._find_change(number):
-                yield change
+
+    def _fetch_set_id(self, number: int) -> int:
+        """Return the id of the set that finalized the block at a height."""
+        justification = self._fetch_justification(number)
+        if justification is None:
+            raise BadAnswer(f"the node cannot justify its finalized block {number}; try another node")
+        return justification.set_id
 
     def _scan(self, number: int) -> Iterator[Justification]:
         """Yield the justifications that the node keeps from a height on."""
