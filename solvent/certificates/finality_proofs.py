@@ -10,11 +10,11 @@ from solvent.certificates.parsing import MAX_PACKED_VALUES, count_packed_values
 from solvent.certificates.statement import MAX_BYTES
 from solvent.client import Client
 from solvent.errors import ClientError
-from solvent.finality.history import fetch_latest_justification, fetch_steps
+from solvent.finality.history import fetch_steps
 from solvent.finality.search import find_steps
 from solvent.finality.steps import Step, changes_validators, read_announced_set
 from solvent.runtime.codec import encode
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import session, system
 
 MAX_UNSKIPPED_BYTES = 1_000_000
 """Up to this size a proof skips nothing, since releases up to 0.6.0 read no skips."""
@@ -32,8 +32,8 @@ class ProofTooLong(ClientError):
 
 def validate_certifiable(client: Client) -> None:
     """Raise `ProofTooLong` if no certificate could be written through a node now."""
-    latest = fetch_latest_justification(client)
-    if latest is None:
+    latest = client.read(session.SESSIONS, client.read(session.INDEX))
+    if latest is None:  # a single author's seal is the whole proof
         return
     largest_set = client.read(system.PARAMETERS).consensus.maximum_validators
     if latest.set_id * (largest_set + HEADER_MEMBERS) > FITTING_MEMBERS:

@@ -16,7 +16,7 @@ from solvent.client import Client
 from solvent.ml.submitter import Request, Submitter, retry
 from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.runtime.pallets import balances, tasks
-from tests.solvent.certificates.chains import SOLVER, start_development
+from tests.solvent.certificates.chains import SOLVER, Site, start_development
 
 HONEST_SOLVER = "//Honest"
 
@@ -32,18 +32,21 @@ class _WithProofs(TurnTakingClient):
         self.finalized_hash = node.finalized_hash
 
     def call(self, method: str, *params: Any) -> Any:
-        return self._node.call(method) if method == "chain_getGenesis" else super().call(method, *params)
+        is_for_proof = method.startswith("grandpa_") or method in ("chain_getGenesis", "chain_getBlockHash")
+        return self._node.call(method, *params) if is_for_proof else super().call(method, *params)
 
 
 class Notebook:
-    """A submitter's machine, and a chain of a runtime ``version`` (by default the draft). Mutable."""
+    """A submitter's machine, and a ``site`` or a new chain of a runtime ``version`` (default: the draft). Mutable."""
 
-    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, version: int = 0) -> None:
+    def __init__(
+        self, folder: Path, monkeypatch: pytest.MonkeyPatch, version: int = 0, site: Site | None = None
+    ) -> None:
         self.folder, self._monkeypatch = folder, monkeypatch
         monkeypatch.setattr(retry, "FIRST_PAUSE", 0.0)
         self._has_corrupt_solver = False
         self.move_to("home")
-        self.site = start_development(folder / "market", version)
+        self.site = site or start_development(folder / "market", version)
         connection = self.site.market.connection(SUBMITTER)
         self.client = cast(Client, _WithProofs(connection, self._turn, self.site.client))
         self.me = Submitter(SUBMITTER, self.client)

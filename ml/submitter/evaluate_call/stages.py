@@ -48,7 +48,7 @@ from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
+from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder, require_certifiable
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.training.bundle import Bundle, BundleRecord
@@ -163,6 +163,8 @@ def run_evaluations(
         # 3. Price all of them, before the first is paid. Then each has a journal, which another call finds.
         if folder is not None:
             folder.require_room(sum(not _is_in_folder(run, folder) for run in runs))
+            if not all(run.journal.rounds for run in runs):
+                require_certifiable(client)
         start_within_budget(payment, runs)
 
     # 4. Run. Only this pays.

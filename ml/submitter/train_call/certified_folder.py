@@ -13,6 +13,7 @@ from typing import Any
 
 from torch import nn
 
+from solvent.certificates.finality_proofs import ProofTooLong, validate_certifiable
 from solvent.certificates.records import verify_evidence
 from solvent.client import Client
 from solvent.formats.model_format import ModelFormat
@@ -38,6 +39,14 @@ UNCERTIFIABLE = (
     "no settled task has the weights that it ends with; a callback may have changed them, or they are from the middle "
     "of a task"
 )
+
+
+def require_certifiable(client: Client) -> None:
+    """Raise `InvalidRequest` if a task that is yet to be paid could not be certified through this node."""
+    try:
+        validate_certifiable(client)
+    except ProofTooLong as error:
+        raise InvalidRequest(f"`certify`: {error}. Nothing was paid") from None
 
 
 @dataclass

@@ -31,6 +31,7 @@ from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_all
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import as_compiled, tasks_folder
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+from solvent.ml.submitter.train_call.certified_folder import require_certifiable
 from solvent.ml.submitter.train_call.confirmation import choose_limit, confirm_price
 from solvent.ml.submitter.train_call.deduplication import (
     LOST,
@@ -84,6 +85,8 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     source_task = requested.request.start.base or call.origin.task
     if source_task is not None and not requested.request.readers:
         require_public(payer.client, source_task)
+    if call.certified.path is not None:
+        require_certifiable(payer.client)
 
     run = _create_run(payer, requested, sent=earlier if task is None else None)
     first_spec = run.quote.rounds[0][0].offer.spec

@@ -18,7 +18,7 @@ from solvent.runtime.block import Authority, BeaconOutput, Header, NextAuthoriti
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.finality import Justification, TrustedSet
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import session, system
 from solvent.runtime.parameters import TESTNET
 from solvent.runtime.votes import Vote, sign_vote
 
@@ -143,6 +143,9 @@ class History:
             case "chain_getHeader", [block]:
                 header = self.header(bytes.fromhex(block[2:]))
                 return header and {"encoded": "0x" + encode(header).hex()}
-            case "state_getStorage", [key, None] if key == "0x" + system.PARAMETERS.key.hex():
-                return "0x" + encode(TESTNET).hex()
+            case "state_getStorage", [key, None]:
+                set_id = self.finalized_number // ERA_BLOCKS
+                current = session.Session(0, 0, 0, set_id, 0, set_id, 0, 0, 0, 0, bytes(32))
+                state = {system.PARAMETERS.key: TESTNET, session.INDEX.key: 0, session.SESSIONS.key(0): current}
+                return "0x" + encode(state[bytes.fromhex(key[2:])]).hex()
         raise RpcFailed(4003, "pruned")
