@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import httpx
 
@@ -20,6 +20,7 @@ from solvent.errors import (
     SubmissionRefused,
 )
 from solvent.extrinsics.arguments import build_call, require_seed
+from solvent.extrinsics.node_reader import NodeReader
 from solvent.extrinsics.salt import Salt, is_duty
 from solvent.extrinsics.signer import Signer, Submitted
 from solvent.outcomes import (
@@ -34,9 +35,6 @@ from solvent.runtime.block import (
 )
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
-
-if TYPE_CHECKING:
-    from solvent.client import Client
 
 MAX_KEPT_EXTRINSICS = 256
 """How many of its latest extrinsics a client keeps, to give them to a node that lacks them."""
@@ -82,7 +80,7 @@ class Sent:
 class Outbox:
     """Submits a client's extrinsics, and keeps the latest for a node that lacks them. Mutable."""
 
-    def __init__(self, client: Client, transport: Transport) -> None:
+    def __init__(self, client: NodeReader, transport: Transport) -> None:
         self.salt = Salt()
         self.signing = DeadlineLock()
         """Held from reading a nonce until the node has the extrinsic that uses it."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from solvent.extrinsics.arguments import build_call, require_seed
+from solvent.extrinsics.node_reader import NodeReader
 from solvent.extrinsics.salt import Salt
 from solvent.outcomes import (
     bytes_of_hex,
@@ -22,9 +22,6 @@ from solvent.runtime.block import (
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import system
-
-if TYPE_CHECKING:
-    from solvent.client import Client
 
 ERA_BLOCKS = 1024
 """Blocks for which an extrinsic stays valid. A development chain makes a block for nearly every extrinsic."""
@@ -55,7 +52,7 @@ class Submitted:
 class Signer:
     """Signs calls, and asks the node for each nonce. Its ``on_`` methods are for a subclass that counts. Mutable."""
 
-    def __init__(self, client: Client, salt: Salt) -> None:
+    def __init__(self, client: NodeReader, salt: Salt) -> None:
         self._client = client
         self._salt = salt
         self._has_proxies = False

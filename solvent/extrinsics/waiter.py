@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
 
 from solvent.connection.heads import Heads
 from solvent.connection.inclusion import Blocks, is_unknown_block
@@ -14,6 +13,7 @@ from solvent.errors import (
     SubmissionRefused,
     WaitTimedOut,
 )
+from solvent.extrinsics.node_reader import NodeReader
 from solvent.extrinsics.outbox import ALREADY_IMPORTED, POOL_FULL, Outbox, Sent, is_nonce_taken
 from solvent.extrinsics.signer import Submitted
 from solvent.outcomes import (
@@ -24,9 +24,6 @@ from solvent.runtime.block import (
     header_hash,
 )
 from solvent.runtime.pallets import system
-
-if TYPE_CHECKING:
-    from solvent.client import Client
 
 FIRST_POLL_SECONDS = 0.006
 POLL_SECONDS = 0.5
@@ -39,7 +36,7 @@ RESUBMIT_SECONDS = 2.0
 class Waiter:
     """Searches new blocks for an extrinsic, and resubmits it while the node may have lost it."""
 
-    def __init__(self, client: Client, outbox: Outbox, blocks: Blocks, heads: Heads) -> None:
+    def __init__(self, client: NodeReader, outbox: Outbox, blocks: Blocks, heads: Heads) -> None:
         self._client = client
         self._outbox = outbox
         self._blocks = blocks
