@@ -228,8 +228,10 @@ class ChainNode:
         """Ask for what is missing: the state while warping, else the blocks ahead; when there are none, older ones."""
         if self.warp is not None and self.warp.is_active:
             requested = self.warp.advance(now)
-            if not self.is_warping and self._warp_checkpoint is not None:  # the gap is too small to warp
-                self.trust(self._warp_checkpoint)
+            if not self.is_warping:  # the gap is too small to warp, or the warp was abandoned
+                self._todo.append(self._sweep)
+                if self._warp_checkpoint is not None:
+                    self.trust(self._warp_checkpoint)
             return [*requested]
         if self.trusted is not None and not self.trusted.is_traced:
             return [*self.trusted.advance(now)]

@@ -40,6 +40,7 @@ from solvent.chain.storage.db import Batch
 from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META, changes_authorities
 from solvent.chain.sync.block_sync import PeerState, SyncStage
 from solvent.chain.sync.state_download import DOWNLOAD, StateDownload
+from solvent.chain.sync.warp_anchor import AnchorSearch
 from solvent.runtime.block import Authority, Header, header_hash
 from solvent.runtime.codec import U63, Hash, Record, decode, encode, replace
 from solvent.runtime.errors import CodecError, InvalidBlock, SolventError
@@ -182,7 +183,10 @@ class Warp:
         recalled = self._recall()
         self._proved = recalled or self._begin()
         self._anchor: tuple[int, bytes] | None = None
-        self._walk = checkpoint or b""
+        self._search: AnchorSearch | None = None
+        """The search for the anchor, while it lasts."""
+        if checkpoint is not None:
+            self._search = AnchorSearch(self._ledger.genesis_hash, self._requests, self._peers, checkpoint)
         self._exhausted: set[str] = set()
         """Peers that have nothing newer than what is proved."""
         self._paused: dict[str, float] = {}
@@ -257,19 +261,21 @@ class Warp:
     @property
     def stage(self) -> SyncStage:
         """What is being asked for."""
-        if self._awaits_checkpoint or (self._checkpoint is not None and self._anchor is None):
+        if self._awaits_checkpoint or self._search is not None:
             return "checkpoint"
         return "proofs" if self.download is None else "state"
 
     @property
     def progress(self) -> tuple[bytes, int, float]:
         """A value that changes whenever ancestors of the checkpoint, validator sets or state have arrived."""
-        return self._walk, self._proved.set_id, 0.0 if self.download is None else self.download.share
+        wanted = b"" if self._search is None else self._search.wanted
+        share = 0.0 if self.download is None else self.download.share
+        return wanted, self._proved.set_id, share
 
     @property
     def unserved_checkpoint(self) -> bytes | None:
         """The operator's checkpoint, while the peers that were asked for it have not served it."""
-        is_unserved = bool(self._paused) and self._anchor is None and self._walk == self._checkpoint
+        is_unserved = self._search is not None and self._search.is_unserved
         return self._options.checkpoint if is_unserved else None
 
     @property
@@ -308,8 +314,8 @@ class Warp:
         if self._has_leftovers:
             self._has_leftovers = False
             return [self._discard_proofs()]
-        if self.stage == "checkpoint":
-            return [*self._ask_anchor(now)]
+        if self._search is not None:
+            return self._find_anchor(self._search, now)
         effects: list[Effect | WarpRefused] = []
         if self.download is not None:
             able = self._holders(self.download.target.number)
@@ -329,63 +335,27 @@ class Warp:
 
     # --- the anchor
 
-    def _ask_anchor(self, now: float) -> list[Ask]:
-        """Walk from the checkpoint down to the block that introduced its authority set."""
-        free = [peer for peer in self._peers if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
-        if self._is_asking or not free:
-            return []
-        self._is_asking, peer, wanted = True, min(free), self._walk
-        attempt = self._attempt
-
-        def take(data: bytes | None, later: float) -> list[Effect | WarpRefused]:
-            if attempt != self._attempt:
-                return []
-            self._is_asking = False
-            self._paused[peer] = later + PAUSE_SECONDS
+    def _find_anchor(self, search: AnchorSearch, now: float) -> list[Effect | WarpRefused]:
+        """Judge what the search has found so far, and continue with the steps once it has the anchor."""
+        if search.header is not None and not self._options.is_invited:
             try:
-                blocks = () if data is None else decode_message(BlockResponse, data).blocks
-            except MalformedMessage as error:
-                return [Punish(peer, MALFORMED_POINTS, f"a malformed response: {error}")]
-            if not blocks:
-                return []  # it may not have that block
-            del self._paused[peer]
-            headers = [item.block.header for item in blocks]
-            linked = all(later.parent == header_hash(earlier) for earlier, later in pairwise(headers))
-            if not linked or header_hash(headers[-1]) != wanted:
-                return [Punish(peer, FALSE_POINTS, "blocks that were not requested, or are not consecutive")]
-            return self._climb_down(headers, later)
-
-        request = BlockRequest(FromHash(wanted), MAX_RANGE)
-        return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
-
-    def _climb_down(self, headers: list[Header], now: float) -> list[Effect | WarpRefused]:
-        """Follow the headers that the checkpoint commits to, given in ascending order."""
-        top, bottom = headers[-1], headers[0]
-        if self._walk == self._checkpoint:
-            try:
-                age = now - self._clock.start_of(slot_of_header(top))
+                age = now - self._clock.start_of(slot_of_header(search.header))
             except InvalidBlock as error:
                 return self._refuse(f"the checkpoint is not a block of this network: {error}")
             limit = slashable_seconds(State(self._ledger.state_at(self._ledger.finalized)))
-            if age >= limit and not self._options.is_invited:
+            if age >= limit:
                 return self._on_old_checkpoint(age, limit)
-        anchor = next((header for header in reversed(headers) if changes_authorities(header)), None)
-        if anchor is not None:
-            self._anchor = (anchor.number, header_hash(anchor))
-        elif bottom.parent == self._ledger.genesis_hash:
-            self._anchor = (0, bottom.parent)
-        else:
-            self._walk = bottom.parent
-            return []
-        number, hash_ = self._anchor
-        if number > self._ledger.finalized_number:
-            return []
-        if self._ledger.store.hash_at(number) != hash_:
-            return self._refuse(
-                "the checkpoint conflicts with this node's finalized blocks; check --checkpoint and --chain"
-            )
-        self._proved = replace(self._proved, anchored=True)
-        return []
+        if search.anchor is None:
+            return [*search.advance(now)]
+        number, hash_ = search.anchor
+        if number <= self._ledger.finalized_number:
+            if self._ledger.store.hash_at(number) != hash_:
+                advice = "check --checkpoint and --chain"
+                return self._refuse(f"the checkpoint conflicts with this node's finalized blocks; {advice}")
+            self._proved = replace(self._proved, anchored=True)
+        self._anchor = search.anchor
+        self._search = None
+        return self.advance(now)
 
     def _on_old_checkpoint(self, age: float, limit: float) -> list[Effect | WarpRefused]:
         reason = (

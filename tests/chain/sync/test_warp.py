@@ -427,23 +427,29 @@ def test_a_checkpoint_that_is_too_old_is_refused(network: PassiveNetwork, monkey
     assert late.chain.is_warping
 
 
-@pytest.mark.thorough(except_cases=["True"])
-@pytest.mark.parametrize("is_abandoned", [False, True])
-def test_a_warp_that_is_given_up_midway_leaves_nothing_behind(network: PassiveNetwork, is_abandoned: bool) -> None:
+@pytest.mark.thorough(except_cases=["fallback"])
+@pytest.mark.parametrize("way", ["fallback", "another checkpoint", "restart"])
+def test_a_warp_that_is_given_up_midway_leaves_nothing_behind(network: PassiveNetwork, way: str) -> None:
     late = network.add("Late", warp=WarpOptions(least_gap=20, is_invited=True))
     warp = late.chain.warp
     assert warp is not None
     warp.restart(some_block(network, 60))
-    while STATE not in asked(network, "Late"):
+    while late.chain.is_warping and (warp.download is None or warp.download.share < 0.25):
         network.run(0.01)
+    assert late.chain.is_warping
     assert late.chain.ledger.store.next_justification(1) is not None
 
-    if is_abandoned:
-        warp.abandon()
+    if way == "restart":
+        network.disconnect("Late")
+        network.nodes.pop("Late").close()
+        late = network.add("Late")
     else:
-        warp.restart(some_block(network, 90))
-    network.carry_out(late, late.chain.on_time(network.now))
-    assert late.chain.ledger.store.next_justification(1) is None
+        if way == "fallback":
+            warp.abandon()
+        else:
+            warp.restart(some_block(network, 90))
+        network.carry_out(late, late.chain.on_time(network.now))
+        assert late.chain.ledger.store.next_justification(1) is None
     network.run(25)
     assert punished(late) == {}
     assert_whole(network, late)
