@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -37,6 +38,7 @@ from solvent.text_files import read_text_file
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0
 HEAD_TIMEOUT_SECONDS = 5.0
+STARTING_SECONDS = 2.0
 EXAMPLE = "http://192.0.2.1:9944/#/join/0xGENESIS_HASH"
 
 
@@ -148,6 +150,9 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
     """
     if folder is None or not (path := folder / PINNED).exists():
         genesis = fetch_genesis(invitation)
+        if not genesis["bootnodes"]:  # a node of release 0.6.0 names none while it starts
+            time.sleep(STARTING_SECONDS)
+            genesis = fetch_genesis(invitation)
         if invitation.genesis_hash is None:
             digest = compute_genesis_hash(genesis).hex()
             warn(f"the URL has no genesis hash, so 0x{digest} is trusted on first use; compare it with the founder's")

@@ -206,3 +206,10 @@ def test_a_network_is_not_written_with_ports_that_its_nodes_cannot_use(tmp_path:
     done = CliRunner().invoke(solvent, ["testnet", "1", "--out", str(tmp_path), option])
     assert "is not from 1 to 65534" in done.stderr
     assert not list(tmp_path.iterdir())
+
+
+def test_a_founder_that_is_still_starting_is_asked_again(founder: StubNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = [{**founder.answer, "bootnodes": []}, founder.answer]
+    monkeypatch.setattr(founder, "call", lambda _: answers.pop(0))
+    monkeypatch.setattr(invitation, "STARTING_SECONDS", 0.0)
+    assert len(load_invited(INVITED, None)["bootnodes"]) == 2
