@@ -145,8 +145,8 @@ class NetworkNode(BaseNode):
         self.host.serve(f"/{messages.UPGRADES}", self._answer_schedule)
         self._has_bootnodes = bool(bootnodes or config.reserved)
         self._on_finalized = on_finalized
-        self.on_syncing: Callable[[], None] = lambda: None
-        """Called every few seconds while the node is behind."""
+        self.on_sync_state: Callable[[SyncState], None] = lambda _: None
+        """Gets the sync progress every few seconds."""
         self._sync_watch = SyncWatch(self.chain)
         self._upgrade_reminder = UpgradeReminder(self.ledger)
         self._unjudged: dict[bytes, Incoming] = {}
@@ -413,8 +413,7 @@ class NetworkNode(BaseNode):
         while True:
             await trio.sleep(LOOK_SECONDS)
             self._sync_watch.look(self._now())
-            if self.sync_state().is_syncing:
-                self.on_syncing()
+            self.on_sync_state(self.sync_state())
 
     async def _compare_schedules(self, peer: str) -> None:
         request = encode_message(self.schedules.build_schedule())

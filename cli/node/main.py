@@ -11,6 +11,7 @@ import click
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
+from solvent.chain.sync.block_sync import SyncState
 from solvent.cli.chains import CHAIN_HELP, load_chain, load_chain_for, pin_genesis
 from solvent.cli.checks import print_checks
 from solvent.cli.node.dev import base_path_of, run_development
@@ -180,8 +181,12 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
             progress = describe_sync(node.sync_state())
             lines.show(node.ledger.finalized_number, node.ledger.head_number, node.peer_count(), progress)
 
+    def show_sync(state: SyncState) -> None:
+        if state.is_syncing or lines.progress != describe_sync(state):  # so that the end of a sync is printed too
+            show_status()
+
     node = NetworkNode(config, show_status)
-    node.on_syncing = show_status
+    node.on_sync_state = show_sync
     if is_pinned:  # only now is the data directory known to be this chain's
         pin_genesis(config.node.genesis, config.node.base_path)
     warn_of_outdated_runtime(node.ledger)

@@ -15,6 +15,8 @@ class StatusLines:
 
     def __init__(self) -> None:
         self._next = 0.0
+        self.progress = ""
+        """What the last line said of the sync."""
 
     @property
     def is_due(self) -> bool:
@@ -26,6 +28,7 @@ class StatusLines:
         if not self.is_due:
             return
         self._next = time.monotonic() + STATUS_SECONDS
+        self.progress = progress
         line = f"{time.strftime('%H:%M:%S')}  best #{best}, final #{number}, {peers} peer{'' if peers == 1 else 's'}"
         say(f"{line}; {progress}" if progress else line)
 
