@@ -24,7 +24,7 @@ function describeSync({ stage, currentBlock, highestBlock, stateDownloaded, rema
 export function findLag(statistics = nodeStatus.statistics) {
   if (!statistics) return null;
   const { isSyncing, sync, best, indexed } = statistics;
-  const age = sync.staleSeconds ? `, which is ${format.durationInWords(1000 * sync.staleSeconds)} old` : "";
+  const age = sync.staleSeconds ? `, which is ${format.duration(1000 * sync.staleSeconds)} old` : "";
   const shown = `Pages show the chain as of ${blockName(best.number)}${age}.`;
   if (isSyncing) return { word: "syncing", text: `${describeSync(sync)} ${shown}` };
   if (sync.staleSeconds) return { word: "stalled", text: `This node receives no new blocks. ${shown}` };
@@ -34,6 +34,9 @@ export function findLag(statistics = nodeStatus.statistics) {
   }
   return null;
 }
+
+/** Whether the node knows that it lacks newer data. A stalled one has all that its peers have. */
+export const isCatchingUp = () => ["syncing", "indexing"].includes(findLag()?.word);
 
 /** " since block 12" for a total that lacks earlier events, and otherwise nothing. */
 export const since = (indexedFrom) => (Number(indexedFrom) ? ` since ${blockName(indexedFrom)}` : "");
@@ -53,6 +56,6 @@ export const missingNote = (things, indexedFrom) =>
 
 /** The text of an empty list. It is `certain` only if the node knows the whole chain. */
 export function emptyText(certain, indexedFrom = null) {
-  if (findLag()) return "Unknown until this node has caught up.";
+  if (isCatchingUp()) return "Unknown until this node has caught up.";
   return Number(indexedFrom) ? `None${since(indexedFrom)}.` : certain;
 }

@@ -10,7 +10,7 @@ import * as coverage from "./coverage.js";
 
 /** The page for an unknown id. */
 export const notFound = (what, id, hint) => [
-  ui.heading(what, coverage.findLag() ? "Unknown until this node has caught up" : `No such ${what.toLowerCase()}`),
+  ui.heading(what, coverage.isCatchingUp() ? "Unknown until this node has caught up" : `No such ${what.toLowerCase()}`),
   ui.notice(
     "plain",
     "Not found on this node",
