@@ -38,12 +38,19 @@ export class ChainHead extends EventTarget {
     for (const listener of this.listeners) listener(summary);
   }
 
+  /** A syncing node imports blocks faster than pages can be drawn, so they follow it by polling instead. */
+  get #isSyncing() {
+    return coverage.findLag()?.word === "syncing";
+  }
+
   onBest(summary) {
+    if (this.#isSyncing) return;
     this.best = { number: Number(summary.number), hash: summary.hash };
     this.notify(summary);
   }
 
   onFinal(header) {
+    if (this.#isSyncing) return;
     this.finalized = { number: Number(header.number), hash: header.hash };
     this.notify(null);
   }
