@@ -9,7 +9,7 @@ from typing import NamedTuple
 from solvent.chain.consensus.slots import slot_of_header
 from solvent.chain.network_node import ChainNode
 from solvent.chain.sync.block_sync import FOLLOW_GAP, SyncStage, SyncState
-from solvent.rpc.transport.health import stale_seconds
+from solvent.rpc.views.sync_status import stale_seconds
 
 WINDOW_SECONDS = 60.0
 """Speed is measured over this long. A sync that has not moved for so long is not advancing."""

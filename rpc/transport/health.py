@@ -9,18 +9,11 @@ from typing import Any
 
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views.blocks import time_at
+from solvent.rpc.views.sync_status import stale_seconds
 from solvent.runtime.pallets import system
 
-OLDEST_SLOTS = 30
-OLDEST_SECONDS = 60.0
-"""A best block older than both is stale."""
 LARGEST_LAG = 64
 """Blocks that finality may be behind."""
-
-
-def stale_seconds(slot_seconds: float) -> float:
-    """Return the age beyond which a chain's newest block is stale."""
-    return max(OLDEST_SECONDS, OLDEST_SLOTS * slot_seconds)
 
 
 def check_health(node: NodeView) -> dict[str, Any]:

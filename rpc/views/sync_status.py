@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from solvent.rpc.answers.node import SyncStateJson
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.transport.health import stale_seconds
 from solvent.runtime.pallets import system, timestamp
+
+OLDEST_SLOTS = 30
+OLDEST_SECONDS = 60.0
+"""A best block older than both is stale."""
+
+
+def stale_seconds(slot_seconds: float) -> float:
+    """Return the age beyond which a chain's newest block is stale."""
+    return max(OLDEST_SECONDS, OLDEST_SLOTS * slot_seconds)
 
 
 def find_stale_seconds(node: NodeView) -> int | None:

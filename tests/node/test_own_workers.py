@@ -11,7 +11,7 @@ import pytest
 
 from solvent.node.own_workers import LONGEST_PAUSE, Slowdown
 from solvent.node.service import Node
-from solvent.rpc.transport.health import OLDEST_SECONDS
+from solvent.rpc.views.sync_status import OLDEST_SECONDS
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import system
