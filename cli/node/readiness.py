@@ -33,7 +33,7 @@ MIN_DISK_BYTES = 5 * 2**30
 """The least room for a node's chain and index, excluding blobs."""
 BLOCK_BYTES = 800
 """What an empty block of four validators adds to the chain and index."""
-PAST_STATE_BYTES = 8_000
+PAST_STATE_BYTES = 10_000
 """What keeping the state before such a block adds."""
 YEAR_SECONDS = 365 * 24 * 3600
 
