@@ -230,8 +230,7 @@ def test_a_long_partition_with_deep_forks_heals(network: PassiveNetwork) -> None
 
 @pytest.mark.extended
 def test_a_validator_that_signed_with_a_wrong_clock_is_silent_and_knows_until_when(network: PassiveNetwork) -> None:
-    right_time = network.now
-    network.now += 3600
+    right_time = network.now - 3600
     network.run(20)
     network.disconnect("Alice")
     network.restart("Alice")
