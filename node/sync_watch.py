@@ -40,8 +40,12 @@ class SyncWatch:
         """Return the node's sync progress."""
         chain = self._chain
         state = chain.sync_state
-        # Most peers may be new nodes too. Once the own head is stale, one peer that is ahead is believed.
-        highest = max(state.highest, chain.sync.target) if self._is_stale(chain.ledger.head, now) else state.highest
+        highest = state.highest
+        if self._is_stale(chain.ledger.head, now):
+            # Most peers may be new nodes too, so one that is ahead is believed. A request that times out lowers what
+            # is recorded as a peer's best block, but not its finalized one.
+            finalized = (peer.finalized_number for peer in chain.sync.peers.values())
+            highest = max(highest, chain.sync.target, *finalized)
         stage = self._get_stage(highest, now)
         is_syncing = stage != "synced"
         return replace(

@@ -42,6 +42,12 @@ def test_one_peer_is_believed_only_by_a_stale_node(network: PassiveNetwork) -> N
     assert describe_sync(SyncWatch(chain).get_state(network.now + 3600)) == "syncing to #1000"
 
 
+def test_the_target_stays_when_a_request_to_the_only_peer_has_failed(network: PassiveNetwork) -> None:
+    chain = network.nodes["Alice"].chain
+    chain.sync.peers["slow"] = PeerState(best_number=0, best_hash=bytes(32), finalized_number=600)
+    assert describe_sync(SyncWatch(chain).get_state(network.now)) == "syncing to #600"
+
+
 def test_the_remaining_time_allows_for_a_moving_target_and_ends_with_the_progress(
     network: PassiveNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
