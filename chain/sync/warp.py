@@ -14,21 +14,14 @@ through it.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Any
 
 from solvent.chain.consensus.slots import SlotClock, slot_of_header
 from solvent.chain.effects import Ask, Commit, Effect, Punish
 from solvent.chain.ledger import Ledger
 from solvent.chain.network.messages import (
-    BLOCK_RANGE,
-    MAX_RANGE,
     MAX_RESPONSE_BYTES,
     WARP,
-    BlockRequest,
-    BlockResponse,
-    FromHash,
-    MalformedMessage,
     WarpRequest,
     WarpResponse,
     WarpStep,
@@ -37,7 +30,7 @@ from solvent.chain.network.messages import (
 from solvent.chain.network.requests import Requests
 from solvent.chain.storage.columns import height_key
 from solvent.chain.storage.db import Batch
-from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META, changes_authorities
+from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META
 from solvent.chain.sync.block_sync import PeerState, SyncStage
 from solvent.chain.sync.state_download import DOWNLOAD, StateDownload
 from solvent.chain.sync.warp_anchor import AnchorSearch
