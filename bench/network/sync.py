@@ -45,6 +45,17 @@ BASELINE_CPU_SECONDS = 40.0
 COUNTED_BLOCKS = 320
 POLL_SECONDS = 0.5
 STALL_SECONDS = 300.0
+UNMEASURED = (
+    "own_low_blocks_per_second",
+    "own_high_blocks_per_second",
+    "own_high_over_low",
+    "large_blocks",
+    "large_merging_share",
+    "memory_mib_by_height",
+    "warp_entries",
+    "warp_requests",
+)
+"""Released keys of ``--json`` that described a node inside the benchmark's process. They stay, as null."""
 
 
 class SyncStalled(SolventError):
@@ -247,7 +258,11 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0, basel
     progress("counting downloads, and updating a tree")
     verifications = verifications_per_second()
     updates = merkle_updates_per_second(*((20_000, 2_000, 4) if quick else (200_000, 10_000, 10)))
+    figures |= dict.fromkeys(UNMEASURED)
     figures |= {
+        "sample": blocks // 4,
+        "high_over_low": round(figures["high_blocks_per_second"] / figures["low_blocks_per_second"], 3),
+        "full_over_warp": round(full[-1].cpu / warp.cpu, 1),
         "downloads_per_block": round(_measure_downloads_per_block(min(blocks, COUNTED_BLOCKS)), 2),
         "verifications_per_second": round(verifications),
         "verifications_per_block": round(verifications * full[-1].cpu / blocks, 1),
