@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_disputes, show_leaf, show_moves
-from solvent.cli.output import STDOUT, Styled, print_json, say, show_amount
+from solvent.cli.node_warnings import read_indexed_from
+from solvent.cli.output import STDOUT, Styled, print_json, say, show_amount, warn
 from solvent.cli.task.options import task_command
 from solvent.client import Client
+from solvent.errors import RpcFailed
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets.disputes import OLDEST
+
+PAGE = 100
 
 
 @click.command()
@@ -19,6 +26,9 @@ def disputes(name: bytes, url: str, as_json: bool) -> None:
     with Client(url) as client:
         slashes = take_snapshot(client, name).task.slashes
         records = read_disputes(client, name)
+        pruned = _describe_pruned(client, name)
+    if pruned:
+        warn(pruned)
     if as_json:
         documents = []
         for record in records:
@@ -26,10 +36,28 @@ def disputes(name: bytes, url: str, as_json: bool) -> None:
             documents.append(dispute_document(record, loser_slashes, {}))
         print_json(documents)
         return
-    if not records:
+    if not records and not pruned:
         say("This task has no disputes.")
     for record in records:
         _show_dispute(record)
+
+
+def _describe_pruned(client: Client, task_id: bytes) -> str:
+    """Return a warning if the state lacks some of a task's disputes, or may; otherwise an empty string."""
+    oldest = client.read(OLDEST)
+    if not oldest:
+        return ""
+    with suppress(RpcFailed):  # the node keeps no index
+        page = client.call("disputes_list", None, "0x" + task_id.hex(), PAGE)
+        numbers = ", ".join(str(item["dispute"]) for item in reversed(page["items"]) if item["dispute"] < oldest)
+        if numbers:
+            return f"the chain has pruned disputes of this task ({numbers}); see solvent query dispute NUMBER"
+        if page["next"] is None and not read_indexed_from(page):
+            return ""
+    return (
+        "the chain prunes old disputes, and this node cannot tell whether the task had any; use the --url of one with "
+        "an index of the full history"
+    )
 
 
 def _show_dispute(record: DisputeRecord) -> None:

@@ -16,7 +16,7 @@ from solvent.cli.task.report import name_kind, task_document
 from solvent.client import Client
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import list_names
-from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.tasks.snapshots import find_tasks
 from solvent.runtime.pallets.tasks import Task
 
@@ -90,7 +90,7 @@ def _print_tasks(tasks: Mapping[bytes, Task], names: Mapping[bytes, str], fees: 
             f"{task.spec.steps:,}",
             str(task.attempt),
             show_amount(task.escrow),
-            show_amount(paid_for(task)),
+            "unknown" if has_pruned_payments(task) else show_amount(paid_for(task)),
             show_amount(fees[task_id]) if task_id in fees else "unknown",
         ]
         for task_id, task in tasks.items()
@@ -105,8 +105,9 @@ def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
     paid = 0
     task_ids = []
     for entry in run.entries:
-        if entry.task in tasks:
-            paid += paid_for(tasks[entry.task])
+        task = tasks.get(entry.task)
+        if task is not None and (entry.paid is None or not has_pruned_payments(task)):
+            paid += paid_for(task)
         else:
             paid += entry.paid or 0
         if entry.task in tasks or entry.state is EntryState.SUBMITTED:  # not merely prepared

@@ -12,7 +12,7 @@ from solvent.ml import training
 from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.inputs.start_state import list_random_weights
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee, describe_guarantees, summarize_guarantees
-from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
@@ -71,7 +71,7 @@ def name_kind(task: Task) -> str:
 
 
 def task_document(name: bytes, task: Task, names: Names | None = None, fees: int | None = None) -> dict[str, Any]:
-    """Return a task as JSON. ``cost`` is from its escrow; its submitter has paid ``fees`` besides."""
+    """Return a task as JSON. ``cost`` is from its escrow, and None once pruned; ``fees`` were paid besides."""
     names = names or {}
     return {
         "id": "0x" + name.hex(),
@@ -86,7 +86,7 @@ def task_document(name: bytes, task: Task, names: Names | None = None, fees: int
         "final_root": "0x" + task.final_root.hex() if task.final_root else None,
         "gas": str(task.estimate.gas),
         "escrow": str(task.estimate.escrow),
-        "cost": str(paid_for(task)),
+        "cost": None if has_pruned_payments(task) else str(paid_for(task)),
         "fees": None if fees is None else str(fees),
         "payments": payment_documents(task.payments, names),
         "slashes": payment_documents(task.slashes, names),
@@ -111,10 +111,13 @@ def show_payments(task: Task, names: Names | None = None, printer: Printer = STD
         rows.append([account, Styled(f"slashed as {role}", "red"), show_amount(-slash.amount)])
     if rows:
         printer.table("", ["account", "for", ">amount"], rows)
-        printer.say(_describe_cost(paid_for(task), fees))
+        printer.say(_describe_cost(task, fees))
 
 
-def _describe_cost(paid: int, fees: int | None) -> str:
+def _describe_cost(task: Task, fees: int | None) -> str:
+    if has_pruned_payments(task):
+        return "The chain has pruned its other payments. For its cost, see the explorer of a node with all events."
+    paid = paid_for(task)
     if fees is None:
         return f"It cost its submitter {show_amount(paid)} after refunds, plus transaction and storage fees."
     return f"It cost its submitter {show_amount(paid + fees)} after refunds, including {show_amount(fees)} in fees."

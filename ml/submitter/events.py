@@ -10,7 +10,7 @@ from typing import IO, Any, NamedTuple
 
 from solvent.amounts import show_amount
 from solvent.ml.submitter.plan import UNSCORED, Round
-from solvent.ml.submitter.pricing.costs import maximum_cost, paid_for
+from solvent.ml.submitter.pricing.costs import has_pruned_payments, maximum_cost, paid_for
 from solvent.ml.submitter.retry import Waiting
 from solvent.ml.submitter.tasks.snapshots import Snapshot
 from solvent.terminal import print_line, printable
@@ -179,6 +179,6 @@ def _draw_bar(done: int, total: int) -> str:
 
 
 def _describe_cost(snapshot: Snapshot) -> str:
-    if snapshot.over:
+    if snapshot.over and not has_pruned_payments(snapshot.task):
         return f"{show_amount(paid_for(snapshot.task))} + fees"
     return f"up to {show_amount(maximum_cost(snapshot.task.estimate), 'up')} + fees"

@@ -98,7 +98,16 @@ def require_affordable(fee: int, max_fee: int | None) -> None:
         raise BudgetExceeded(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
 
 
+def has_pruned_payments(task: Task) -> bool:
+    """Return whether the chain has pruned a settled task's payments. It keeps only the rewards of disputes."""
+    rewards = (tasks.PaymentRole.CHALLENGER, tasks.PaymentRole.WHISTLEBLOWER)
+    return task.status == tasks.TaskStatus.SETTLED and all(payment.role in rewards for payment in task.payments)
+
+
 def paid_for(task: Task) -> int:
-    """Return what a task has cost its submitter so far, in nano-SOLV, after refunds from escrow and slashes."""
+    """Return what a task has cost its submitter so far, in nano-SOLV, after refunds from escrow and slashes.
+
+    If it `has_pruned_payments`, this is only an upper bound: the whole escrow.
+    """
     refunded = sum(payment.amount for payment in task.payments if payment.role == tasks.PaymentRole.REFUND)
     return task.estimate.escrow - task.escrow - refunded

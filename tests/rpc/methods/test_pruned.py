@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from solvent.cli.task.disputes import disputes as disputes_command
+from solvent.cli.task.list import _print_tasks, _run_document
+from solvent.cli.task.report import show_payments, task_document
+from solvent.errors import RpcFailed
 from solvent.ml.submitter.tasks.results import is_audited
 from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.pallets import disputes, proofs, tasks
@@ -69,6 +76,40 @@ def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_pruned
     assert [one["task"] for one in shown(after)["lineage"]] == ["0x" + base.hex()]
 
 
+@pytest.mark.extended
+def test_commands_do_not_take_the_escrow_of_a_pruned_task_for_its_cost(
+    market: Market, capsys: pytest.CaptureFixture[str]
+) -> None:
+    name = market.submit(first_part())
+    cost = task_document(name, market.run_until(name, "settled"))["cost"]
+    wait(market)
+    pruned = market.chain.read(tasks.TASKS, name)
+    assert 0 < int(cost) < pruned.estimate.escrow
+    assert task_document(name, pruned)["cost"] is None
+    _print_tasks({name: pruned}, {}, {name: 1})
+    assert "unknown" in capsys.readouterr().out
+    entries = [SimpleNamespace(task=name, paid=int(cost))]
+    run: Any = SimpleNamespace(
+        name="run", plan=("Single", {}), evaluation_digest="", entries=entries, is_finished=True, fees=0, limit=0
+    )
+    assert _run_document(run, {name: pruned})["paid"] == cost
+
+
+def show_disputes(market: Market, view: View, task: str) -> str:
+    """Return what ``solvent task disputes`` prints."""
+
+    def call(method: str, *params: Any) -> Any:
+        response = ask(view, method, *params)
+        if "error" in response:
+            raise RpcFailed(**response["error"])
+        return response["result"]
+
+    client = SimpleNamespace(call=call, read=market.chain.read, items=market.chain.items)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("solvent.cli.task.disputes.Client", lambda _: nullcontext(client))
+        return CliRunner().invoke(disputes_command, [task], catch_exceptions=False).output
+
+
 def test_a_task_that_ended_without_a_model_is_reported_as_pruned(market: Market, view: View) -> None:
     name = market.submit(tiny_task())
     market.chain.chain.submit(SUBMITTER, tasks.Cancel(name))
@@ -83,7 +124,7 @@ def test_a_task_that_ended_without_a_model_is_reported_as_pruned(market: Market,
 
 @pytest.mark.extended
 def test_a_pruned_dispute_is_reconstructed_from_the_blocks_move_by_move(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(storage, "RETENTION", LONG)
     market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
@@ -113,4 +154,15 @@ def test_a_pruned_dispute_is_reconstructed_from_the_blocks_move_by_move(
     for then, one in zip(lists, after[1:3], strict=True):
         assert one == {**then, "items": [{**then["items"][0], **passing}]}
     assert after[3]["disputes"] == [{**about["disputes"][0], **passing}]
+
+    [warning] = show_disputes(market, view, task).splitlines()
+    assert "pruned disputes of this task (0)" in warning
+    with monkeypatch.context() as patch:
+        patch.setattr(view, "indexes", None)
+        [warning] = show_disputes(market, view, task).splitlines()
+        assert "cannot tell" in warning
+    undisputed = "0x" + market.submit(first_part()).hex()
+    assert show_disputes(market, view, undisputed) == "This task has no disputes.\n"
+    show_payments(market.chain.read(tasks.TASKS, name))
+    assert "pruned its other payments" in capsys.readouterr().out
     view.indexes.close()
