@@ -327,6 +327,10 @@ class LibraryLoop(Library):
         self._has_batch_losses = has_single_batches and not arranged.inexact
         self.monitored_loss = self._find_monitored_loss()
 
+    def _list_unused_parameters(self) -> list[Tensor]:
+        """Return the parameters that the library's optimizer holds, although they never get a gradient."""
+        return []
+
     def _list_stops(self, updates: int) -> tuple[int, ...]:
         epoch_starts = () if Quirk.NO_STOPS_AT_EPOCHS.applies else self._epoch_starts
         return tuple(sorted({updates, *self._reads, *epoch_starts} - {0}))
@@ -343,7 +347,7 @@ class LibraryLoop(Library):
         self._has_batch_losses = True
         observed = self._observed
         guard = self._guard
-        clipping = Clipping(guard, lambda: self.optimizer)
+        clipping = Clipping(guard, lambda: self.optimizer, self._list_unused_parameters)
 
         def step(batch: Any, _: Callable[[], Tensor]) -> Tensor:
             counters = self._read_counters()
@@ -489,7 +493,7 @@ class LibraryLoop(Library):
         losses: list[float] = []
         observed = self._observed
         guard = self._guard
-        clipping = Clipping(guard, lambda: self.optimizer)
+        clipping = Clipping(guard, lambda: self.optimizer, self._list_unused_parameters)
         part_ends = self._part_ends
         part_ends.loaded_updates = 0
         part_ends.before_save = before_save

@@ -19,9 +19,13 @@ from solvent.ml.patching import assigning
 class Clipping:
     """Stands in for PyTorch's clipping in one run of the loop. Mutable."""
 
-    def __init__(self, guard: Guard, get_optimizer: Callable[[], torch.optim.Optimizer]) -> None:
+    def __init__(
+        self, guard: Guard, get_optimizer: Callable[[], torch.optim.Optimizer], list_unused: Callable[[], list[Tensor]]
+    ) -> None:
+        """``list_unused`` returns the optimizer's parameters that never get a gradient, and so need no clipping."""
         self._guard = guard
         self._get_optimizer = get_optimizer
+        self._list_unused = list_unused
         self._norm: float | None = None
 
     def end_update(self) -> float | None:
@@ -43,12 +47,15 @@ class Clipping:
         clip = replacement if self._guard.is_mid_update else original
         return clip(*args, **kwargs)
 
-    def _note_clipping(self, parameters: Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any) -> Tensor:
+    def _note_clipping(
+        self, parameters: Tensor | Iterable[Tensor], max_norm: float, norm_type: float = 2, **_: Any
+    ) -> Tensor:
         self._guard.on_clipping()
         if math.isfinite(max_norm):
             optimized = [parameter for group in self._get_optimizer().param_groups for parameter in group["params"]]
             trained = _identify_trainable(optimized)
-            clipped = _identify_trainable(parameters)
+            given = [parameters] if isinstance(parameters, Tensor) else parameters
+            clipped = _identify_trainable([*given, *self._list_unused()])
             if trained - clipped:
                 raise UnsupportedTrainer(
                     f"gradient clipping (max_grad_norm={max_norm}) leaves out {len(trained - clipped)} of the "

@@ -6,7 +6,7 @@ import copy
 import functools
 import inspect
 import logging
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
@@ -487,9 +487,8 @@ class TransformersLoop(LibraryLoop):
                     stack.enter_context(layer.register_forward_pre_hook(refuse))
             yield
 
-    def _note_clipping(self, parameters: Tensor | Iterable[Tensor], *args: Any, **kwargs: Any) -> Tensor:
-        given = [parameters] if isinstance(parameters, Tensor) else parameters
-        return super()._note_clipping([*given, *list_guide_parameters(self.trainer)], *args, **kwargs)
+    def _list_unused_parameters(self) -> list[Tensor]:
+        return list_guide_parameters(self.trainer)
 
     def _stop(self) -> None:
         self.trainer.control.should_training_stop = True
