@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -153,7 +153,7 @@ def _bind_custom_step(compilation: Compilation, trainer: CustomStep) -> Loop:
     return loop
 
 
-def _select_fields(compilation: Compilation, names: Sequence[str]) -> None:
+def _select_fields(compilation: Compilation, names: Collection[str]) -> None:
     compilation.train = compilation.train.select(names)
     compilation.test = compilation.test.select(names)
     compilation.dropped_note = describe_dropped(compilation.config, names)
