@@ -80,6 +80,8 @@ def name_of(task: bytes | str) -> str:
 def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
     """Iterate over a task's timeline so far, oldest entry first.
 
+    A node that has warp synced or pruned lacks the entries before the task's ``indexedFrom`` (see ``tasks_get``).
+
     :param client: The connection to a node that keeps an index.
     :param task: The task id, as bytes or in hex.
     :returns: An iterator over entries as the RPC method ``tasks_timeline`` returns them.
@@ -89,7 +91,7 @@ def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
 
 
 def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
-    """Iterate over a task's timeline from its first entry, waiting for new entries until the task ends.
+    """Iterate over a task's `timeline` so far, and then wait for new entries until the task ends.
 
     If the node restarts, the iteration resumes without repeating an entry.
 
@@ -129,7 +131,7 @@ def _untold(entries: Iterator[dict[str, Any]], told: set[tuple[str, int]]) -> It
 
 
 def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
-    """Iterate over a task's loss curve from its first point, waiting for new points until the task ends.
+    """Iterate over the losses in a task's `timeline`, waiting for new points until the task ends.
 
     :param client: The connection to a node that keeps an index.
     :param task: The task id, as bytes or in hex.

@@ -85,7 +85,7 @@ def properties(node: NodeView) -> PropertiesJson:
 @TABLE.method("system_health")
 def health(node: NodeView) -> HealthJson:
     """Return the number of peers, whether the node is syncing, and whether it should have peers. A node without
-    peers counts as syncing while its best block is stale."""
+    peers counts as syncing while its finalized block is stale."""
     return {"peers": node.peer_count(), "isSyncing": node.is_syncing(), "shouldHavePeers": not node.is_development}
 
 

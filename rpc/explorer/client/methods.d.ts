@@ -254,7 +254,7 @@ export interface MethodTypes {
   "system_dryRun": { params: [extrinsic: string, at?: string | null] | { extrinsic: string; at?: string | null }; result: DryRun };
   /**
    * Return the number of peers, whether the node is syncing, and whether it should have peers. A node without peers
-   * counts as syncing while its best block is stale.
+   * counts as syncing while its finalized block is stale.
    */
   "system_health": { params: []; result: Health };
   /** List the multiaddresses at which other nodes can reach this one. */
