@@ -20,17 +20,18 @@ class _CachedReads(Client):
 
     def __init__(self, client: Client) -> None:
         self._share_connection(client)
+        self._source = client
         self._read_values: dict[tuple[object, ...], Any] = {}
         self._read_maps: dict[tuple[object, ...], list[tuple[Any, Any]]] = {}
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
         place = (descriptor, storage_key(descriptor, key), at)  # two descriptors may decode one item differently
         if place not in self._read_values:
-            self._read_values[place] = super().read(descriptor, key, at)
+            self._read_values[place] = self._source.read(descriptor, key, at)
         return self._read_values[place]
 
     def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
         place = (descriptor, at)
         if place not in self._read_maps:
-            self._read_maps[place] = list(super().items(descriptor, at))
+            self._read_maps[place] = list(self._source.items(descriptor, at))
         return iter(self._read_maps[place])
