@@ -105,6 +105,7 @@ class Verification(Whistleblower):
             return False
         self._replays.load_findings(task.spec, self._attempt, proof)
         if board is None or proof is None or board.attempt != self._attempt or board.phase == proofs.BoardPhase.VOID:
+            task, _, _ = self._read_chain()  # the first reading may be from just before the slash
             self._end_void(task)
             return True
 
