@@ -118,7 +118,7 @@ def test_everything_can_be_reached_without_a_mouse(chain: Chain, window: Browser
     assert window.script("return document.activeElement.id") == "skip"
     window.press(Keys.ENTER)
     assert window.script("return document.activeElement.tagName") == "H1"
-    window.press("g", "d")
+    window.press("gd")
     window.wait(lambda: window.hash == "#/disputes")
     window.wait(lambda: window.one("h1").text == "Disputes")
     link = window.one("td a[href='#/dispute/0']")
