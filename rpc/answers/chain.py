@@ -191,12 +191,10 @@ class StoredBlockJson(BlockFactsJson):
     events: int | None
 
 
-class DownloadedBlockJson(StoredBlockJson):
-    """A block that the node downloaded after a warp sync and did not execute. Its results, fees and events are unknown:
-    the node has those from block ``indexedFrom`` on."""
+class UnexecutedJson(TypedDict):
+    """The calls of a block that the node downloaded after a warp sync. Their results, fees and events are unknown: the
+    node has those from block ``indexedFrom`` on."""
 
-    header: HeaderJson
-    length: int
     body: list[WrittenJson]
     indexedFrom: HeightJson | None
 
@@ -209,13 +207,17 @@ class BlockNewsJson(BlockSummaryJson):
 
 class BlockDetailJson(BlockSummaryJson):
     """A block in full. ``hooks`` are the events that no extrinsic emitted, and ``length`` is the body's size in
-    bytes."""
+    bytes.
+
+    ``body``, ``hooks``, ``events``, ``failed`` and ``weight`` cover only what this node has executed. Unless
+    ``unexecuted`` is null, that is nothing, and the block's calls are there."""
 
     header: HeaderJson
     weight: AmountJson
     length: int
     body: list[ExtrinsicJson]
     hooks: list[EventJson]
+    unexecuted: UnexecutedJson | None
 
 
 class MomentJson(TypedDict):

@@ -14,7 +14,6 @@ from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.chain import (
     BlockDetailJson,
     BlockSummaryJson,
-    DownloadedBlockJson,
     EventJson,
     ExtrinsicJson,
     ListedExtrinsicJson,
@@ -276,9 +275,10 @@ def _page_of_blocks(
 
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
-def block(node: NodeView, block: int | bytes) -> BlockDetailJson | DownloadedBlockJson | None:
-    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. ``events`` is
-    null if this node has only downloaded it. Fails if the block may be one that this node does not store."""
+def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
+    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. Check
+    ``unexecuted``: after a warp sync, the node lacks the results of earlier blocks. Fails if the block may be one that
+    this node does not store."""
     ledger = node.ledger
     hash_ = block if isinstance(block, bytes) else ledger.hash_at(block)
     if hash_ is None:

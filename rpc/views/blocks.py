@@ -12,7 +12,6 @@ from solvent.rpc.answers.chain import (
     BlockDetailJson,
     BlockFactsJson,
     BlockSummaryJson,
-    DownloadedBlockJson,
     EventJson,
     ExtrinsicJson,
     ListedExtrinsicJson,
@@ -124,14 +123,22 @@ def summarize_stored(ledger: Ledger, hash_: bytes, block: Block) -> StoredBlockJ
     }
 
 
-def detail_downloaded(ledger: Ledger, hash_: bytes, block: Block, indexed_from: str | None) -> DownloadedBlockJson:
+def detail_downloaded(ledger: Ledger, hash_: bytes, block: Block, indexed_from: str | None) -> BlockDetailJson:
     """Render all that is known of a block that the node has not executed."""
+    calls: list[WrittenJson] = [
+        {**call, "arguments": shorten(call["arguments"])} for call in map(write_out, block.body)
+    ]
     return {
-        **summarize_stored(ledger, hash_, block),
+        **_render_facts(ledger, hash_, block),
         "header": render_header(block.header),
         "length": sum(map(len, block.body)),
-        "body": [{**shown, "arguments": shorten(shown["arguments"])} for shown in map(write_out, block.body)],
-        "indexedFrom": indexed_from,
+        "unexecuted": {"body": calls, "indexedFrom": indexed_from},
+        # The released types of these fields admit no null.
+        "failed": 0,
+        "events": 0,
+        "weight": "0",
+        "body": [],
+        "hooks": [],
     }
 
 
@@ -166,6 +173,7 @@ def detail(ledger: Ledger, executed: ExecutedBlock) -> BlockDetailJson:
         "hooks": [
             event_of(executed, index) for index, event in enumerate(executed.outcome.events) if event.extrinsic < 0
         ],
+        "unexecuted": None,
     }
 
 

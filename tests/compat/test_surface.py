@@ -19,10 +19,7 @@ from tests.compat.public_names import find_listed, find_pallet_items
 from tests.compat.sources import read_declaration
 from tests.compat.surface import SURFACE_FILE, Surface, find_releases, load_surface, read_surface, signature
 
-MEANT: dict[str, dict[str, str]] = {
-    version: {"explorer_block": "it returns a downloaded block, whose results are unknown, where it used to fail"}
-    for version in ("0.1.0", "0.2.0", "0.4.0", "0.5.0", "0.6.0")
-}
+MEANT: dict[str, dict[str, str]] = {}
 """Intended breaks, by release: the name, as the test prints it, and the reason. Each costs somebody an evening."""
 
 

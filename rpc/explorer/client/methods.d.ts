@@ -122,10 +122,11 @@ export interface MethodTypes {
    */
   "explorer_accountHistory": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHistoryItem };
   /**
-   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. `events` is null
-   * if this node has only downloaded it. Fails if the block may be one that this node does not store.
+   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. Check
+   * `unexecuted`: after a warp sync, the node lacks the results of earlier blocks. Fails if the block may be one that
+   * this node does not store.
    */
-  "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | DownloadedBlock | null };
+  "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | null };
   /** List the blocks of the best chain that this node has executed, newest first. */
   "explorer_blocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfBlockSummary };
   /** List events, newest first, optionally only those of a pallet or of one kind, such as `balances.Transferred`. */
@@ -996,8 +997,12 @@ export interface BlobQuota { quota: number; used: number; capacity: number; room
 /** A header, the encoded items of the body, and the same decoded. */
 export interface BlockBody { header: Header; extrinsics: Array<string>; calls: Array<Call> }
 
-/** A block in full. `hooks` are the events that no extrinsic emitted, and `length` is the body's size in bytes. */
-export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event> }
+/**
+ * A block in full. `hooks` are the events that no extrinsic emitted, and `length` is the body's size in bytes. `body`,
+ * `hooks`, `events`, `failed` and `weight` cover only what this node has executed. Unless `unexecuted` is null, that
+ * is nothing, and the block's calls are there.
+ */
+export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event>; unexecuted: Unexecuted | null }
 
 /** The receipts and events of a block. */
 export interface BlockEvents { receipts: Array<Receipt>; events: Array<Emitted>; hash: string; number: string }
@@ -1098,12 +1103,6 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
-
-/**
- * A block that the node downloaded after a warp sync and did not execute. Its results, fees and events are unknown:
- * the node has those from block `indexedFrom` on.
- */
-export interface DownloadedBlock { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number | null; events: number | null; header: Header; length: number; body: Array<Written>; indexedFrom: string | null }
 
 /**
  * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
@@ -1803,6 +1802,12 @@ export interface TypedField { name: string; type: Type }
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Unbonding { role: string; amount: string; release: string }
+
+/**
+ * The calls of a block that the node downloaded after a warp sync. Their results, fees and events are unknown: the
+ * node has those from block `indexedFrom` on.
+ */
+export interface Unexecuted { body: Array<Written>; indexedFrom: string | null }
 
 /**
  * A scheduled runtime upgrade, not before block `height`, and whether this node supports it. `readyStake` is the stake

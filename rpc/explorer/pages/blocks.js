@@ -75,12 +75,12 @@ function summary(block) {
       [
         format.count(block.extrinsics, "extrinsic"),
         block.failed ? [", ", h("span", { class: "bad-text" }, `${block.failed} failed`)] : null,
-        block.events === null ? null : `, ${format.count(block.events, "event")}`,
+        block.unexecuted ? null : `, ${format.count(block.events, "event")}`,
       ],
     ],
     [
       "weight",
-      block.events === null
+      block.unexecuted
         ? h("span", { class: "dim" }, "unknown")
         : h(
             "span",
@@ -124,14 +124,14 @@ const downloadedView = (block, context) => [
   ui.section(
     "Extrinsics",
     "downloaded after a warp sync, not executed",
-    ui.table("Extrinsics", downloadedColumns, block.body, { key: (item) => item.hash }),
-    coverage.missingNote("results, fees and events", block.indexedFrom),
+    ui.table("Extrinsics", downloadedColumns, block.unexecuted.body, { key: (item) => item.hash }),
+    coverage.missingNote("results, fees and events", block.unexecuted.indexedFrom),
   ),
   ui.section("Header", null, headerFacts(block.header)),
 ];
 
 function view(block, context) {
-  if (block.events === null) return downloadedView(block, context);
+  if (block.unexecuted) return downloadedView(block, context);
   const signed = block.body.filter((item) => item.signer !== null);
   const inherent = block.body.filter((item) => item.signer === null);
   const columns = extrinsicColumns.filter((column) => !["Block", "Age"].includes(column.head));

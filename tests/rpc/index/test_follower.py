@@ -214,7 +214,7 @@ def test_an_index_that_begins_after_genesis_reports_the_gap_instead_of_an_empty_
             with pytest.raises(UnknownBlock):
                 TABLE.call(view, method, [asked])
         for block in (oldest["block"], oldest["blockHash"]):
-            assert TABLE.call(view, "explorer_block", [block])["events"] is None
+            assert TABLE.call(view, "explorer_block", [block])["unexecuted"] is not None
         view.indexes.close()
 
 

@@ -163,9 +163,9 @@ def test_a_downloaded_block_is_shown_without_results(disputed_chain: DisputedTas
     assert [(block["number"], block["skipped"]) for block in news.poll(view)] == [(hex(21), 1)]
     full = disputed_chain.result("explorer_block", 3)
     block = view.result("explorer_block", 3)
-    assert (block["events"], block["failed"], block["indexedFrom"]) == (None, None, hex(21))
+    assert (full["unexecuted"], block["unexecuted"]["indexedFrom"]) == (None, hex(21))
     assert (block["time"], block["header"]) == (full["time"], full["header"])
-    assert [call["arguments"] for call in block["body"]] == [call["arguments"] for call in full["body"]]
+    assert [call["arguments"] for call in block["unexecuted"]["body"]] == [call["arguments"] for call in full["body"]]
     assert view.result("explorer_search", block["hash"]) == disputed_chain.result("explorer_search", block["hash"])
     assert len(view.result("explorer_storedBlocks")["items"]) == 22
     executed = view.result("explorer_blocks")
