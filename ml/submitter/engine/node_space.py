@@ -16,11 +16,6 @@ from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import Request
-from solvent.ml.training.proof import checkpoint_steps, state_layout
-from solvent.ml.training.upload_sizes import measure_file, measure_summaries
-from solvent.ml.training.weights.start_weights import find_sources, find_untouched
-from solvent.ml.workers.resources.limits import data_layout
-from solvent.ml.workers.solving.lazy_upload import AT_ONCE
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import system, tasks
@@ -134,6 +129,13 @@ def _measure_round(prices: Sequence[Price], is_first: bool) -> RoundSizes:
 
 
 def _measure_task(offer: Offer, is_first: bool) -> RoundSizes:
+    # Imported late, since the commands' help must work without NumPy.
+    from solvent.ml.training.proof import checkpoint_steps, state_layout
+    from solvent.ml.training.upload_sizes import measure_file, measure_summaries
+    from solvent.ml.training.weights.start_weights import find_sources, find_untouched
+    from solvent.ml.workers.resources.limits import data_layout
+    from solvent.ml.workers.solving.lazy_upload import AT_ONCE
+
     spec = offer.spec
     record = offer.bundle.record
     train = check_bytes(record.train)
