@@ -63,6 +63,7 @@ SECTIONS = {
 
 @click.command(name="verify", cls=Command, sections=SECTIONS)
 @click.argument("folder", metavar="DIR", type=UserPath(exists=True, file_okay=False))
+@click.argument("arguments", metavar="[-- SCRIPT_ARGUMENTS]", nargs=-1)
 @click.option("--genesis", type=BlockHashType(), help="Trust the network with this genesis hash.")
 @click.option(
     "--checkpoint",
@@ -128,6 +129,8 @@ def command(
     """
     if not (genesis or checkpoint or url):
         raise click.UsageError("anybody can start a chain: pass a --genesis hash, --checkpoint or --url that you trust")
+    if inputs["arguments"] and not inputs["source"]:
+        raise click.UsageError(f"unexpected argument {inputs['arguments'][0]}: only the script of --task takes any")
     _validate_inputs(**inputs)
     findings = Findings()
     try:
@@ -190,7 +193,8 @@ def _answer_options(verified: Verified, allow: tuple[str, ...], inputs: dict[str
     if not (inputs["source"] or inputs["replay"] or inputs["spot_check"]):
         return {}
     try:
-        from solvent.ml.certificates.options import Options, answer_options
+        from solvent.ml.certificates.options import answer_options
+        from solvent.ml.certificates.reader_inputs import Options
 
         return answer_options(verified, Options(allowed={Path(name).as_posix() for name in allow}, **inputs))
     except InvalidCertificate:
