@@ -115,12 +115,21 @@ def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundl
     if _lacks_halves(bundle) or (not first.base and not all(_compare_start(bundle, first))):
         with suppress(CaptureFailed):
             as_script = _compile_closest(source, scratch / "script", last.spec, halves, as_script=True)
-            is_closer = _compare_start(as_script, first) > _compare_start(bundle, first)
-            if not _lacks_halves(as_script) and (_lacks_halves(bundle) or is_closer):
+            if _has_closer_start(as_script, bundle, first):
                 bundle = as_script
     if not first.base:
         require(not _lacks_halves(bundle), f"{OTHER_BASE}, which has frozen weights in another precision")
     return _take_drawn_scalars(verified, bundle, source, scratch)
+
+
+def _has_closer_start(candidate: Bundle, bundle: Bundle, first: TaskSpec) -> bool:
+    """Return whether ``candidate`` has more of a task's start than ``bundle``."""
+    if _lacks_halves(candidate):  # then it has no start root
+        return False
+    if _lacks_halves(bundle):
+        return True
+    # The same init program with other weights is no closer: it would hide that they were drawn.
+    return candidate.start_root == first.start and _compare_start(candidate, first) > _compare_start(bundle, first)
 
 
 def _compare_start(bundle: Bundle, first: TaskSpec) -> tuple[bool, bool]:
