@@ -19,6 +19,7 @@ from solvent.ml import training
 from solvent.ml.submitter.pricing.block_space import ADVICE, describe_refusals, load_of
 from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
 from solvent.ml.submitter.tasks.task_files import capture
+from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit
@@ -41,6 +42,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
         bundle = capture(file, out or Path(folder), steps, batch_size, options)
         secret_file = move_local_tensors_out(out) if out else None
         outline = training.local.outline(bundle)
+        description = [*describe_training(bundle), bundle.unpadding_note]
         submission = Submit(b"", bundle.record.train, bundle.record.init, ())
         too_large = describe_refusals(load_of(submission, outline.distinct_nodes))
     if as_json:
@@ -60,9 +62,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
     print_table("", ["", ""], rows)
     if outline.data_note:
         say(f"In the data, {outline.data_note}.")
-    say_compiled(
-        outline.compared_steps, outline.comparison_note, outline.weights, outline.difference, outline.assumption
-    )
+    say_compiled(description, outline.weights)
     if too_large:
         say(f"It is too large for some networks ({too_large}): {ADVICE}.")
     if secret_file and keeps_samples_local(bundle):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.certificates.pools import render_pool
@@ -16,6 +17,7 @@ from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
+from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
@@ -123,18 +125,10 @@ def _describe_cost(task: Task, fees: int | None) -> str:
     return f"It cost its submitter {show_amount(paid + fees)} after refunds, including {show_amount(fees)} in fees."
 
 
-def say_compiled(
-    compared_steps: int, comparison_note: str, weights: Weights | None, difference: str = "", assumption: str = ""
-) -> None:
-    """Print the result of the comparison with PyTorch, and which initial weights are uploaded."""
-    if difference:
-        say(difference)
-    elif compared_steps:
-        steps = f"{compared_steps} {pluralize(compared_steps, 'step')}"
-        condition = f", if your loop {assumption}" if assumption else ""
-        say(f"Trains the same as PyTorch, over {steps}{condition}. Random draws, such as dropout, are the task's own.")
-    if comparison_note:
-        say(comparison_note)
+def say_compiled(description: Sequence[str], weights: Weights | None) -> None:
+    """Print the lines of `describe_training`, and which initial weights are uploaded."""
+    for line in filter(None, description):
+        say(line)
     if weights and weights.brought:
         drawn = training.weights.start_weights.list_names(weights.drawn)
         count = f"{weights.brought:,} {pluralize(weights.brought, 'tensor')}"
@@ -224,7 +218,7 @@ def _show_start(offer: Offer) -> None:
         say(part)
     # Weights that workers fetch from a hub are not uploaded; `needs.base_model` reports those.
     weights = None if offer.options.base_url else _find_initial_weights(offer)
-    say_compiled(bundle.compared_steps, bundle.comparison_note, weights, bundle.difference, bundle.assumption)
+    say_compiled(describe_training(bundle), weights)
     if bundle.unpadding_note:
         say(bundle.unpadding_note)
     if offer.spec.base and uses_int8(check_bytes(bundle.record.train)):

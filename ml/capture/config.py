@@ -110,6 +110,8 @@ class TrainingConfig:
     """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
     rearrange: Callable[[], TrainingConfig] | None = None
     """If there is an ``arrangement``: returns this training with the same recording arranged again."""
+    loop_name: str = ""
+    """The call of a library's trainer that the training replaces, such as ``trainer.train()``."""
 
     def __post_init__(self) -> None:
         validate_sizes(self.steps, self.batch_size, len(self.train))

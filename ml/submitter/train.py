@@ -113,6 +113,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
     restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
 
+    Solvent does not see a loop that you wrote. It prints which field goes to which argument, the batches and the number
+    of updates, and compares only that step with PyTorch. Check that these are what your loop has.
+
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
     returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
     ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task or, if a
@@ -135,7 +138,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
         chain. The node is at ``SOLVENT_URL``, or on this machine.
     :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
-    :param advance: train as a PyTorch loop would: optimizer and scheduler go in as they are and come back advanced,
+    :param advance: for a call inside your loop: optimizer and scheduler go in as they are and come back advanced,
         and the same call again trains further. After a restart, each such call is recognised and not paid again.
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
         certificate (docs/guides/certificates.md). It is checked before anything is paid.

@@ -295,6 +295,16 @@ class Bundle:
         return int(self._comparison().get("steps", 0))
 
     @property
+    def compared_loop(self) -> str:
+        """Return the trainer's call that the comparison ran, such as ``trainer.train()``; empty if it ran none."""
+        return str(self._comparison().get("loop", ""))
+
+    @property
+    def summary(self) -> str:
+        """Return what the training runs: its step, batches and updates. It is empty for a library's trainer."""
+        return str(self._comparison().get("summary", ""))
+
+    @property
     def comparison_note(self) -> str:
         """Return a note on how the comparison's PyTorch run differed from the user's code, if it did."""
         return str(self._comparison().get("note", ""))
@@ -306,7 +316,7 @@ class Bundle:
 
     @property
     def assumption(self) -> str:
-        """Return what the user's own loop must do to train the same, as in "if your loop ..."; empty if nothing."""
+        """Return what the user's own loop is assumed to do, such as "calls model.train()"; empty if nothing."""
         return str(self._comparison().get("assumption", ""))
 
     @property
@@ -603,11 +613,26 @@ def save_local_tensors(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
     write_atomically(folder / LOCAL_TENSORS_FILE, encode_tensors(weights), PRIVATE)
 
 
-def save_comparison(
-    folder: Path, steps: int, note: str = "", padding: float = 0, difference: str = "", assumption: str = ""
+def save_comparison(  # noqa: PLR0913 - one for each entry
+    folder: Path,
+    steps: int,
+    note: str = "",
+    padding: float = 0,
+    difference: str = "",
+    assumption: str = "",
+    summary: str = "",
+    loop: str = "",
 ) -> None:
-    """Save how many steps matched PyTorch, the notes, the share of padding, any known difference and any assumption."""
-    comparison = {"steps": steps, "note": note, "padding": padding, "difference": difference, "assumption": assumption}
+    """Save what was compared with PyTorch and with which result, the notes, and the share of padding."""
+    comparison = {
+        "steps": steps,
+        "note": note,
+        "padding": padding,
+        "difference": difference,
+        "assumption": assumption,
+        "summary": summary,
+        "loop": loop,
+    }
     write_atomically(folder / COMPARISON_FILE, json.dumps(comparison).encode())
 
 

@@ -76,7 +76,7 @@ class Outline:
     difference: str = ""
     """How many updates are known to differ from PyTorch's, and why; empty if none is."""
     assumption: str = ""
-    """What the user's own loop must do to train the same; empty if nothing."""
+    """What the user's own loop is assumed to do; empty if nothing."""
 
 
 def outline(bundle: Bundle) -> Outline:

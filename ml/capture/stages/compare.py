@@ -75,7 +75,7 @@ def _compare_forms(compilation: Compilation) -> Compared:
     int8_note = ""
     if compilation.int8 is not None:
         int8_note = check_int8(compilation.captured, compilation.training, compilation.train, compilation.halves)
-    return Compared(compared.steps, f"{compared.note} {int8_note}".strip())
+    return compared._replace(note=f"{compared.note} {int8_note}".strip())
 
 
 def _compare_float32(compilation: Compilation) -> Compared:

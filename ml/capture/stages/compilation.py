@@ -45,6 +45,8 @@ class Compilation:
     batches_note: str
     training: Trainable = field(init=False)
     """The user's step, as PyTorch runs it."""
+    step_note: str = field(init=False)
+    """Says which field goes to which argument; empty for a library's trainer."""
     takes_samples: bool = field(init=False)
     """Whether PyTorch has accepted some whole samples."""
     dropped_note: str = field(init=False)
@@ -80,6 +82,8 @@ class Compilation:
     compared: Compared = field(init=False)
 
     # 6. Describe
+    summary: str = field(init=False)
+    """The step, the batches and the updates; empty for a library's trainer."""
     notes: list[str] = field(init=False)
     difference: str = field(init=False)
     """How the training is known to differ from PyTorch's."""

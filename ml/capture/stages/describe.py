@@ -9,6 +9,7 @@ from solvent.ml.capture.validate.checkpointing import describe_checkpointing
 from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.capture.validate.known_differences import describe_difference, describe_replaced_step
 from solvent.ml.capture.validate.model_checks import find_suspicious_settings
+from solvent.ml.capture.validate.summary import describe_columns, describe_updates
 
 
 def describe_task(compilation: Compilation) -> None:
@@ -18,6 +19,7 @@ def describe_task(compilation: Compilation) -> None:
     batches_note = compilation.batches_note
     if compilation.unpadded is not None and compilation.compared.is_unpadded:
         _, batches_note = describe_batches(config.arrangement, config.train, skips_padding=True)
+    compilation.summary = _summarize(compilation)
     compilation.difference = _describe_differences(compilation)
     guesses = list(list_guesses(config, training))
     compilation.assumption = " and ".join(guess.assumption for guess in guesses)
@@ -30,6 +32,16 @@ def describe_task(compilation: Compilation) -> None:
         describe_saving(compilation.captured, compilation.padded) if config.int8 else "",
         compilation.compared.note,
     ]
+
+
+def _summarize(compilation: Compilation) -> str:
+    if not compilation.step_note:
+        return ""
+    config = compilation.config
+    updates = describe_updates(config) if compilation.shards == 1 else ""  # shards draw their own batches
+    # Layers that run locally have replaced the fields that the user gave.
+    columns = describe_columns(config.train if compilation.local else compilation.train)
+    return " ".join(filter(None, (compilation.step_note, columns, updates)))
 
 
 def _describe_differences(compilation: Compilation) -> str:

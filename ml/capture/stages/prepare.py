@@ -31,6 +31,7 @@ from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrapp
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.model_checks import describe_dropped, validate_built
 from solvent.ml.capture.validate.samples import check_samples
+from solvent.ml.capture.validate.summary import describe_custom_step, describe_standard_step
 from solvent.ml.progress import stage
 from solvent.ml.samples.sample_fields import describe_even_split
 from solvent.ml.samples.sources import TaskFileError
@@ -127,6 +128,7 @@ def _bind_standard_step(compilation: Compilation, trainer: Supervised) -> Traini
         training = bind(compilation.train)
         _select_fields(compilation, training.objective.fields)
         _check_samples(compilation, training)
+    compilation.step_note = describe_standard_step(config, training, compilation.train)
     return training
 
 
@@ -150,6 +152,7 @@ def _bind_custom_step(compilation: Compilation, trainer: CustomStep) -> Loop:
                 + describe_error(error, Path(step.__code__.co_filename))
             ) from error
         _check_samples(compilation, loop)
+    compilation.step_note = describe_custom_step(config, built)
     return loop
 
 

@@ -62,7 +62,17 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
             save_local_tensors(folder, compilation.local_tensors)
         note = " ".join(filter(None, notes))
         steps = compilation.compared.steps
-        save_comparison(folder, steps, note, compilation.padding, compilation.difference, compilation.assumption)
+        loop = config.loop_name if compilation.compared.is_loop else ""
+        save_comparison(
+            folder,
+            steps,
+            note,
+            compilation.padding,
+            compilation.difference,
+            compilation.assumption,
+            compilation.summary,
+            loop,
+        )
         save_repository(folder, find_repository(get_objects(config.trainer)))
         save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
         save_data_note(folder, config.train.note)

@@ -280,6 +280,41 @@ def find_objective(
     )
 
 
+def describe_call(objective: Objective, model: nn.Module, shown: Mapping[str, str]) -> str:
+    """Write an objective as a call, such as ``loss(model(x=field 0), field 1)``. ``shown`` has each field's text."""
+    places = iter(_list_positional(model))
+    inputs = []
+    for argument in objective.inputs:
+        value = shown[argument.field]
+        if objective.is_batch:
+            inputs.append(f"{argument.field!r}: {value}")
+        else:
+            parameter = argument.parameter or next(places, "")
+            inputs.append(f"{parameter}={value}" if parameter else value)
+    arguments = ", ".join(inputs)
+    call = f"model({{{arguments}}})" if objective.is_batch else f"model({arguments})"
+    if objective.loss is None:
+        return f"the loss that {call} returns"
+
+    function = objective.loss.forward if isinstance(objective.loss, nn.Module) else objective.loss
+    first_target = _Taker.of(function, skipped=1).names[:1]
+    targets = []
+    for argument in objective.targets:
+        is_obvious = len(objective.targets) == 1 and argument.parameter in ("", *first_target)
+        targets.append(shown[argument.field] if is_obvious else f"{argument.parameter}={shown[argument.field]}")
+    return f"loss({', '.join((call, *targets))})"
+
+
+def _list_positional(model: nn.Module) -> list[str]:
+    """Return the parameters that positional inputs go to; for ``forward(*args, **kwargs)``, those of its only child."""
+    parameters = inspect.signature(model.forward).parameters.values()
+    names = [parameter.name for parameter in parameters if parameter.kind <= parameter.POSITIONAL_OR_KEYWORD]
+    inside = list(model.children())
+    if not names and _takes_any(model) and len(inside) == 1:
+        return _list_positional(inside[0])
+    return names
+
+
 def _offer_rest(objective: Objective, names: Sequence[str]) -> Objective:
     """Pass the fields that nothing has named to ``**kwargs``, as ``model(**batch)`` would."""
     rest = [name for name in names if name not in objective.fields]

@@ -25,11 +25,11 @@ from solvent.ml.training.datasets.data import Dataset
 UNTRAINED = (
     "This training differs from PyTorch's in all updates, because it ignores checkpointing: with use_reentrant=True, "
     "PyTorch computes no gradient in a block whose inputs need none, and the task does, as for {}. "
-    "use_reentrant=False trains the same."
+    "use_reentrant=False avoids that."
 )
 REPEATED = (
     "This training may differ from PyTorch's in its buffers, because it ignores checkpointing: PyTorch runs a block "
-    "again in the backward pass, and so can update {} twice in a step. Without checkpointing it trains the same."
+    "again in the backward pass, and so can update {} twice in a step. Turning checkpointing off avoids that."
 )
 
 

@@ -653,6 +653,8 @@ class Compared(NamedTuple):
     note: str = ""
     is_unpadded: bool = False
     """Whether it is the program without padding that matches."""
+    is_loop: bool = False
+    """Whether PyTorch ran the loop over the recorded batches, not only single steps."""
 
 
 def comparing_once(
@@ -670,12 +672,12 @@ def comparing_once(
         digest.update(hashlib.blake2b(piece).digest())
     latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
     with suppress(OSError, ValueError):
-        known, steps, is_unpadded, note = latest.read_text("utf-8").split(" ", 3)
+        known, steps, is_unpadded, is_loop, note = latest.read_text("utf-8").split(" ", 4)
         if known == digest.hexdigest():
-            return Compared(int(steps), note, bool(int(is_unpadded)))
+            return Compared(int(steps), note, bool(int(is_unpadded)), bool(int(is_loop)))
     compared = compare()
     with suppress(OSError):
-        entry = f"{digest.hexdigest()} {compared.steps} {compared.is_unpadded:d} {compared.note}"
+        entry = f"{digest.hexdigest()} {compared.steps} {compared.is_unpadded:d} {compared.is_loop:d} {compared.note}"
         write_atomically(latest, entry.encode())
     return compared
 

@@ -17,7 +17,7 @@ from solvent.ml.progress import stage
 
 DIFFERS = (
     "The trained model differs from what PyTorch would have trained, because of {causes}: at the final weights, that "
-    "changes an update's gradient by up to {gap}. To train the same, {remedies}."
+    "changes an update's gradient by up to {gap}. To avoid that, {remedies}."
 )
 
 

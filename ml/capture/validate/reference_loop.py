@@ -1,4 +1,4 @@
-"""Comparison of a recorded training with the user's own loop: ``trainer.train()``, or a plain loop over the loader.
+"""Comparison of a recorded training with its loop: ``trainer.train()``, or a standard loop over the user's loader.
 
 The loop runs its first updates on its own batches. The program runs as a solver runs it, from the stored samples in the
 task's order. So whatever recording, padding, packing, weighting or tracing get wrong shows as a difference.
@@ -68,10 +68,10 @@ LARGEST_VALUE = 512 * 2**20
 """The bytes of one of the program's activations above which it is not run on whole batches."""
 SHARE_OF_TRAINING = 10
 """Of long updates, at most one in so many is compared."""
-NOT_RUN = "Your own loop was not run, because {}: the comparison used single batches as they are stored."
+NOT_RUN = "The whole loop was not run, because {}: the comparison used single batches as they are stored."
 UNKNOWN = "the cause is unknown"
 NOT_RECORDED = (
-    "your loop does something that its recording lacks, or yields other batches each time, as with a random generator "
+    "the loop does something that its recording lacks, or yields other batches each time, as with a random generator "
     "of its own or a stream that can be read only once; draw from the global generators of PyTorch, NumPy or Python, "
     "and keep the loss the same in all steps"
 )
@@ -111,7 +111,7 @@ def compare_recording(
         # For long updates, the trials of the arrangement must do.
         if not is_long and not Quirk.COMPARES_FIRST_UPDATES.applies:
             _compare_later_updates(config, compared, training, data, halves, updates)
-        return Compared(updates, is_unpadded=unpadded is not None)
+        return Compared(updates, is_unpadded=unpadded is not None, is_loop=True)
     except CapturedTensorsLeaked:
         return Compared(0)
     except PyTorchFails as error:
@@ -230,7 +230,8 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
         if changes:
             causes, remedies = describe_changes(changes)
             cause = CHANGED_BATCHES.format(causes=causes, remedies=remedies) + cause
-    reference = "your own loop" if are_first else f"its updates {', '.join(str(number + 1) for number in numbers)}"
+    loop_name = "your own loop" if arranged.recording.own_loop else "a standard loop over your loader"
+    reference = loop_name if are_first else f"its updates {', '.join(str(number + 1) for number in numbers)}"
     raise DifferentTraining(f"{OTHERWISE}: compared with {reference}, {difference}; {cause}")
 
 

@@ -131,9 +131,13 @@ def _compile_continuation(call: TrainingCall, objects: UserObjects, start: Start
             return _compare_with_pytorch(call, objects, bundle)
     except IncompatibleStart:
         return None
-    if bundle.difference:
-        print_line(bundle.difference)
+    _print_without_comparison(bundle)
     return bundle.with_program(previous_program)
+
+
+def _print_without_comparison(bundle: Bundle) -> None:
+    for line in filter(None, (bundle.summary, bundle.difference)):
+        print_line(line)
 
 
 def _compile_with_state(call: TrainingCall, objects: UserObjects, carried: Mapping[str, ParameterState]) -> Bundle:
@@ -147,6 +151,7 @@ def _compare_with_pytorch(call: TrainingCall, objects: UserObjects, bundle: Bund
     Carried state changes only the program's inputs.
     """
     if not objects.config.compare:
+        _print_without_comparison(bundle)
         return bundle
     with without_state(objects.trainer.optimizer):
         compared = objects.compile(call.folder / "compared")

@@ -27,8 +27,9 @@ from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.final_probe import describe_final_difference
-from solvent.ml.progress import interrupting, stage
+from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
+from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
@@ -37,7 +38,6 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
-SAME = "network would train the same as PyTorch, apart from random draws such as dropout"
 SCORED_AT_ONCE = 250
 """The batch size with which metrics are evaluated."""
 ROOTS_PREFIX = "roots:"
@@ -70,7 +70,7 @@ class UserObjects:
         return replace(self, config=replace(self.config, initial=initial))
 
     def compile(self, folder: Path) -> Bundle:
-        """Compile the training, and print how it compares with PyTorch. The objects are not changed.
+        """Compile the training, and print what it runs and how that compares with PyTorch. The objects are not changed.
 
         Large weights go into this machine's cache of weights, and the folder only lists them.
         """
@@ -82,9 +82,6 @@ class UserObjects:
         def begin_comparison(record: BundleRecord) -> bool:
             nonlocal is_only_priced
             is_only_priced = self.may_compare is not None and not self.may_compare(record)
-            if not is_only_priced:
-                with interrupting():
-                    print_line("Comparing a few steps with PyTorch ...")
             return not is_only_priced
 
         with stage("compiling"):
@@ -97,15 +94,8 @@ class UserObjects:
         drawn_unasked = tuple(name for name in drawn if name not in drawn_on_request)
         if drawn_unasked:
             print_line(describe_drawn(drawn_unasked))
-        steps = bundle.compared_steps
-        agreement = "1 step agrees" if steps == 1 else f"{steps} steps agree"
-        if bundle.difference:
-            print_line(f"{bundle.difference} Apart from that, {agreement}." if steps else bundle.difference)
-        elif steps:
-            opening = f"If your loop {bundle.assumption}, the" if bundle.assumption else "The"
-            print_line(f"{opening} {SAME}: {agreement}.")
-        if bundle.comparison_note:
-            print_line(bundle.comparison_note)
+        for line in describe_training(bundle):
+            print_line(line)
         return bundle
 
     def compile_quietly(self, folder: Path) -> Bundle:

@@ -105,6 +105,8 @@ class LibraryLoop(Library):
 
     model: nn.Module
     optimizer: torch.optim.Optimizer
+    loop_name = "trainer.train()"
+    """The call that runs the loop, as messages name it."""
     stop_setting: str
     """The library's setting that makes the loop stop every few updates, as messages name it."""
     seed = 0
@@ -314,7 +316,9 @@ class LibraryLoop(Library):
             raise UnsupportedTrainer("the gradient clipping norm changes during training; use one value")
         settings = {"source_file": getattr(sys.modules["__main__"], "__file__", None), **settings}
         (clip_norm,) = self._observed.clip_norms
-        config = from_recording(recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, **settings)
+        config = from_recording(
+            recording, self.model, self.loss, self.optimizer, clip_norm=clip_norm, loop_name=self.loop_name, **settings
+        )
         self.adopt(config)
         return config
 

@@ -81,6 +81,7 @@ NOT_IN_QUIET_RUNS = ("callbacks", "_loggers")
 class LightningLoop(LibraryLoop):
     """The loop of ``trainer.fit(module, *data, **keywords)``. Mutable. ``library`` is Lightning, by either name."""
 
+    loop_name = "trainer.fit()"
     stop_setting = "ModelCheckpoint(every_n_train_steps=N, save_top_k=-1)"
 
     def __init__(
