@@ -14,6 +14,8 @@ from solvent.ml.training.datasets.dtypes import narrow, type_in_torch
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray
+PASS_BATCHES = "pass DataLoader(batches, batch_size=None)"
+COLOUR_CHANNELS = 3
 
 
 def as_array(value: Any) -> Array:
@@ -67,6 +69,22 @@ def fields_of(sample: Any) -> dict[str, Array]:
         else:
             flat.append(item)
     return dict(zip(field_names(len(flat)), map(as_array, flat), strict=True))
+
+
+def is_like_batch(item: Any) -> bool:
+    """Return whether an item of a list looks like a batch: all its fields have the same number of rows."""
+    try:
+        arrays = list(fields_of(item).values())
+    except DataMalformed:
+        return False
+    sizes = {len(array) if array.ndim else 0 for array in arrays}
+    if len(sizes) != 1 or max(sizes) < 2:
+        return False
+    ranks = {array.ndim for array in arrays}
+    if ranks == {1}:  # tokens and their labels are one sample, but a list of tensors is what a loader yields
+        return isinstance(item, list) and isinstance(item[0], torch.Tensor)
+    is_image = ranks == {3} and sizes == {COLOUR_CHANNELS}
+    return not is_image
 
 
 def _is_input_tuple(item: Any) -> bool:

@@ -18,7 +18,7 @@ from solvent.ml.samples import hugging_face, tables
 from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
 from solvent.ml.samples.paths import load_pair, load_path
 from solvent.ml.samples.released_loaders import as_released
-from solvent.ml.samples.sample_fields import as_array, build_fields, field_names
+from solvent.ml.samples.sample_fields import PASS_BATCHES, as_array, build_fields, field_names
 from solvent.ml.samples.torch_data import has_fixed_samples, read_samples
 from solvent.ml.training.datasets.data import DataMalformed, Dataset
 from solvent.runtime.errors import SolventError
@@ -41,8 +41,8 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
     if not _is_whole(source) and not _is_pair(source):
         kind = type(source).__name__
         raise TaskFileError(
-            f'DATA is {kind}; use "mnist", a path, a dict of arrays, a torch Dataset, or a function that returns '
-            "(train, test)"
+            f'DATA is {kind}; use "mnist", a path, a dict of arrays, a torch Dataset, a DataLoader, or a pair '
+            f"(train, test). If it gives batches, collect them in a list, and {PASS_BATCHES}"
         )
     train, test = _split(source, target)
     if is_stored(train) and (test is None or is_stored(test)):

@@ -24,7 +24,7 @@ from torch.utils.data import (
 from solvent.ml.samples.collating import Collated
 from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.recording import seeded
-from solvent.ml.samples.sample_fields import Array, as_array, field_names, fields_of
+from solvent.ml.samples.sample_fields import PASS_BATCHES, Array, as_array, field_names, fields_of, is_like_batch
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import allocate_array
 
@@ -140,9 +140,10 @@ def _read_each(data: Any) -> dict[str, Array]:
         for name, array in fields.items():
             value = sample[name]
             if value.shape != array.shape[1:]:
+                hint = f". If the items are batches, {PASS_BATCHES}" if is_like_batch(data[0]) else ""
                 raise DataMalformed(
                     f"{name}[{row}] has shape {list(value.shape)}, but the first sample has {list(array.shape[1:])}: "
-                    "all samples need the same shape (pad sequences, resize images)"
+                    f"all samples need the same shape (pad sequences, resize images){hint}"
                 )
             if not np.can_cast(value.dtype, array.dtype, "same_kind"):
                 raise DataMalformed(

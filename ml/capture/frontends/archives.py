@@ -27,6 +27,7 @@ from solvent.ml.capture.frontends.archive_errors import ArchiveError, first_line
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.progress import stage
+from solvent.ml.samples.doubts import list_row_numbers
 from solvent.ml.samples.paths import load_path
 from solvent.ml.training.datasets.data import Dataset
 
@@ -108,6 +109,8 @@ def from_archive(
         warn(NO_DATA_WARNING)
     with stage("loading the data"):
         train, test = load_samples("mnist" if settings.data is None else settings.data)
+    for doubt in list_row_numbers(train):
+        warn(doubt)
     return TrainingConfig(
         trainer=Supervised(model, LOSSES[settings.loss](), build_optimizer(model, settings)),
         train=train,

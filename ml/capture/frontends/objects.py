@@ -17,8 +17,10 @@ from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.optim.schedules import choose_interval, count_epoch_steps
 from solvent.ml.capture.user_step.objective import Loss
 from solvent.ml.progress import stage
+from solvent.ml.samples.doubts import list_doubts
 from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
+from solvent.user_warnings import warn_user
 
 
 class WrongLength(TaskFileError):
@@ -65,7 +67,8 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     settings |= {name: list(value) for name, value in settings.items() if isinstance(value, Iterator)}
     settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
-    source = call_source(data) if validation is None else (call_source(data), call_source(validation))
+    returned = call_source(data)
+    source = returned if validation is None else (returned, call_source(validation))
     if is_released:
         batch_size = batch_size or find_batch_size(source)
         source = tuple(as_released(*split_source(source)))
@@ -78,6 +81,9 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
             return recorded.configure(trainer, interval=interval, **settings)
     with stage("loading the data"):
         train, test = load_data(source, Path(), target)
+    if not is_released:
+        for doubt in list_doubts(data, returned, train, batch_size):
+            warn_user(doubt)
     batch_size = batch_size or find_batch_size(source) or min(DEFAULT_BATCH_SIZE, len(train))
     steps = steps or math.ceil((epochs or 0) * len(train) / batch_size)
     given = OriginalData(split_source(source)[0], epochs=epochs)

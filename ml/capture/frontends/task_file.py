@@ -39,8 +39,10 @@ from solvent.ml.capture.user_step.step_arguments import find_all
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
+from solvent.ml.samples.doubts import list_doubts
 from solvent.ml.samples.released_loaders import as_released, count_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
+from solvent.user_warnings import warn_user
 
 RECORDING_SEED = 0
 """The seed under which a task file's loader is recorded, so that the file always compiles to the same task."""
@@ -76,7 +78,7 @@ def from_task_file(
     if config is None:
         if "DATA" not in file.names:
             warn(NO_DATA_WARNING)
-        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released)
+        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released, warn)
     if untested := describe_untested():  # only now, since `build` may import the libraries
         warn(f"{untested}.")
     return config
@@ -121,6 +123,7 @@ def from_settings(
     batch_size: int | None = None,
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
     is_released: bool = False,
+    warn: Callable[[str], None] = warn_user,
 ) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
     completes the settings from what ``build`` returns and the fields of the data. If the training ``is_released``,
@@ -136,8 +139,10 @@ def from_settings(
         if not is_released and (recorded := record_source(source, batch_size, steps, epochs, RECORDING_SEED)):
             steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
         else:
-            batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
             train, test = load_data(source, beside, names.get("TARGET"))
+            for doubt in list_doubts(names.get("DATA"), source, train, batch_size):
+                warn(doubt)
+            batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
             originals = OriginalData(split_source(source)[0], epochs=epochs)
             loader = None if is_released else originals.data
             epoch = count_epoch_steps(
