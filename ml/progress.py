@@ -1,11 +1,10 @@
 """Progress of long stages, such as tracing or hashing: the work reports it with `stage`, and `reporting` receives it.
 
-If nobody listens, stages that last longer than `PATIENCE` are shown on stderr.
+If nobody listens, stages that last are shown on stderr.
 """
 
 from __future__ import annotations
 
-import math
 import os
 import shutil
 import sys
@@ -23,8 +22,10 @@ PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""
 INTERVAL = 0.1
 """Seconds between two reports of a stage's count, at least."""
-REPEAT_SECONDS = 7.0
-"""In a log file, a stage that still runs gets another line after so long."""
+LOG_PATIENCE = 15.0
+"""Seconds that a stage lasts before a log file gets a line for it."""
+REPEAT_SECONDS = 180.0
+"""Seconds between two lines of progress in a log file."""
 TERMINAL = "SOLVENT_TERMINAL"
 """Names the file descriptor of a terminal on which to show stages in place of stderr."""
 
@@ -133,8 +134,28 @@ def interrupting() -> Iterator[None]:
         yield
 
 
+class LogPace:
+    """Decides when a log file gets a line: for the first stage that lasts, and then every `REPEAT_SECONDS`. Mutable.
+
+    A line for every slow stage would make the log's length depend on the machine's speed.
+    """
+
+    def __init__(self) -> None:
+        self._quiet_since = time.monotonic()
+        self._has_printed = False
+
+    def take_turn(self, now: float, stage_began: float) -> bool:
+        """Return whether to print a line now, and count it as printed."""
+        is_first = not self._has_printed and now - stage_began >= LOG_PATIENCE
+        if not is_first and now - self._quiet_since < REPEAT_SECONDS:
+            return False
+        self._quiet_since = now
+        self._has_printed = True
+        return True
+
+
 class _Display:
-    """Shows the current stage: in one rewritten line on a terminal or in a notebook, else in one line per stage.
+    """Shows the current stage: in one rewritten line on a terminal or in a notebook, else at a `LogPace`.
 
     Mutable; a context manager. A thread draws, because a stage such as tracing reports nothing until it ends.
     """
@@ -144,7 +165,7 @@ class _Display:
         self._rewrites = self._lent is not None or sys.stderr.isatty() or "ipykernel" in sys.modules
         self._current: tuple[Progress, float] | None = None
         self._began: dict[str, float] = {}
-        self._printed: dict[str, float] = {}
+        self._pace = LogPace()
         self._width = 0
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._keep_drawing, name="progress", daemon=True)
@@ -186,8 +207,7 @@ class _Display:
             line = printable(f"{progress} ({now - began:.0f} s)")[: shutil.get_terminal_size().columns - 1]
             self._width = max(self._width, len(line))
             self._write("\r" + line.ljust(self._width))
-        elif now - began >= PATIENCE and now - self._printed.get(progress.stage, -math.inf) >= REPEAT_SECONDS:
-            self._printed[progress.stage] = now
+        elif now - began >= PATIENCE and self._pace.take_turn(now, began):
             self._write(printable(f"{progress} ...") + "\n")
 
     def _write(self, text: str) -> None:

@@ -68,7 +68,12 @@ def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
                 chain._close()
             chain = DevChain(folder)
         chain._use()
-    print_line(f"A development chain and its explorer run at {chain.url}. It is kept in {folder}.")
+    # The port stays the same, since `solvent task resume` goes to the URL at which a run began.
+    options = ["--workers", "--base-path", str(folder), "--rpc-port", str(urlsplit(chain.url).port)]
+    print_line(
+        f"A development chain and its explorer run at {chain.url}. Once it has stopped, `solvent task` commands need "
+        f"`solvent dev {shlex.join(options)}` in another terminal, and `export {URL_VARIABLE}={chain.url}`."
+    )
     return chain
 
 
@@ -113,22 +118,10 @@ class DevChain:
         return f"<DevChain {self.url} in {self.base_path}>"
 
     def stop(self) -> None:
-        """Stop the chain and its workers, restore ``SOLVENT_URL``, and print how to start it again on stderr.
-
-        A second call does nothing.
-        """
+        """Stop the chain and its workers, and restore ``SOLVENT_URL``. A second call does nothing."""
         with _running_lock:
-            if _running.get(self.base_path) is not self:
-                return
-            self._close()
-        # The port stays the same, since `solvent task resume` goes to the URL at which a run began.
-        options = ["--workers", "--base-path", str(self.base_path), "--rpc-port", str(urlsplit(self.url).port)]
-        with suppress(OSError, ValueError):  # stderr may be closed when the script ends
-            print_line(
-                f"The chain has stopped. Before a `solvent task` command, run `solvent dev {shlex.join(options)}` in "
-                f"another terminal, and `export {URL_VARIABLE}={self.url}`.",
-                sys.stderr,
-            )
+            if _running.get(self.base_path) is self:
+                self._close()
 
     def _close(self) -> None:
         self._release_url()
@@ -233,6 +226,11 @@ def list_own_workers(client: Client) -> list[OwnWorker]:
         failed_tasks = {bytes.fromhex(task[2:]): reason for task, reason in entry["failedTasks"].items()}
         own_workers.append(OwnWorker(entry["role"], account, entry["isStarting"], entry["failure"], failed_tasks))
     return own_workers
+
+
+def is_own_chain(client: Client) -> bool:
+    """Return whether the node is a development chain on this machine that runs its own workers."""
+    return bool(list_own_workers(client)) and urlsplit(client.url).hostname in ("127.0.0.1", "::1", "localhost")
 
 
 def find_chain(url: str) -> DevChain | None:

@@ -12,6 +12,7 @@ from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
 from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
+from solvent.development import is_own_chain
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
@@ -63,7 +64,7 @@ def show_quote(run: Run) -> None:
     _print_stages(run)
     say(describe_price(quote.rounds[0][0].offer))
     allowlist = show_readers(run)
-    for line in summarize_guarantees(quote.guarantees, FULL_ASSURANCE):
+    for line in summarize_guarantees(quote.guarantees, FULL_ASSURANCE, is_own_chain(run.client)):
         say(line)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task

@@ -182,13 +182,19 @@ def _get_noted_options(offer: Offer, request: Request) -> dict[str, Any]:
 
 
 def show_estimate(
-    offer: Offer, chosen: Allowlist | None, lacking: str, request: Request = DEFAULT_REQUEST, is_brief: bool = False
+    offer: Offer,
+    chosen: Allowlist | None,
+    lacking: str,
+    request: Request = DEFAULT_REQUEST,
+    is_brief: bool = False,
+    is_own_chain: bool = False,
 ) -> None:
     """Print a task's fees and who can read it.
 
     :param chosen: the allowlist of a private task.
     :param lacking: why no worker on that list can take the task; empty if some can.
     :param is_brief: leave out the pool and the stakes, unless they are a warning.
+    :param is_own_chain: as in `summarize_guarantees`.
     """
     _show_start(offer)
     needs = offer.needs
@@ -204,7 +210,8 @@ def show_estimate(
     _print_fees(offer, is_private=bool(chosen))
     say(describe_readers(chosen, keeps_samples_local(offer.bundle)))
     guarantees = [offer.guarantee]
-    for line in summarize_guarantees(guarantees, FULL_ASSURANCE) if is_brief else describe_guarantees(guarantees):
+    summary = summarize_guarantees(guarantees, FULL_ASSURANCE, is_own_chain)
+    for line in summary if is_brief else describe_guarantees(guarantees):
         say(line)
     if not offer.bundle.is_whole:
         say("Part of the model stayed local. Run `task result --bundle FOLDER` on the machine that compiled it.")

@@ -17,6 +17,7 @@ from solvent.cli.task.options import SECTIONS, paying_options, take_request, tas
 from solvent.cli.task.report import offer_document, show_estimate
 from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command, read_cap
 from solvent.client import Client
+from solvent.development import is_own_chain
 from solvent.keys import account_of
 from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
@@ -67,6 +68,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
                 explain_allowlist_shortage(client, allowlist, offer.spec.verifiers),
                 request,
                 is_brief=True,
+                is_own_chain=is_own_chain(client),
             )
             confirm_payment(maximum, limit, covers_fees, options["yes"])
         run.start(limit, covers_fees, public=public_name)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import IO, Any, NamedTuple
 
 from solvent.amounts import show_amount
+from solvent.ml.progress import LogPace
 from solvent.ml.submitter.plan import UNSCORED, Round
 from solvent.ml.submitter.pricing.costs import has_pruned_payments, maximum_cost, paid_for
 from solvent.ml.submitter.retry import Waiting
@@ -146,11 +147,16 @@ class Display:
             self._redraw_in_notebook()
         elif self._stream.isatty() and len(self._bars) < shutil.get_terminal_size().lines:
             self._redraw_in_terminal(drawn_bars)
-        else:
-            last = self._last_lines.get(name, _PrintedLine(stage="", time=now))
-            if stage != last.stage or now - last.time >= QUIET_SECONDS:
-                self._last_lines[name] = _PrintedLine(stage, now)
-                print_line(f"{name}: {progress}", self._stream)
+        elif self._take_turn(name, stage, now):
+            print_line(f"{name}: {progress}", self._stream)
+
+    def _take_turn(self, name: str, stage: str, now: float) -> bool:
+        """Return whether a log file gets a line for this report, and count it as printed."""
+        last = self._last_lines.get(name, _PrintedLine(stage="", time=now))
+        if stage == last.stage and now - last.time < QUIET_SECONDS:
+            return False
+        self._last_lines[name] = _PrintedLine(stage, now)
+        return True
 
     def _redraw_in_notebook(self) -> None:
         content = {"text/plain": "\n".join(self._bars.values())}
@@ -163,6 +169,22 @@ class Display:
         width = shutil.get_terminal_size().columns - 1  # a line that wraps could not be overwritten
         lines = "".join(f"{bar[:width]}{CLEAR_REST_OF_LINE}\n" for bar in self._bars.values())
         print(CURSOR_TO_PREVIOUS_LINE * drawn_bars + lines, end="", file=self._stream, flush=True)
+
+
+class BriefDisplay(Display):
+    """The display of a call that reports its own result. A log file gets only stages that last. Mutable."""
+
+    def __init__(self, stream: IO[str] | None = None) -> None:
+        super().__init__(stream)
+        self._pace = LogPace()
+        self._stage = ""
+        self._stage_began = self._began
+
+    def _take_turn(self, name: str, stage: str, now: float) -> bool:
+        if stage != self._stage:
+            self._stage = stage
+            self._stage_began = now
+        return self._pace.take_turn(now, self._stage_began)
 
 
 def _find_notebook_display() -> Any:

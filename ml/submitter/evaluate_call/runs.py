@@ -13,6 +13,7 @@ from hashlib import blake2b
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
+from solvent.development import is_own_chain
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
@@ -187,7 +188,7 @@ def _show_price(runs: Sequence[Run], maximum: int, excess: str) -> None:
     notes = (
         excess,
         f"{describe_readers(allowlist, False)} {PRIVATE}" if allowlist else PUBLIC,
-        *summarize_guarantees([offer.guarantee for offer in offers], FULL_ASSURANCE),
+        *summarize_guarantees([offer.guarantee for offer in offers], FULL_ASSURANCE, is_own_chain(runs[0].client)),
         offers[0].needs.base_model,
         *map(describe_obstacle, offers),
     )

@@ -40,7 +40,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
     start_within_budget,
 )
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
-from solvent.ml.submitter.events import Display, TaskProgress
+from solvent.ml.submitter.events import BriefDisplay, TaskProgress
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import Waiting, patiently
@@ -51,7 +51,7 @@ from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder, require_certifiable
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.model_origin import Origin
-from solvent.ml.training.bundle import Bundle, BundleRecord
+from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.ml.training.datasets.data import ColumnNames
 from solvent.runtime.errors import SolventError
@@ -178,18 +178,8 @@ def run_evaluations(
 
 
 def _compile_all(configs: Sequence[EvaluationConfig], intervals: Sequence[int], scratch: Path) -> list[Bundle]:
-    is_announced = False
-
-    def begin_comparison(record: BundleRecord) -> bool:
-        nonlocal is_announced
-        is_allowed = may_compare(record)
-        if is_allowed and not is_announced:
-            print_line("Comparing a few rows with PyTorch ...")
-            is_announced = True
-        return is_allowed
-
     return [
-        compile_evaluation(config, Path(tempfile.mkdtemp(dir=scratch)), interval, may_compare=begin_comparison)
+        compile_evaluation(config, Path(tempfile.mkdtemp(dir=scratch)), interval, may_compare=may_compare)
         for config, interval in zip(configs, intervals, strict=True)
     ]
 
@@ -201,7 +191,7 @@ def _is_in_folder(run: Run, folder: ScoreFolder) -> bool:
 
 def follow_evaluation(run: Run) -> Trained:
     """Show a run's progress until it has settled, and return its final state. Raises `NoResult` if its task fails."""
-    display = Display()
+    display = BriefDisplay()
     try:
         for event in run:
             if isinstance(event, TaskProgress | Waiting):

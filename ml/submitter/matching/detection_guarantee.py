@@ -260,14 +260,17 @@ def describe_guarantees(guarantees: Sequence[Guarantee]) -> list[str]:
     return lines + [f"Warning: {warning}" for warning in weakest.warnings]
 
 
-def summarize_guarantees(guarantees: Sequence[Guarantee], full_option: str) -> list[str]:
+def summarize_guarantees(guarantees: Sequence[Guarantee], full_option: str, is_own_chain: bool = False) -> list[str]:
     """Return one sentence on how well tasks are checked, for the user who is about to pay.
 
     If there are warnings, that sentence would promise too much. They then come with the pool and the stake.
 
     :param full_option: how the user asks for a replay of every segment.
+    :param is_own_chain: whether the workers are the user's own. The chance of catching one is then left out.
     """
     weakest = find_weakest(guarantees)
+    if is_own_chain and (weakest.warnings or weakest.honest_detection < PARTS):
+        return [f"Warning: {warning}" for warning in weakest.warnings]
     if weakest.pool is None or weakest.warnings:
         pool = [describe_pool(weakest.pool, weakest.spec, weakest.estimate)] if weakest.pool else []
         return [*pool, weakest.assurance.text, *(f"Warning: {warning}" for warning in weakest.warnings)]

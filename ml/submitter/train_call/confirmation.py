@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from solvent.amounts import format_amount, show_amount
+from solvent.development import is_own_chain
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, quote_maximum
@@ -34,14 +35,15 @@ def confirm_price(
     require_possible(run.client, run.quote, run.journal.account)
 
     offer = run.quote.rounds[0][0].offer
-    print_line(
+    price = (
         f"{_describe_work(run)} cost at most {show_amount(maximum, 'up')} with transaction fees; the unused part is "
         "refunded."
     )
+    excess = describe_excess(maximum, limit, covers_fees, "`budget`")
+    print_line(f"{price} {excess}".rstrip())
     notes = (
-        describe_excess(maximum, limit, covers_fees, "`budget`"),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
-        *summarize_guarantees(run.quote.guarantees, FULL_ASSURANCE),
+        *summarize_guarantees(run.quote.guarantees, FULL_ASSURANCE, is_own_chain(run.client)),
         offer.needs.base_model,
         offer.needs.int8_advice,
         offer.bundle.unpadding_note,

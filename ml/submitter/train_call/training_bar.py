@@ -10,14 +10,14 @@ from contextlib import contextmanager
 from typing import IO
 
 from solvent.ml.progress import is_showing_stage
-from solvent.ml.submitter.events import QUIET_SECONDS, Display, Event, TaskProgress
+from solvent.ml.submitter.events import QUIET_SECONDS, BriefDisplay, Event, TaskProgress
 from solvent.ml.submitter.tasks.snapshots import Snapshot
 
 TICK_SECONDS = 1.0
 """How often the bar checks whether the run has fallen silent."""
 
 
-class TrainingBar(Display):
+class TrainingBar(BriefDisplay):
     """Shows each task's progress as that of the whole training. Mutable.
 
     ``update_ends`` are the steps of the schedule after which the optimizer has updated.
@@ -81,12 +81,12 @@ class TrainingBar(Display):
             thread.join()
 
     def tick(self, now: float) -> None:
-        """Show the latest state again. A log file gets a line for that only after `QUIET_SECONDS`."""
+        """Show the latest state again. A log file gets a line for that only at its `LogPace`."""
         with self._lock:
             if is_showing_stage():  # such as the upload, which has the last line and is no wait for the network
                 self._shown_at = now
             elif self._latest is not None:
                 self(self._latest)
-            elif now - self._shown_at >= QUIET_SECONDS:
+            elif now - self._shown_at >= QUIET_SECONDS and self._pace.take_turn(now, self._shown_at):
                 self._shown_at = now
                 self.print(f"{self._name}: waiting for the network")
