@@ -158,4 +158,5 @@ def _warm_captures() -> Iterator[None]:
         # A process has one fork server. If a benchmark chose its modules, each later capture would import PyTorch.
         patches.setattr("multiprocessing.forkserver.set_forkserver_preload", lambda modules: None)
         patches.setattr(progress, "PATIENCE", float("inf"))  # what is printed must not depend on the machine's speed
+        patches.setattr(progress, "LOG_PATIENCE", float("inf"))
         yield

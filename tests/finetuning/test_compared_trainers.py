@@ -77,6 +77,7 @@ def test_chats_agree_on_a_model_in_half_precision(tmp_path: Path) -> None:
     bundle = compile_trainer(trainer, tmp_path)
     assert bundle.compared_steps == 3
     assert "not run" not in bundle.comparison_note
+    assert (bundle.compared_loop in ("trainer.train()", "trainer.fit()"), bundle.summary) == (True, "")
 
 
 @pytest.mark.thorough(except_cases=["weight"])

@@ -100,6 +100,6 @@ def test_a_lora_agrees_at_the_tasks_own_draws_and_verifies(
 ) -> None:
     model, optimizer, data = build("epsilon")
     solvent.train(model, None, optimizer, data, batch_size=4, steps=6, certify=tmp_path / "model", **notebook.terms)
-    assert "steps agree" in "".join(capsys.readouterr())
+    assert "agrees with PyTorch's" in "".join(capsys.readouterr())
     assert all(parameter.any() for name, parameter in model.named_parameters() if "lora_B" in name)
     assert verify(notebook.site, tmp_path / "model")["verdict"] == "verified"

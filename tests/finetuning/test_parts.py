@@ -149,7 +149,7 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
         solvent.train(trainer, batch_size=2, **notebook.terms)
     with pytest.raises(BudgetExceeded, match=r"^6 steps .* in 3 parts may cost"):
         solvent.train(trainer, **notebook.terms | {"limit": 0.001})
-    assert "Comparing" not in capsys.readouterr().out
+    assert "agree" not in capsys.readouterr().out
     with pytest.raises(KeyboardInterrupt):
         solvent.train(trainer, **notebook.terms)
     assert len(notebook.tasks) == 2

@@ -15,6 +15,7 @@ from lightning.pytorch.callbacks import RichProgressBar, TQDMProgressBar
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.ml import progress
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.events import CURSOR_TO_PREVIOUS_LINE, TaskProgress
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
@@ -54,7 +55,8 @@ def test_one_bar_counts_the_updates_of_all_parts_and_overwrites_no_log(
     assert "/4 [" not in capsys.readouterr().err  # the trainer's own bar
 
 
-def test_a_part_that_waits_for_an_earlier_one_counts_none_of_its_own_updates() -> None:
+def test_a_part_that_waits_for_an_earlier_one_counts_none_of_its_own_updates(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "REPEAT_SECONDS", 0.0)
     bar = TrainingBar("net", range(1, 5), output := io.StringIO())
     bar.begin_task(2, "part 2 of 2", ["net.1"])
     snapshot = mock.Mock(steps_done=2, has_training_loss=False, stage="auditing", time_left="")
@@ -85,20 +87,22 @@ def test_the_bar_of_lightning_is_replaced_by_a_line_of_its_metrics(
     assert bar.is_enabled
 
 
-def test_a_run_that_reports_nothing_gets_a_line_within_ten_seconds() -> None:
+def test_a_run_that_reports_nothing_gets_a_line_now_and_then(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "LOG_PATIENCE", 15.0)
     bar = TrainingBar("net", range(1, 5), log := io.StringIO())
     began = time.monotonic()
-    for seconds in range(1, 20):
+    for seconds in range(1, 200):
         bar.tick(began + seconds)
     assert log.getvalue() == "net: waiting for the network\n" * 2
 
 
-def test_the_bar_does_not_call_an_upload_a_wait_for_the_network() -> None:
+def test_the_bar_does_not_call_an_upload_a_wait_for_the_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "LOG_PATIENCE", 15.0)
     bar = TrainingBar("net", range(1, 5), log := io.StringIO())
     began = time.monotonic()
     with transferring("uploading", 100):
         bar.tick(began + 20)
     bar.tick(began + 21)
     assert log.getvalue() == ""
-    bar.tick(began + 30)
+    bar.tick(began + 40)
     assert log.getvalue() == "net: waiting for the network\n"

@@ -162,7 +162,7 @@ def test_a_trainer_ends_with_the_adapter_of_bitsandbytes(
     save_base()
     assert_trains_as_bitsandbytes(build, notebook)
     output = "".join(capsys.readouterr())
-    assert "would train the same as PyTorch" in output
+    assert "would train the same as trainer.train()" in output
     assert "another model" not in output
 
 

@@ -33,17 +33,18 @@ def test_a_stage_that_fails_ends_with_its_last_count(monkeypatch: pytest.MonkeyP
     assert seen == [Progress("hashing", 0, 9), Progress("hashing", 4, 9, is_over=True)]
 
 
-def test_a_pipe_gets_a_line_for_a_long_stage_and_another_within_ten_seconds(
+def test_a_pipe_gets_a_line_for_the_first_stage_that_lasts_and_then_one_in_three_minutes(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(progress, "PATIENCE", 1.0)
+    monkeypatch.setattr(progress, "LOG_PATIENCE", 15.0)
     monkeypatch.setattr("time.monotonic", lambda: 0.0)
     display = progress._Display()
-    for name, times in (("loading", [0.5]), ("tracing", [1.0, 5.0, 10.0])):
+    for name, times in (("loading", [14]), ("tracing", [15, 60]), ("hashing", [120]), ("comparing", [195, 300])):
         display.update(Progress(name))
         for now in times:
             display.draw(now)
-    assert capsys.readouterr() == ("", "tracing ...\n" * 2)
+    assert capsys.readouterr() == ("", "tracing ...\ncomparing ...\n")
 
 
 def test_a_terminal_shows_a_stage_that_reports_nothing_and_is_cleared(monkeypatch: pytest.MonkeyPatch) -> None:

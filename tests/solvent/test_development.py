@@ -80,7 +80,8 @@ def test_a_block_has_a_chain_with_workers_which_the_next_one_resumes(
             assert again is chain
         head = client.head()
     assert (os.environ[URL_VARIABLE], has_processes(tmp_path)) == ("earlier", False)
-    [advice] = capsys.readouterr().err.splitlines()
+    advice, errors = capsys.readouterr()
+    assert not errors
     assert f"`solvent dev --workers --base-path {tmp_path} --rpc-port {chain.url.rpartition(':')[2]}`" in advice
     assert f"`export SOLVENT_URL={chain.url}`" in advice
 
@@ -122,7 +123,8 @@ def test_the_readmes_script_resumes_after_a_kill_and_then_pays_nothing_again(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))  # ./solvent would hide an editable installation
     [program] = blocks(Path(__file__).parents[2] / "README.md", "python")
-    with running_script(program, tmp_path) as script:
+    showing_every_report = "import solvent.ml.progress\nsolvent.ml.progress.REPEAT_SECONDS = 0\n"
+    with running_script(showing_every_report + program, tmp_path) as script:
         while "/625" not in (line := read_line(script)):  # the first report of the paid task
             assert line
 

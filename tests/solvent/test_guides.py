@@ -106,8 +106,12 @@ def test_the_readmes_example_trains_and_replays_a_model(terminals: Terminals) ->
     train, verify, *_, explore = blocks(README, "sh")
     assert len([line for line in program.splitlines() if line]) <= 12
     Path("train.py").write_text(program, "utf-8")
-    printed = terminals.run(train)
+    printed = terminals.run(f"{train.strip()} 2>&1")
     assert_shown(trained, printed)
+    *before, result, last = printed.splitlines()
+    assert len(before) <= 10
+    assert ("is trained and loaded" in result, "solvent verify" in last) == (True, True)
+    assert "probability" not in printed
     assert float(re.findall(r"accuracy ([\d.]+)%", printed)[0]) > 90
     [command] = re.findall(r"solvent verify .*", printed)
     assert verify.startswith(command.replace(f"{Path.cwd()}/", ""))

@@ -64,7 +64,7 @@ def describe_updates(config: TrainingConfig) -> str:
 
     samples = len(config.train)
     size = config.batch_size
-    if config.given and config.given.epochs and isinstance(source, DataLoader):
+    if config.given and config.given.epochs and isinstance(source, DataLoader) and source.batch_size == size:
         batches_per_epoch = samples // size if source.drop_last else math.ceil(samples / size)
         loader_updates = math.ceil(config.given.epochs * batches_per_epoch)
         if loader_updates != config.steps:

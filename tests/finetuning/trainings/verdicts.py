@@ -78,7 +78,7 @@ CAUSES = {
     "scheduler": Cause(r".*schedule_interval", {"says_interval": True}, is_guess=True),
     "eval mode": Cause(r"(?!.*stays in).*\beval\(\)", {"mode": "train"}, is_guess=True),
 }
-SAME_CLAIM = r"would train the same as PyTorch"
+SAME_CLAIM = r"would train the same as|(This|The compiled) step agrees"
 NAMES_TRAP = r"rewinds|schedule_interval|drop_last|padding|eval\(\)|cycle_momentum|updated at all|starts as zeros"
 
 

@@ -60,7 +60,7 @@ def test_the_line_before_paying_depends_on_the_guesses(tmp_path: Path, capsys: p
     scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
     UserObjects.of(model.eval(), nn.MSELoss(), optimizer, (X, X), steps=5, scheduler=scheduler).compile(tmp_path)
     assert (
-        "If your loop steps ExponentialLR after every batch and calls model.train(), the network would train the same"
+        "does not see your own loop, and assumes that it steps ExponentialLR after every batch and calls model.train()."
     ) in "".join(capsys.readouterr())
 
 

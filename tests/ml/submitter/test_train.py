@@ -158,7 +158,8 @@ def test_the_tutorials_program_trains_a_table(
     exec(program, {})
     output = capsys.readouterr().out
     assert output.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
-    assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in output
+    assert "loss(model(input=features), kind). The input columns (features) are 'stem', 'petal', 'leaf', 'w" in output
+    assert "your own loop.\n75 steps of 64 samples cost at most 0.1" in output
     assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in output
 
 
@@ -202,7 +203,7 @@ def test_the_package_offers_the_call_without_loading_pytorch() -> None:
 @pytest.mark.thorough
 @pytest.mark.usefixtures("node")
 def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
-    me: Submitter, capsys: pytest.CaptureFixture[str]
+    me: Submitter, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     loader = DataLoader(TensorDataset(X[:39], torch.cat([X[:20, :1], -X[20:39, :1]])), batch_size=8)
     before = {one.name for one in me.tasks()}
@@ -214,6 +215,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
         optimizers[0].zero_grad()
         nn.functional.mse_loss(models[0](inputs), targets).backward()
         optimizers[0].step()
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)  # only a terminal shows a short training's progress
     for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
         solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
         torch.testing.assert_close(model.weight, models[0].weight)

@@ -24,7 +24,7 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.final_probe import describe_final_difference
-from solvent.ml.capture.validate.known_differences import describe_difference
+from solvent.ml.capture.validate.summary import describe_updates
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from tests.ml.capture.batches.recorded import record
 
@@ -249,11 +249,8 @@ def test_epochs_of_a_shuffling_loader_that_give_another_number_of_updates_are_na
         (from_objects(*parts, loader, steps=of_loop), of_loop),
     ):
         assert config.steps == steps
-        difference = describe_difference(config, uses_int8=False)
-        if steps == of_loop:
-            assert "number of updates" not in difference
-        else:
-            assert re.search(rf"it has {steps}, .* has {of_loop}\. .* steps={of_loop} ", difference)
+        other_count = "" if steps == of_loop else f" (a loop over the loader has {of_loop})"
+        assert f"has {steps} updates{other_count}, on" in describe_updates(config)
 
 
 def test_a_buffer_that_filling_may_change_is_named() -> None:
@@ -303,17 +300,18 @@ def test_a_program_that_is_wrong_only_in_the_last_update_is_refused(
 @pytest.mark.parametrize(
     ("has_norm", "options", "line"),
     [
-        (False, {}, r"The network would train the same as PyTorch, apart from random draws .*: 5 steps agree\."),
-        (True, {"drop_last": True}, "The network would train the same as PyTorch"),
+        (False, {}, "This step agrees with PyTorch's in 5 compared updates"),
+        (True, {"drop_last": True}, "This step agrees"),
         (True, {}, r"This training differs from PyTorch's in 2 of 6 updates, .* by up to [\d.]+%(.|\n)*drop_last=True"),
-        (False, {"shuffle": True}, "This training differs from PyTorch's in 2 of 6 updates: .* divides 21"),
+        (False, {"shuffle": True}, r"full batches of 8 from 21 shuffled samples.\nThis step agrees"),
     ],
 )
-def test_the_line_before_paying_says_the_same_only_if_no_update_is_known_to_differ(
+def test_the_line_before_paying_claims_agreement_only_if_no_update_is_known_to_differ(
     has_norm: bool, options: dict[str, bool], line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     model = nn.Sequential(nn.BatchNorm1d(4) if has_norm else nn.Identity(), nn.Linear(4, 2))
     UserObjects(describe_rows(model, cross_entropy, **options)).compile(tmp_path)
     printed = "".join(capsys.readouterr())
     assert re.search(line, printed)
-    assert ("the same as PyTorch" in printed) == ("the same as PyTorch" in line)
+    assert ("This step agrees" in printed) == ("This step agrees" in line)
+    assert "the same" not in printed

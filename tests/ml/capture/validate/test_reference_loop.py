@@ -125,7 +125,7 @@ def test_a_dropped_field_is_refused(misread: Misreading, tmp_path: Path, monkeyp
 )
 def test_a_misread_loader_is_refused(misread: Misreading, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     misread(monkeypatch)
-    with pytest.raises(DifferentTraining, match="compared with your own loop, after step 1"):
+    with pytest.raises(DifferentTraining, match="compared with a standard loop over your loader, after step 1"):
         compiled(tmp_path, Reader(), in_order())
 
 
@@ -319,7 +319,7 @@ def test_a_loop_that_is_too_large_to_run_is_reported(
     monkeypatch.setattr(f"solvent.ml.capture.validate.{limit}", 0)
     bundle = compiled(tmp_path, Reader(), in_order())
     assert bundle.compared_steps == 5
-    assert "Your own loop was not run, because one of its activations" in bundle.comparison_note
+    assert "The whole loop was not run, because one of its activations" in bundle.comparison_note
 
 
 @pytest.mark.parametrize("chance", [0.0, 0.3, constant_rng.SHARE, constant_rng.SHARE + 1e-9, 0.376, 0.9, 1.0])

@@ -49,6 +49,24 @@ def test_only_a_training_shows_the_loss_of_its_last_batch(monkeypatch, scalar_na
     assert stream.getvalue() == f"{line}\n"
 
 
+@pytest.mark.parametrize(
+    ("seconds_per_stage", "shown"), [(3, []), (14, ["12"]), (20, ["0", "9"])], ids=["fast", "long in all", "slow"]
+)
+def test_a_calls_log_gets_few_lines_at_any_speed(
+    monkeypatch: pytest.MonkeyPatch, seconds_per_stage: int, shown: list[str]
+) -> None:
+    clock = SimpleNamespace(now=0)
+    monkeypatch.setattr("time.monotonic", lambda: clock.now)
+    monkeypatch.setattr("solvent.ml.progress.LOG_PATIENCE", 15.0)
+    monkeypatch.setattr(events, "_describe_cost", lambda snapshot: "")
+    task: Any = SimpleNamespace(status="training", spec=SimpleNamespace(steps=20, scalar_names=()))
+    display = events.BriefDisplay(stream := StringIO())
+    for second in range(13 * seconds_per_stage):
+        clock.now = second
+        display.show("task", Snapshot(task, 0, None, None), f"stage {second // seconds_per_stage}")
+    assert [line.split()[-1] for line in stream.getvalue().splitlines()] == shown
+
+
 @pytest.mark.parametrize(("status", "steps"), [("cancelled", 0), ("expired", 0), ("failed", 0), ("settled", 20)])
 def test_a_task_that_ended_without_training_has_no_steps_done(status: str, steps: int) -> None:
     task: Any = SimpleNamespace(status=status, spec=SimpleNamespace(steps=20))

@@ -27,7 +27,7 @@ from tests.support.notebook import Notebook
 pytestmark = pytest.mark.extended
 X = torch.arange(120.0).reshape(40, 3) / 120
 Y = torch.arange(40.0).reshape(40, 1) / 40
-COMPARING = "Comparing a few steps with PyTorch"
+COMPARED = "This step agrees with PyTorch's"
 
 
 @pytest.fixture
@@ -57,13 +57,13 @@ def test_the_refusal_comes_first_names_a_sufficient_budget_and_spares_a_paid_scr
     quote = read_quote(notebook)
     with pytest.raises(BudgetExceeded):
         train(notebook, str(round(quote * Decimal("0.98"), 6)))
-    assert COMPARING not in capsys.readouterr().out
+    assert COMPARED not in capsys.readouterr().out
     assert (notebook.tasks, list_runs()) == ({}, {})
 
     trained = train(notebook, str(quote))
     printed = capsys.readouterr().out
-    assert printed.count(COMPARING) == 1
-    before_paying = printed[printed.index("8 steps of 4 samples") : printed.index("Linear: ")]
+    assert printed.count(COMPARED) == 1
+    before_paying = printed[printed.index("8 steps of 4 samples") : printed.index("'Linear' is trained")]
     assert "\nEverybody can read the data, and the trained model.\nThe work is spot-checked: " in before_paying
     assert not re.search("stake|pool|gas", before_paying)
 
@@ -73,7 +73,7 @@ def test_the_refusal_comes_first_names_a_sufficient_budget_and_spares_a_paid_scr
     capsys.readouterr()
     with pytest.raises(BudgetExceeded):
         train(notebook, 0.001, rate=0.2)
-    assert COMPARING not in capsys.readouterr().out
+    assert COMPARED not in capsys.readouterr().out
 
 
 @pytest.mark.thorough
@@ -98,7 +98,7 @@ def test_an_estimate_that_is_too_high_neither_refuses_nor_skips_the_comparison(
 ) -> None:
     monkeypatch.setattr(budget_check, "estimate_quote", lambda *_: type("Dear", (), {"total": 10**18}))
     train(notebook, 50)
-    assert "steps agree" in capsys.readouterr().out
+    assert COMPARED in capsys.readouterr().out
     assert len(notebook.tasks) == 1
 
 
