@@ -14,8 +14,8 @@ from trl import SFTConfig, SFTTrainer
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop, loop
-from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.guards.transcript import read_options
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.recording import Recorder
 from solvent.ml.training.bundle import Bundle

@@ -25,7 +25,8 @@ from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 
 from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
 from solvent.ml.capture.host.python_state import LEAVES, Place, PythonState
-from solvent.ml.capture.host.source_lines import is_users
+from solvent.ml.capture.host.source_lines import is_model_code
+from solvent.ml.capture.host.user_code import is_script
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.patching import assigning, do_nothing
 
@@ -75,7 +76,7 @@ class _Way(TorchFunctionMode):
         read_bool: Callable[[Any], bool] = SymBool.__bool__
 
         def decide(condition: SymBool) -> bool:
-            if is_users(sys._getframe(1).f_code.co_filename):
+            if is_model_code(sys._getframe(1).f_code.co_filename):
                 return self._decide(read_bool, condition)
             return read_bool(condition)  # PyTorch asks about a size
 
@@ -152,8 +153,7 @@ def _is_assertion(error: BaseException | None) -> bool:
     if error is None or isinstance(error, TypeError | AttributeError | LookupError):
         return False
     *_, (frame, _) = traceback.walk_tb(error.__traceback__)
-    path = frame.f_code.co_filename
-    return is_users(path) and "-packages/" not in path and not path.startswith(sys.base_prefix)
+    return is_model_code(frame.f_code.co_filename) and is_script(frame)
 
 
 def _describe_graph(traced: GraphModule) -> list[str]:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import functools
 import operator
 import random
-import sys
+import weakref
 from argparse import Namespace
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from types import CellType, CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
@@ -23,6 +23,7 @@ from torch import Tensor, nn
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.host.garbage import pausing_collection
+from solvent.ml.capture.host.user_code import is_local, is_users
 
 LONGEST = 1000
 """Lists and dictionaries with more entries are data, and are not looked into."""
@@ -31,6 +32,8 @@ LEAVES = frozenset({type(None), bool, int, float, str})
 """The types of most variables. They lead to no other state."""
 _PLAIN_DICTS = frozenset({dict, OrderedDict})
 Chance = random.Random | np.random.RandomState | np.random.Generator
+IsEntered = Callable[[str | None], bool]
+"""Says whether the search enters the functions, classes and objects of a module."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -60,11 +63,11 @@ class Place:
                 return {"": self.holder.cell_contents}
             return {}
         if self.is_list:
-            return dict(enumerate(self.holder))
+            return dict(enumerate(list(self.holder)))
         variables = vars(self.holder) if isinstance(self.holder, type) else self.holder
         return {
             key: variables[key]
-            for key in sorted(self.only) or variables
+            for key in sorted(self.only) or list(variables)  # a package's thread may add one meanwhile
             if key in variables and key not in self.without
         }
 
@@ -135,10 +138,14 @@ class _EmptyDicts(Place):
 
 
 class PythonState:
-    """All Python state that is reachable from some objects. Mutable during the search."""
+    """All Python state that is reachable from some objects. Mutable during the search.
+
+    :param enters_installed: whether the user's installed packages are searched too.
+    """
 
     @pausing_collection()
-    def __init__(self, roots: Iterable[Any]) -> None:
+    def __init__(self, roots: Iterable[Any], enters_installed: bool = False) -> None:
+        is_entered = _is_local_or_users if enters_installed else is_local
         self.places: list[Place] = []
         self.schedulers: list[Place] = []
         self.chances: list[Any] = [random, np.random]
@@ -150,13 +157,15 @@ class PythonState:
             if id(value) in seen:
                 continue
             seen[id(value)] = value
+            if enters_installed and not _can_search(value):
+                continue
             if type(value) is list and len(value) <= LONGEST and LEAVES.issuperset(map(type, value)):
                 self.places.append(_place_of_container(name, value))
                 continue  # a shortcut for lists of tokens, which lead to nothing
             if isinstance(value, Chance) and not isinstance(value, random.SystemRandom):
                 self.chances.append(value)
-            waiting.extend((name, referent) for referent in _referents_of(value) if referent is not None)
-            for place in _places_of(name, value):
+            waiting.extend((name, referent) for referent in _referents_of(value, is_entered) if referent is not None)
+            for place in _places_of(name, value, is_entered):
                 self.places.append(place)
                 self.schedulers += [place] if isinstance(value, LRScheduler) else []
                 for key, variable in place.read().items():
@@ -188,7 +197,17 @@ class PythonState:
                 _set_rng_state(generator, state)
 
 
-def _referents_of(value: Any) -> Iterable[Any]:
+def _can_search(value: Any) -> bool:
+    """Return whether looking at an object runs none of its code. A lazy proxy may import a module, or raise."""
+    kind = type(value)
+    if kind in weakref.ProxyTypes or any("__class__" in vars(base) for base in kind.__mro__[:-1]):
+        return False
+    if isinstance(kind.__getattribute__, FunctionType):
+        return issubclass(kind, nn.Module)
+    return bool(kind.__dictoffset__) or not hasattr(kind, "__getattr__")
+
+
+def _referents_of(value: Any, is_entered: IsEntered) -> Iterable[Any]:
     """What an object leads to, other than by a variable."""
     if isinstance(value, tuple):
         return value[:LONGEST]
@@ -201,7 +220,7 @@ def _referents_of(value: Any) -> Iterable[Any]:
     if isinstance(value, functools.partial):
         return value.func, value.args, value.keywords
     if isinstance(value, FunctionType):
-        return value.__defaults__ if is_users_module(value.__module__) else None, getattr(value, "__wrapped__", None)
+        return value.__defaults__ if is_entered(value.__module__) else None, getattr(value, "__wrapped__", None)
     if isinstance(value, nn.Parameter):
         return value._backward_hooks, value._post_accumulate_grad_hooks
     if isinstance(value, nn.Module):
@@ -209,23 +228,21 @@ def _referents_of(value: Any) -> Iterable[Any]:
     return value.__bases__ if isinstance(value, type) else (type(value),)
 
 
-def _places_of(name: str, value: Any) -> Iterator[Place]:
+def _places_of(name: str, value: Any, is_entered: IsEntered) -> Iterator[Place]:
     if isinstance(value, dict | list | deque):
         if len(value) <= LONGEST and type(value).__module__ in ("builtins", "collections"):
             yield _place_of_container(name, value)
     elif isinstance(value, FunctionType):
-        if is_users_module(value.__module__):
-            yield from _places_of_function(value)
+        if is_entered(value.__module__):
+            yield from _places_of_function(value, is_entered)
     elif isinstance(value, type):
-        if is_users_module(value.__module__):
+        if is_entered(value.__module__):
             yield Place(value, value.__name__ + ".{}")
     elif isinstance(value, nn.Module):
         yield Place(vars(value), "{} of " + type(value).__name__, without=OF_TORCH)
         yield Place(value._buffers, "{} of " + type(value).__name__)
     elif isinstance(value, LRScheduler | SimpleNamespace | Namespace) or (
-        is_users_module(type(value).__module__)
-        and hasattr(value, "__dict__")
-        and not isinstance(value, Tensor | ModuleType)
+        is_entered(type(value).__module__) and hasattr(value, "__dict__") and not isinstance(value, Tensor | ModuleType)
     ):
         yield Place(vars(value), "{} of " + type(value).__name__)
 
@@ -235,7 +252,7 @@ def _place_of_container(name: str, container: Any) -> Place:
     return Place(container, f"{own}[{{}}]{of}{owner}")
 
 
-def _places_of_function(function: FunctionType) -> Iterator[Place]:
+def _places_of_function(function: FunctionType, is_entered: IsEntered) -> Iterator[Place]:
     yield Place(vars(function), function.__name__ + ".{}")
     yield from map(Place, function.__closure__ or (), function.__code__.co_freevars)
     names = frozenset(_names_in(function.__code__))
@@ -243,7 +260,7 @@ def _places_of_function(function: FunctionType) -> Iterator[Place]:
         yield Place(function.__globals__, "{}", names)
     for name in sorted(names):
         module = function.__globals__.get(name)
-        if isinstance(module, ModuleType) and is_users_module(module.__name__):
+        if module is not None and issubclass(type(module), ModuleType) and is_entered(vars(module).get("__name__")):
             yield Place(vars(module), name + ".{}", names)
 
 
@@ -254,13 +271,8 @@ def _names_in(code: CodeType) -> Iterator[str]:
             yield from _names_in(inner)
 
 
-@functools.cache
-def is_users_module(module: str | None) -> bool:
-    """Return whether a module is neither Python's, nor Solvent's, nor installed."""
-    package = str(module).partition(".")[0]
-    if package in sys.stdlib_module_names or package in ("solvent", "torch", "numpy"):
-        return False
-    return package == "__main__" or "-packages/" not in str(getattr(sys.modules.get(package), "__file__", ""))
+def _is_local_or_users(module: str | None) -> bool:
+    return is_local(module) or is_users(str(module))
 
 
 def _get_rng_state(generator: Any) -> Any:

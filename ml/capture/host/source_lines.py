@@ -23,7 +23,7 @@ from solvent.ml.patching import assigning
 
 CAPTURE = ("/ml/capture/trace/standard_step.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
 INSIDE = (
-    "/torch/",
+    f"{Path(nn.__file__).parents[1]}/",
     "/unittest/",
     "<frozen ",
     f"{Path(__file__).parents[1]}/",
@@ -31,7 +31,7 @@ INSIDE = (
     "<eval_with_key>",
     "<string>",
 )
-"""Parts of paths that are not the user's."""
+"""Parts of paths whose lines do not help to locate an error."""
 BACKWARD = "the backward pass"
 OF_TRACING = re.compile(
     r"Fake ?Tensor|FakeTensorMode|Functional ?Tensor|Proxy|Sym(Int|Float|Bool|Node)|UnreadItem|[Uu]nbacked|symbolic"
@@ -46,8 +46,8 @@ BIRTHPLACES: WeakKeyDictionary[nn.Module, str] = WeakKeyDictionary()
 """Layer -> ``file:line`` that put it into its parent. Mutable: filled by `recording_layer_lines`."""
 
 
-def is_users(path: str) -> bool:
-    """Return whether a source file is the user's: not torch's, not ours."""
+def is_model_code(path: str) -> bool:
+    """Return whether a source file may define a model or a loss: the user's or a library's, but not PyTorch's."""
     return not any(fragment in path for fragment in INSIDE)
 
 
@@ -57,7 +57,7 @@ def recording_layer_lines() -> Iterator[None]:
 
     def note(parent: nn.Module, name: str, layer: nn.Module | None) -> None:
         frame: FrameType | None = sys._getframe(1)
-        while frame is not None and not is_users(frame.f_code.co_filename):
+        while frame is not None and not is_model_code(frame.f_code.co_filename):
             frame = frame.f_back
         if frame is not None and layer is not None:
             BIRTHPLACES.setdefault(layer, f"{frame.f_code.co_filename}:{frame.f_lineno}")
@@ -94,7 +94,7 @@ def locate_error(error: BaseException, model: nn.Module) -> str:
         if isinstance(runner, nn.Module) and id(runner) in names:
             layer = _describe(names[id(runner)], runner)
         traceback = traceback.tb_next
-    own = [f"{path}:{line}" for path, line in lines if is_users(path)]
+    own = [f"{path}:{line}" for path, line in lines if is_model_code(path)]
     # What runs a traced graph tells in its message which line the operation came from.
     return own[-1] if own else layer or locate(str(error), model)
 
@@ -108,7 +108,7 @@ def explain_error(error: BaseException) -> str:
 def locate(stack_trace: str, model: nn.Module) -> str:
     """Return the user's innermost line of a stack trace; without one, the layer that ran and the line that made it."""
     frames = re.findall(r'File "([^"]+)", line (\d+)', stack_trace)
-    own = [f"{path}:{line}" for path, line in frames if is_users(path)]
+    own = [f"{path}:{line}" for path, line in frames if is_model_code(path)]
     if own:
         return own[-1]
     for path, _ in reversed(frames):

@@ -20,6 +20,7 @@ from solvent.ml.capture.trace.half_weights import formats_of
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
+from solvent.ml.capture.validate.diagnosis import UNKNOWN_CAUSE
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.progress import stage
@@ -33,6 +34,7 @@ from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Program
 
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
+IN_INSTALLED_PACKAGE = "Warning: this training may differ from PyTorch's. In an installed package, {}."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
 
 
@@ -50,11 +52,23 @@ def compare_with_pytorch(compilation: Compilation, may_compare: Callable[[Bundle
         # What passes the comparison of 0.5.0 must not be cached as passing today's.
         cached_for = None if is_compiling_as_0_5() else config.source_file
         compare = partial(_compare_forms, compilation)
-        compared = comparing_once(cheapest, compilation.scalars, compilation.start, cached_for, compare)
+        try:
+            compared = comparing_once(cheapest, compilation.scalars, compilation.start, cached_for, compare)
+        except DifferentTraining as error:
+            if UNKNOWN_CAUSE in str(error) and (cause := _find_installed_cause(compilation)):
+                error.args = (str(error).replace(UNKNOWN_CAUSE, cause),)
+            raise
+        if compared.steps and (cause := _find_installed_cause(compilation)):
+            compared = compared._replace(steps=0, note=f"{IN_INSTALLED_PACKAGE.format(cause)} {compared.note}".strip())
 
     compilation.compared = compared
     is_unconfirmed = compilation.unpadded is not None and not compared.is_unpadded
     compilation.record = _choose_record(compilation, compilation.forms.padded) if is_unconfirmed else cheapest
+
+
+def _find_installed_cause(compilation: Compilation) -> str | None:
+    first_batch = compilation.train.take(slice(compilation.batch_size))
+    return compilation.installed_state.find_cause(compilation.training, first_batch)
 
 
 def _choose_record(compilation: Compilation, train: bytes) -> BundleRecord:

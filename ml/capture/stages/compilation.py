@@ -12,6 +12,7 @@ from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Trainable
 from solvent.ml.capture.user_step.wrappers import FoundWrappers
 from solvent.ml.capture.validate.comparison import Compared
+from solvent.ml.capture.validate.installed_state import InstalledState
 from solvent.ml.training.bundle import (
     BundleRecord,
     ProgramForms,
@@ -43,6 +44,7 @@ class Compilation:
     padding: float
     """The share of padding in the samples."""
     batches_note: str
+    installed_state: InstalledState
     training: Trainable = field(init=False)
     """The user's step, as PyTorch runs it."""
     step_note: str = field(init=False)

@@ -26,9 +26,10 @@ from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_st
 from solvent.ml.capture.user_step.eager_step import Loop
 from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.objective import Objective, find_objective
-from solvent.ml.capture.user_step.step_arguments import find_built_objects
+from solvent.ml.capture.user_step.step_arguments import find_all, find_built_objects
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.capture.validate.installed_state import InstalledState
 from solvent.ml.capture.validate.model_checks import describe_dropped, validate_built
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.capture.validate.summary import describe_custom_step, describe_standard_step
@@ -68,6 +69,20 @@ def get_objects(trainer: Supervised | CustomStep) -> Any:
     return trainer.objects if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
 
 
+def _list_step_objects(config: TrainingConfig) -> list[Any]:
+    """Return the user's objects that take part in a step, before that is bound."""
+    trainer = config.trainer
+    objects = get_objects(trainer)
+    function = trainer.step if isinstance(trainer, CustomStep) else trainer.loss
+    hooks = [
+        table
+        for optimizer in find_all(objects, torch.optim.Optimizer)
+        for name, table in vars(optimizer).items()
+        if name.endswith("_hooks")
+    ]
+    return [objects, function.loss if isinstance(function, Objective) else function, config.preprocess, *hooks]
+
+
 @contextmanager
 def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
     """Start a compilation. The user's objects are traceable in this block, and as before afterwards."""
@@ -94,6 +109,7 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
             has_weights=has_weights,
             padding=padding,
             batches_note=batches_note,
+            installed_state=InstalledState(_list_step_objects(config)),
         )
         try:
             yield compilation

@@ -94,7 +94,7 @@ def _is_small_constant(tensor: Tensor) -> bool:
 
 
 def _is_small_array(value: Any) -> bool:
-    is_numpy = type(value) is np.ndarray or isinstance(value, np.number)
+    is_numpy = type(value) is np.ndarray or issubclass(type(value), np.number)
     return is_numpy and value.dtype.kind in "iuf" and value.size <= MAX_ELEMENTS
 
 
@@ -132,19 +132,21 @@ class LaterSteps:
             starts = [(value + steps * stride, 1) for steps in (1000, HORIZON)]
             starts.append((torch.zeros_like(value), NEXT_STEPS))
             if any(self._run({variable: _convert_like(original, start)}, steps) for start, steps in starts):
-                return (OUTSIDE_TENSOR if isinstance(original, Tensor) else PYTHON_STATE).format(_name([variable]))
+                return (OUTSIDE_TENSOR if isinstance(original, Tensor) else PYTHON_STATE).format(
+                    name_variables([variable])
+                )
         return None
 
     def find_counter(self) -> str | None:
         """Describe a Python number or list that changes a later step, if any."""
         strides = self.once.find_strides(self.twice)
         if turning := self._run_turns(strides):
-            return PYTHON_STATE.format(_name([turning]))
+            return PYTHON_STATE.format(name_variables([turning]))
         moving = self._list_changes(self.twice.variables, ())
         for place, values in self.twice.variables.items():  # these count in place
             moving |= {(place, key): itertools.count() for key in values if isinstance(values[key], itertools.count)}
         if moving and self._run(moving, NEXT_STEPS):
-            return PYTHON_STATE.format(_name(moving))
+            return PYTHON_STATE.format(name_variables(moving))
         return None
 
     def _run(self, start: Values, steps: int) -> bool:
@@ -169,10 +171,10 @@ class LaterSteps:
         for place, values in now.items():
             first = self.once.variables[place]
             if place.is_list:
-                if (place, None) in known or len(values) != len(first) or _find_changed(first, values):
+                if (place, None) in known or len(values) != len(first) or find_changed(first, values):
                     changes[place, None] = values
                 continue
-            for key in _find_changed(first, values):
+            for key in find_changed(first, values):
                 if id(values[key]) not in own and not _is_activation(values[key]):
                     changes[place, key] = values[key]
         return changes | {(place, key): now[place][key] for place, key in known if key in now[place]}
@@ -200,7 +202,9 @@ class LaterSteps:
         return None
 
 
-def _find_changed(first: Mapping[Any, Any], now: Mapping[Any, Any]) -> list[Any]:
+def find_changed(first: Mapping[Any, Any], now: Mapping[Any, Any]) -> list[Any]:
+    """Return the keys of the variables that are new, or have another value."""
+
     def is_same(before: Any, after: Any) -> bool:
         return before is after or (type(before) is type(after) and type(after) in (int, float, str) and before == after)
 
@@ -220,7 +224,8 @@ def _write(variable: Variable, value: Any) -> None:
         place.write(key, value)
 
 
-def _name(variables: Iterable[Variable]) -> str:
+def name_variables(variables: Iterable[Variable]) -> str:
+    """Name the first few variables as alternatives."""
     names = (place.label.replace("[{}]", "") if key is None else place.name(key) for place, key in variables)
     return " or ".join(list(dict.fromkeys(names))[:3])
 

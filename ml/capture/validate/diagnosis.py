@@ -47,6 +47,7 @@ from solvent.runtime.errors import SolventError
 CLOSE = 1e-3
 """The relative change of a loss that another summation order may cause."""
 EXTREME_GRADIENTS = (1e9, -1e9, 1e-12, math.nan)
+UNKNOWN_CAUSE = "the cause is unknown, so please report it with your task file"
 HOOK = "{} has a hook, which is not captured; move its code into a step() function, after backward()"
 MERGED = "train() changes the tensor {}, as in a layer that has merged its LoRA in eval(); call model.train() first"
 SKIPS_STEP = (
@@ -280,7 +281,7 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
         find_state_between_steps(training, batch, draws)
         or _describe_shared_memory(training)
         or (REPLACED_STEP if any(map(has_replaced_step, training.optimizers)) else None)
-        or "the cause is unknown, so please report it with your task file"
+        or UNKNOWN_CAUSE
     )
 
 
@@ -417,9 +418,20 @@ def find_python_state(
     draws: Draws,
     watching: AbstractContextManager[Any],
     requires_finite: bool = False,
+    *,
+    state: PythonState | None = None,
 ) -> str | None:
-    """Find Python state that a step depends on, with a workaround. The first trial runs within ``watching``."""
-    state = PythonState(training.objects)
+    """Find Python state that a step depends on, with a workaround. The first trial runs within ``watching``.
+
+    :param state: where to look; by default, in all that `trying` restores.
+    """
+    restoring = state.restoring if state else nullcontext
+    state = state or PythonState(training.objects)
+
+    @contextmanager
+    def trial() -> Iterator[None]:
+        with trying(training), restoring():
+            yield
 
     def take_snapshot() -> StepVariables:
         if Quirk.MISSES_COUNTERS.applies:
@@ -430,7 +442,7 @@ def find_python_state(
         fingerprint = training.fingerprint(batch, draws)
         return fingerprint != baseline and (fingerprint == fingerprint or baseline == baseline)
 
-    with trying(training):
+    with trial():
         before = take_snapshot()
         chances = state.read_chances()
         with watching:
@@ -445,14 +457,14 @@ def find_python_state(
             twice = take_snapshot()
         states = zip(state.chances, chances, state.read_chances(), strict=True)
         drawn = [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
-    later = LaterSteps(state, once, twice, partial(trying, training), differs, lambda: training.tensors.values())
+    later = LaterSteps(state, once, twice, trial, differs, lambda: training.tensors.values())
     # These come first: no trial restores them, so they would make any other change look like the cause.
     if cause := later.find_outside_tensor():
         return cause
     with state.restoring():
         changes = [*_draw_otherwise(drawn), *_count_on(once.variables, twice.variables), *_schedule_on(state)]
     for change, cause in changes:
-        with trying(training):
+        with trial():
             change()
             try:
                 if differs():

@@ -12,14 +12,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from types import CodeType, FrameType
 
-LIBRARIES = frozenset(
-    {"torch", "transformers", "accelerate", "peft", "datasets", "trl", "sentence_transformers", "bitsandbytes"}
-    | {"lightning", "lightning_fabric", "lightning_utilities", "pytorch_lightning", "torchmetrics"}
-    | sys.stdlib_module_names
-)
-OWN_AND_WRAPPERS = ("solvent.", "kernels._internals.layer.")
-"""Prefixes of other modules that are not the user's. If Hugging Face's ``kernels`` is installed, it wraps the attention
-of models such as Llama. Its name alone does not identify it: a user may have a ``kernels.py``."""
+from solvent.ml.capture.host.user_code import get_module, is_users
+
 LOOP_MODULE = re.compile(r"(transformers|lightning\.pytorch|pytorch_lightning)\.(trainer|loops|strategies)")
 """The modules that call hooks. Some of their own functions are named like hooks."""
 ENTRY = "LibraryLoop._run"
@@ -46,16 +40,6 @@ def list_frames(entry: str = ENTRY, skipped: int = 0) -> Iterator[FrameType]:
         if not get_module(frame).startswith("solvent."):
             yield frame
         frame = frame.f_back
-
-
-def get_module(frame: FrameType) -> str:
-    """Return the name of the module whose code a frame runs."""
-    return str(frame.f_globals.get("__name__"))
-
-
-def is_users(module: str) -> bool:
-    """Return whether a module is neither Python's, nor Solvent's, nor of one of the `LIBRARIES`."""
-    return module.partition(".")[0] not in LIBRARIES and not module.startswith(OWN_AND_WRAPPERS)
 
 
 def is_users_hook(owner: object, name: str) -> bool:

@@ -23,10 +23,11 @@ from typing import Any
 
 import numpy as np
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
+from solvent.ml.capture.frontends.trainers.callers import list_frames
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import DEPENDS, ON_CONDITION
+from solvent.ml.capture.host.user_code import is_script
 from solvent.ml.capture.user_step.side_effects import is_unread
 
 ORDERINGS = (ast.Lt, ast.LtE, ast.Gt, ast.GtE)
@@ -160,11 +161,6 @@ class _Tracer:
 
     def _note(self, frame: FrameType) -> None:
         self.place = self.place or f"{frame.f_code.co_filename}:{frame.f_lineno}"
-
-
-def is_script(frame: FrameType) -> bool:
-    """Return whether a frame runs the user's own files. An installed package may compare a value only to format it."""
-    return is_users(get_module(frame)) and "-packages/" not in frame.f_code.co_filename
 
 
 def _can_stop(code: CodeType) -> bool:

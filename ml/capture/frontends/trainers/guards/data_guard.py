@@ -9,12 +9,12 @@ from typing import Any
 
 from torch.utils.data import DataLoader, IterableDataset
 
-from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.large_data import LargeData
 from solvent.ml.capture.frontends.trainers.guards.step_digest import Shapes
 from solvent.ml.capture.frontends.trainers.nesting import flatten
 from solvent.ml.capture.frontends.trainers.variables import SavedVariables, keeping_variables
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.samples.recording import seeded, split_fields
 from solvent.ml.samples.sample_fields import Array
 

@@ -12,9 +12,10 @@ from torch import Tensor, nn
 from torch.autograd.function import BackwardCFunction
 from torch.autograd.graph import Node
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, name_caller
+from solvent.ml.capture.frontends.trainers.callers import name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.patching import restore
 
 GRADIENT = "the gradient of "

@@ -16,7 +16,8 @@ from torch import Tensor
 from torch.utils.data import Dataset
 
 from solvent.ml.capture.frontends.trainers.variables import MAX_COPIED_BYTES, copy_array, is_writable
-from solvent.ml.capture.host.python_state import LEAVES, is_users_module
+from solvent.ml.capture.host.python_state import LEAVES
+from solvent.ml.capture.host.user_code import is_local
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 
@@ -95,7 +96,7 @@ def _list_members(value: Any) -> Iterable[Any]:
         is_of_numbers = bool(value) and type(value[0]) in (int, float) and type(value[-1]) is type(value[0])
         return () if is_of_numbers else value
     # The encodings of a tokenizer are a UserDict.
-    is_searched = isinstance(value, UserDict | Dataset) or is_users_module(type(value).__module__)
+    is_searched = isinstance(value, UserDict | Dataset) or is_local(type(value).__module__)
     return [vars(value)] if is_searched and hasattr(value, "__dict__") and not isinstance(value, type) else ()
 
 

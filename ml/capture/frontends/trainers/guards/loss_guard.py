@@ -10,12 +10,12 @@ from typing import Any
 
 from torch import nn
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
 from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.capture.user_step.devices import computing_on_cpu
 
 MAX_NAMED = 3

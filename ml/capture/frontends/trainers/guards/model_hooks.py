@@ -9,9 +9,9 @@ from typing import Any
 from torch import nn
 from torch._subclasses.fake_tensor import is_fake
 
-from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.patching import restore
 

@@ -25,8 +25,9 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map_only
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames
+from solvent.ml.capture.frontends.trainers.callers import list_frames
 from solvent.ml.capture.frontends.trainers.guards.checksums import hex_digest
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.capture.user_step.float32_models import MAP_NORESERVE
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN

@@ -28,10 +28,9 @@ from solvent.ml.capture.data_dependent.experts import asking_every_expert
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.packed_sequences import packing
 from solvent.ml.capture.decompose.composites import by_definition
-from solvent.ml.capture.frontends.trainers.callers import get_module, list_frames
+from solvent.ml.capture.frontends.trainers.callers import list_frames
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.comparisons import (
-    is_script,
     refusing_comparisons_after_read,
     refusing_unknown_comparisons,
 )
@@ -49,6 +48,7 @@ from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTens
 from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.host.source_lines import explain_error, locate_error
+from solvent.ml.capture.host.user_code import get_module, is_script
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, TraceableSideEffects
 from solvent.ml.capture.user_step.wrappers import NARROW, disabling_wrappers
 from solvent.ml.patching import assigning

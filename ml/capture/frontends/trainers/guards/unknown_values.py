@@ -16,10 +16,11 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map_only
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
+from solvent.ml.capture.frontends.trainers.callers import list_frames, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import make_refusal
 from solvent.ml.capture.frontends.trainers.metrics import Unlogged
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, UnreadItem
 
 DECISIONS = ("__bool__", "__int__", "__index__")

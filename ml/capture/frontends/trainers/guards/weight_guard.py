@@ -20,7 +20,7 @@ from torch.autograd.graph import Node, get_gradient_edge
 from torch.optim import Optimizer
 from torch.overrides import TorchFunctionMode, _get_current_function_mode, _pop_mode_temporarily
 
-from solvent.ml.capture.frontends.trainers.callers import get_module, is_users, list_frames, name_caller
+from solvent.ml.capture.frontends.trainers.callers import list_frames, name_caller
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.caught_refusals import keeping_errors, make_refusal
 from solvent.ml.capture.frontends.trainers.guards.checksums import checksum
@@ -32,6 +32,7 @@ from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import (
     list_hook_tables,
     list_parameter_hooks,
 )
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.patching import assigning
 

@@ -15,10 +15,11 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.cross_encoders import is_cross_encoder
 from solvent.ml.capture.frontends.trainers.patching import surrounding
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.patching import assigning
 
 Columns = Iterable[dict[str, Any]]

@@ -26,7 +26,7 @@ from transformers.trainer_utils import align_special_tokens, get_last_checkpoint
 
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.decompose.fused_heads import with_plain_heads
-from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
@@ -82,6 +82,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
 )
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.model_folder.saving import UNSAVED
 from solvent.ml.capture.user_step.devices import moving_model

@@ -11,7 +11,6 @@ from typing import Any
 from transformers import Trainer, TrainerCallback
 from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR
 
-from solvent.ml.capture.frontends.trainers.callers import is_users
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     has_hook_between_updates,
     has_intervening_code,
@@ -20,6 +19,7 @@ from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import
 )
 from solvent.ml.capture.frontends.trainers.patching import list_overridden
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy, MetricTables
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.patching import assigning
 
 OF_KEEPING = ("save_strategy", "save_steps", "save_total_limit", "metric_for_best_model", "greater_is_better")

@@ -7,13 +7,14 @@ from typing import Any
 
 from transformers import EarlyStoppingCallback, TrainerCallback
 
-from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.cached_losses import validate_cached_losses
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import validate_replaced_names
 from solvent.ml.capture.frontends.trainers.libraries.training_arguments import validate_arguments
 from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import validate_kind
 from solvent.ml.capture.frontends.trainers.patching import list_overridden
+from solvent.ml.capture.host.user_code import is_users
 
 OF_THE_LOOP = ("DefaultFlowCallback", "_OptimizerZeroGradCallback")
 """The callbacks that are part of the loop itself, and so stay in a quiet run."""

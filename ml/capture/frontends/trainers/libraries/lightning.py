@@ -20,7 +20,7 @@ import torch
 from torch import Tensor
 from torch.utils._pytree import tree_leaves, tree_map
 
-from solvent.ml.capture.frontends.trainers.callers import is_users, is_users_hook
+from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
@@ -62,6 +62,7 @@ from solvent.ml.capture.frontends.trainers.patching import (
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.frontends.trainers.variables import keeping_variables
 from solvent.ml.capture.host.python_state import PythonState
+from solvent.ml.capture.host.user_code import is_users
 from solvent.ml.capture.user_step.devices import moving_model, on_cpu
 from solvent.ml.patching import assigning, restore
 from solvent.ml.samples.forecast import Expected

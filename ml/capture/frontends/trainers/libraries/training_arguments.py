@@ -7,11 +7,11 @@ own subclass adds are accepted: only the user's code reads them, and that runs a
 from __future__ import annotations
 
 import dataclasses
-import sys
 from typing import Any
 
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.optimizer_names import find_refusal
+from solvent.ml.capture.host.user_code import is_installed
 
 _OF_THE_LOOP = """
     per_device_train_batch_size num_train_epochs max_steps learning_rate lr_scheduler_type lr_scheduler_kwargs
@@ -105,10 +105,7 @@ def _find_library_fields(kind: type) -> dict[str, dataclasses.Field[Any]]:
 
 def _is_library(module_name: str) -> bool:
     """Return whether a module belongs to a library of trainers, or to any other installed package."""
-    package = module_name.partition(".")[0]
-    if package == "__main__":
-        return False
-    return package in LIBRARIES or "-packages/" in str(getattr(sys.modules.get(package), "__file__", ""))
+    return module_name.partition(".")[0] in LIBRARIES or is_installed(module_name)
 
 
 def _is_default(value: Any, field: dataclasses.Field[Any]) -> bool:
