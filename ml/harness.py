@@ -75,6 +75,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
     :param pretrained: a model's name or folder, or the loaded model, as for the harness's ``HFLM``.
     :param budget: the most that all evaluations through this object may take from the account, in SOLV.
     :param certify: the folder that gets the scores, as in `solvent.evaluate`.
+    :param include_data: as in `solvent.evaluate`.
     :param account: as in `solvent.train`.
     :param request: the terms of each task, as in `solvent.evaluate`.
     :param options: those of ``HFLM``, such as ``tokenizer``, ``peft`` and ``max_length``. ``batch_size`` is that
@@ -87,12 +88,13 @@ class SolventLM(HFLM):  # type: ignore[misc]
         *,
         budget: float | str,
         certify: str | os.PathLike[str] | None = None,
+        include_data: bool = False,
         account: Submitter | str | None = None,
         request: Request = DEFAULT_REQUEST,
         **options: Any,
     ) -> None:
         self._budget = parse_solv(budget, "budget")
-        self._folder = open_folder(certify, DATASET)
+        self._folder = open_folder(certify, DATASET, include_data=include_data)
         self._account = account
         self._request = request
         self._costs: dict[bytes, int] = {}

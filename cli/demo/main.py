@@ -180,14 +180,12 @@ def run_scenario(
 
 def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
     """Write a task's model with its certificate."""
-    from solvent.ml.submitter.tasks.results import fetch_trained
+    from solvent.ml.submitter.tasks.results import fetch_trained, write_folder
     from solvent.ml.submitter.tasks.task_files import open_compiled
-    from solvent.ml.training.saved_models.model_folder import write_model_folder
 
     with Client(demo.url) as client:
         trained = fetch_trained(client, task_id, open_compiled(demo.folder / "bundle"))
-        folder = demo.output / CERTIFIED
-        write_model_folder(client, task_id, trained.state, trained.bundle, folder, discards_earlier=True)
+        write_folder(client, trained, demo.output / CERTIFIED, discards_earlier=True)
 
 
 def check_certificate(demo: DemoEnvironment, genesis: str) -> dict[str, Any]:

@@ -56,6 +56,7 @@ TERMS = (
 )
 @option("--data", type=UserPath(exists=True), help="Evaluate these rows instead of FILE's test set.")
 @option("--certify", metavar="DIR", type=UserPath(), help="Add the score to this certified folder, or write a new one.")
+@option("--include-data", is_flag=True, help="Publish the scored rows in DIR, and in a new DIR the training's inputs.")
 @option("--dataset", help="What the model card calls the data.")
 @option("--batch-size", type=COUNT, help="Rows per step; it changes no result. Default: EVALUATION_BATCH, or up to 32.")
 @option(
@@ -96,7 +97,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
 
     secret_key = read_secret(options["suri"])
     request = take(Request, options, start=Start(fine_tunes=options["weights"]))
-    folder = open_folder(options["certify"], options["dataset"])
+    folder = open_folder(options["certify"], options["dataset"], include_data=options["include_data"])
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         built = read_evaluation_file(file)
         model = with_requested_weights(client, built.model, request)

@@ -58,7 +58,7 @@ ARGUMENT_ERRORS = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissi
 SECTIONS = {
     "Payment": ("--from", "--budget", "--max-fee", "--price-limit", "--yes"),
     "Sweep": ("--set",),
-    "Evaluation": ("--weights", "--certify", "--dataset"),
+    "Evaluation": ("--weights", "--certify", "--include-data", "--dataset"),
     "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for"),
     "Model archive": ("--loss", "--optimizer", "--learning-rate", "--momentum", "--weight-decay"),
     "Parts and early stopping": ("--part", "--stop-at", "--stop-below"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import nullcontext, redirect_stdout
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -31,6 +32,7 @@ from solvent.runtime.pallets.tasks import OVER
 @model_command
 @shared.model_option(help="Write the model to this file.")
 @option("--folder", metavar="DIR", type=UserPath(), help="Write the model, its tokenizer and a certificate to DIR.")
+@option("--include-data", is_flag=True, help="Publish the training rows and first weights in DIR, for a replay.")
 @option("--force", is_flag=True, help="With --folder, keep no backup of another task's unchanged model.")
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
@@ -53,16 +55,27 @@ def result(
         validate_destination(folder)  # before anything is downloaded
     elif options["force"]:
         raise click.UsageError("--force needs --folder")
+    elif options["include_data"]:
+        raise click.UsageError("--include-data needs --folder")
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
     warnings: list[str] = []
-    with Client(url) as client:
+    with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         if options["suri"]:
             secret_key = read_secret(options["suri"])
             _await_model(client, name, secret_key, Display(sys.stderr if as_json else None))
         else:
             _require_over(client, name)
         fetched = fetch_result(
-            client, name, compiled, out, options["threads"], options["state"], folder, options["force"], warnings.append
+            client,
+            name,
+            compiled,
+            out,
+            options["threads"],
+            options["state"],
+            folder,
+            options["force"],
+            warnings.append,
+            options["include_data"],
         )
         audited = is_audited(client, name)
         genesis = client.genesis_hash()

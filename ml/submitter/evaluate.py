@@ -29,6 +29,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     *,
     budget: float | str | None = None,
     certify: str | os.PathLike[str] | None = None,
+    include_data: bool = False,
     dataset: str | None = None,
     scorer: str | None = None,
     batch_size: int | None = None,
@@ -49,6 +50,8 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     :param budget: the most that the call may take from the account, in SOLV. Without it, you are asked.
     :param certify: the certified folder of these weights, or a new folder, which then gets the model too. The score
         joins its certificate and its model card (docs/guides/evaluation.md).
+    :param include_data: also publish the scored rows in that folder, so that anybody can replay the score. A new
+        folder gets the inputs of its model's training too, as in `solvent.train`.
     :param dataset: what the model card calls the data. Nothing proves this name.
     :param scorer: ``classification``, ``regression`` or ``tokens``; by default the one that fits outputs and targets.
     :param batch_size: the rows of a step; at most 32 by default. It changes no bit of the results.
@@ -79,7 +82,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
 
     limit = None if budget is None else parse_solv(budget, "budget")
     confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
-    folder = open_folder(certify, dataset, model if is_trainer(model) else None)
+    folder = open_folder(certify, dataset, model if is_trainer(model) else None, include_data)
     processor = None
     has_trainer = is_trainer(model)
     if has_trainer:

@@ -425,10 +425,13 @@ class Run:
         chosen = (finished for finished in finished_tasks if finished.task == self.journal.result)
         return self.trained(next(chosen, self.journal.rounds[-1].ranking[0]))
 
-    def certify(self, folder: Path | str, timeout: float | None = None) -> Trained:
-        """Return the `result`, after writing the model with its certificate and model card to a folder."""
+    def certify(self, folder: Path | str, timeout: float | None = None, *, include_data: bool = False) -> Trained:
+        """Return the `result`, after writing the model with its certificate and model card to a folder.
+
+        :param include_data: as in `solvent.train`.
+        """
         trained = self.result(timeout)
-        trained.certify(folder, self.client)
+        trained.certify(folder, self.client, include_data=include_data)
         return trained
 
     def trained(self, finished: Finished) -> Trained:

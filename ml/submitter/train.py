@@ -106,6 +106,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     request: Request = DEFAULT_REQUEST,
     advance: bool = False,
     certify: str | os.PathLike[str] | None = None,
+    include_data: bool = False,
     **variables: Unpack[Variables],
 ) -> Any:
     """Train ``model`` on the network, load the trained weights into it, and return it.
@@ -142,6 +143,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         and the same call again trains further. After a restart, each such call is recognised and not paid again.
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
         certificate (docs/guides/certificates.md). It is checked before anything is paid.
+    :param include_data: also publish in that folder the training rows and the first weights that no base on the hub
+        has, so that anybody can replay it. That includes the trainings which this one continues, but no private task.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers
         (docs/guides/int8.md); ``features`` and ``mapped`` (docs/guides/private-data.md).
@@ -173,7 +176,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         _validate_plain_call(model, optimizer, data, keywords)
     settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
     library_trainer = None if loop is None else model
-    certified = CertifiedFolder.of(certify, library_trainer)
+    certified = CertifiedFolder.of(certify, library_trainer, include_data)
 
     trained_model = model if loop is None else loop.model
     with exposing_scales(trained_model), _connected(account) as (secret_key, client), holding_weights() as folder:

@@ -27,6 +27,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
+from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import page_out
@@ -68,6 +69,8 @@ HYPERPARAMETERS_FILE = "hyperparameters.json"
 FORMS_FILE = "forms.bin"
 TRACED_FORMS_FILE = "traced_forms.bin"
 SCALAR_BOUNDS_FILE = "scalar_bounds.json"
+ENVIRONMENT_FILE = "environment.json"
+FRESH_FILE = "fresh_tensors.json"
 COMPANIONS = "companions"
 """The folder of the files that are saved beside the model, such as a tokenizer's."""
 
@@ -370,6 +373,18 @@ class Bundle:
             tensor.state: tuple(bounds[tensor.name]) for tensor in self.record.model_tensors if tensor.name in bounds
         }
 
+    @property
+    def environment(self) -> Environment | None:
+        """Return where the task was compiled. Releases up to 0.6.0 saved none."""
+        path = self.folder / ENVIRONMENT_FILE
+        return Environment.parse(json.loads(path.read_bytes())) if path.is_file() else None
+
+    @property
+    def fresh_tensors(self) -> frozenset[str]:
+        """Return the plain state names of the tensors that hold nothing learned, such as a new head's."""
+        path = self.folder / FRESH_FILE
+        return frozenset(json.loads(path.read_bytes()) if path.is_file() else ())
+
     def spec(self, terms: Terms) -> TaskSpec:
         """Build the task spec of a submission with these terms."""
         record = self.record
@@ -591,6 +606,18 @@ def save_scalar_bounds(folder: Path, bounds: Mapping[str, tuple[float, float]]) 
     (folder / SCALAR_BOUNDS_FILE).unlink(missing_ok=True)
     if bounds:
         write_atomically(folder / SCALAR_BOUNDS_FILE, json.dumps(bounds, sort_keys=True).encode())
+
+
+def save_environment(folder: Path, environment: Environment) -> None:
+    """Save what `Bundle.environment` returns."""
+    write_atomically(folder / ENVIRONMENT_FILE, environment.encode())
+
+
+def save_fresh_tensors(folder: Path, names: Sequence[str]) -> None:
+    """Save what `Bundle.fresh_tensors` returns."""
+    (folder / FRESH_FILE).unlink(missing_ok=True)
+    if names:
+        write_atomically(folder / FRESH_FILE, json.dumps(names).encode())
 
 
 def describe_local_layers(fields: Iterable[Field]) -> str:

@@ -7,7 +7,9 @@ import platform
 import re
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from importlib import metadata
 from typing import Any
 
 from solvent.ml.training.tensors import ArtifactError
@@ -22,7 +24,6 @@ LIBRARIES = {
     "peft": "peft",
     "pytorch_lightning": "pytorch-lightning",
     "sentence_transformers": "sentence-transformers",
-    "solvent": "solvent",
     "timm": "timm",
     "tokenizers": "tokenizers",
     "torch": "torch",
@@ -38,7 +39,7 @@ WORD = re.compile(r"[\w.+!-]{1,64}", re.ASCII)
 
 @dataclass(frozen=True)
 class Environment:
-    """The process that built a task's model and samples. ``versions`` is by package, and also has ``python``."""
+    """The process that built a task's model and samples. ``versions`` is by package, and has Python and Solvent too."""
 
     threads: int
     versions: Mapping[str, str]
@@ -47,6 +48,8 @@ class Environment:
     def of_process(cls, threads: int) -> Environment:
         """Describe this process, with the libraries that it has imported."""
         versions = {"python": platform.python_version()}
+        with suppress(metadata.PackageNotFoundError):  # a clone that is not installed
+            versions["solvent"] = metadata.version("solvent")
         for module, package in LIBRARIES.items():
             versions[package] = str(getattr(sys.modules.get(module), "__version__", ""))
         return cls(min(threads, MAX_THREADS), {name: text for name, text in versions.items() if WORD.fullmatch(text)})

@@ -155,7 +155,8 @@ class ShardBuilder(Builder):
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[codec.Record]:
         if not done:
             return ()
-        delete_samples(bundle, kept_bundle(task) or bundle)
+        if job.key != MERGED:  # its one row of zeros is no selection of the samples
+            delete_samples(bundle, kept_bundle(task) or bundle)
         if self.client.read(tasks.TASKS, task).status in tasks.OVER:
             return ()
         calls = trace_ends(task, layout_of_state(bundle), *self.course.order(self._merged(job, done), _shard_of(job)))

@@ -16,6 +16,8 @@ from solvent.ml.submitter.tasks.results import Base
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import (
     DATA_FILE,
+    ENVIRONMENT_FILE,
+    FRESH_FILE,
     RECORD_FILE,
     SCALARS_FILE,
     START_FILE,
@@ -25,6 +27,7 @@ from solvent.ml.training.bundle import (
 )
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.datasets.selection import SELECTION_FILE, save_selection
 from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE
@@ -38,6 +41,7 @@ FIRST = "first"
 """The folder of a shard before its first round, in the workload's."""
 DEALT = "dealt"
 """That of the samples which were dealt last."""
+OPTIONAL_FILES = (LOCAL_TENSORS_FILE, REFERENCE_FILE, ENVIRONMENT_FILE, FRESH_FILE, SELECTION_FILE)
 
 
 @dataclass(frozen=True)
@@ -84,6 +88,7 @@ def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
     layout = {spec.name: (spec.dtype, (whole.record.samples, *spec.shape)) for spec in whole.record.fields}
     fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
     write_tensors(folder / DATA_FILE, fields)
+    save_selection(folder, whole.data_file, np.arange(whole.record.samples)[rows])
     link_common(whole, folder, SCALARS_FILE, START_FILE)
     save_repository(folder, whole.repository)
     count = len(next(iter(fields.values())))
@@ -111,9 +116,9 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Progr
 
 
 def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
-    """Link into a folder the files that score and complete a task's model, and ``others``."""
-    at_home = [name for name in (LOCAL_TENSORS_FILE, REFERENCE_FILE) if (bundle.folder / name).exists()]
-    for name in (TEST_FILE, *at_home, *others):
+    """Link into a folder the files that score, complete and certify a task's model, and ``others``."""
+    present = [name for name in OPTIONAL_FILES if (bundle.folder / name).exists()]
+    for name in (TEST_FILE, *present, *others):
         link(bundle.folder / name, folder / name)
 
 

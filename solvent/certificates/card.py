@@ -20,6 +20,7 @@ from solvent.certificates.report import name_subject, rests_on_workers
 from solvent.certificates.scores import Score, count_texts
 from solvent.certificates.standings import RETRIES, has_training
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
+from solvent.runtime.pallets.tasks import EXACT
 
 INTRODUCTION = """\
 # Model of Solvent task {short}
@@ -33,12 +34,21 @@ Get the network's genesis hash from a source that you trust, not from this folde
 `{genesis}`.
 Rely on that command's output: this card is no part of the proof, and its publisher may edit it.
 """
+REPLAY = """\
+## Replay
+
+This repeats the computation on your machine, bit for bit, and runs none of the publisher's Python:
+
+    solvent verify . --genesis GENESIS_HASH --replay all{base}
+
+It needs the rows, which are in `reproduce/` if the publisher included them.
+"""
 NOT_CHECKED = """\
 ## Not checked
 
 The certificate does not cover the model's safety, or the origin and licence of its data. Any score on this card is the
-publisher's word until you recompute it. With the task file and the data, `solvent verify --task FILE` does that and
-compares the training, and `--replay all` repeats the training.
+publisher's word until you recompute it. A replay checks only the computation. With the publisher's script and data,
+`solvent verify --task FILE` also compares what was trained and scored.
 """
 TEXTS = """
 ## Generated texts
@@ -67,6 +77,7 @@ class CardDetails:
     :ivar base_model: The hub repository of the base model; empty if it is unknown.
     :ivar hyperparameters: The submitter's statement, by title.
     :ivar final_loss: The last training loss that the solver reported.
+    :ivar is_base_on_hub: Whether ``base_model`` is known to be a repository. An adapter may name a local folder.
     """
 
     files: Collection[str] = ()
@@ -75,6 +86,7 @@ class CardDetails:
     hyperparameters: Mapping[str, str] = field(default_factory=dict)
     final_loss: float | None = None
     unfixed: Collection[str] = ()
+    is_base_on_hub: bool = False
 
 
 def render_card(
@@ -107,6 +119,7 @@ def render_card(
         _render_front_matter(base_model, _name_library({weights_file, *details.files, *details.missing})),
         introduction,
         *(_render_section(title, lines) for title, lines in sections.items()),
+        _render_replay(certified, base_model if details.is_base_on_hub else ""),
         NOT_CHECKED,
     ]
     return "\n".join(filter(None, paragraphs)).encode()
@@ -186,6 +199,12 @@ def _render_front_matter(base_model: str, library: str) -> str:
     # Without the quotes, YAML would read a name such as 1.5 or null as another type.
     base_line = f"base_model: {json.dumps(base_model)}\n" if base_model else ""
     return f"---\n{base_line}library_name: {library}\ntags:\n- solvent\n---\n"
+
+
+def _render_replay(certified: Certified, repository: str) -> str:
+    if any(task.is_private or task.spec.mode != EXACT for task in certified.lineage.values()):
+        return ""
+    return REPLAY.format(base=f" --base {repository}" if repository else "")
 
 
 def _render_section(title: str, lines: Iterable[str]) -> str:

@@ -14,9 +14,9 @@ from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
 from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
-from solvent.ml.capture.model_folder.base_models import find_repository
+from solvent.ml.capture.model_folder.fresh_tensors import list_fresh_tensors
 from solvent.ml.capture.stages.hash import build_record
-from solvent.ml.capture.stages.write import write_model_files
+from solvent.ml.capture.stages.write import write_model_files, write_provenance
 from solvent.ml.capture.trace.half_weights import build_start, choose_halves, formats_of
 from solvent.ml.capture.trace.standard_step import CapturedTask, _as_kept, no_evaluation
 from solvent.ml.progress import stage
@@ -27,7 +27,6 @@ from solvent.ml.training.bundle import (
     save_bundle,
     save_comparison,
     save_format,
-    save_repository,
 )
 from solvent.ml.training.updates import RECORDED
 
@@ -89,7 +88,7 @@ def compile_evaluation(
         record = save_format(folder, record, model_format)
         save_bundle(folder, record, data.fields, no_rows.fields, captured.scalars.tobytes(), start)
         save_comparison(folder, 0, f"{agreement} {warning}".strip())
-        save_repository(folder, find_repository(config.model))
+        write_provenance(folder, config.model, list_fresh_tensors(config.model))
     return Bundle(folder, record)
 
 

@@ -6,12 +6,14 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
+import torch
 from torch import nn
 
 from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.init.initializers import find_scalar_bounds
 from solvent.ml.capture.model_folder.base_models import find_repository
 from solvent.ml.capture.model_folder.companions import fix_companions
+from solvent.ml.capture.model_folder.fresh_tensors import list_fresh_tensors
 from solvent.ml.capture.model_folder.hyperparameters import describe_hyperparameters
 from solvent.ml.capture.model_folder.reloading import check_reloading
 from solvent.ml.capture.model_folder.saving import describe_format, describe_unsaved_training
@@ -24,14 +26,17 @@ from solvent.ml.training.bundle import (
     save_bundle,
     save_comparison,
     save_data_note,
+    save_environment,
     save_format,
     save_forms,
+    save_fresh_tensors,
     save_hyperparameters,
     save_local_tensors,
     save_repository,
     save_scalar_bounds,
 )
 from solvent.ml.training.column_names import save_column_names
+from solvent.ml.training.environment import Environment
 from solvent.ml.training.weights.weight_cache import cache_state
 
 STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
@@ -73,11 +78,20 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
             compilation.summary,
             loop,
         )
-        save_repository(folder, find_repository(get_objects(config.trainer)))
+        # With local layers, a start tensor may be made from the secret map.
+        fresh = [] if compilation.local else list_fresh_tensors(model)
+        write_provenance(folder, get_objects(config.trainer), fresh)
         save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
         save_data_note(folder, config.train.note)
         save_column_names(folder, config.train.names)
     return Bundle(folder, record)
+
+
+def write_provenance(folder: Path, objects: object, fresh: Collection[str]) -> None:
+    """Write where the weights among the user's objects come from. ``fresh`` has PyTorch's names."""
+    save_repository(folder, find_repository(objects))
+    save_fresh_tensors(folder, [f"model.{name}" for name in fresh])
+    save_environment(folder, Environment.of_process(torch.get_num_threads()))
 
 
 def write_model_files(

@@ -18,7 +18,8 @@ from solvent.formats.half_precision import find_halves
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import patiently
-from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.folder_inputs import add_score_inputs
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained, write_folder
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.evaluations import add_evaluation, list_evaluations, read_leaves
@@ -34,6 +35,7 @@ class ScoreFolder:
 
     path: Path
     dataset: str
+    include_data: bool = False
 
     def fit(self, client: Client, bundles: Sequence[Bundle], request: Request) -> list[Bundle]:
         """Return the bundles with the same half-precision weights as the folder's model has.
@@ -87,16 +89,21 @@ class ScoreFolder:
         """
         try:
             if EarlierResult.read(self.path) is None:
-                model = evaluated
-                if training:
-                    model = patiently(client, partial(fetch_trained, client, training, kept_bundle(training)))
-                write_model_folder(client, model.name, model.state, model.bundle, self.path, warn=print_line)
+                self._write_model(client, evaluated, training)
             dataset = TEXTS_DATASET if drafts else self.dataset
             add_evaluation(client, evaluated.name, scorer, results, dataset, self.path, print_line, drafts)
+            add_score_inputs(self.path, evaluated.name, evaluated.state, self.include_data, print_line)
         except SolventError as error:
             raise NoResult(
                 f"the evaluation has settled, but {self.path} was not written: {error}. Repeating it pays nothing"
             ) from error
+
+    def _write_model(self, client: Client, evaluated: Trained, training: bytes) -> None:
+        if training:
+            trained = patiently(client, partial(fetch_trained, client, training, kept_bundle(training)))
+            write_folder(client, trained, self.path, self.include_data, warn=print_line)
+        else:  # its inputs are those of the score
+            write_model_folder(client, evaluated.name, evaluated.state, evaluated.bundle, self.path, warn=print_line)
 
     def report(self, client: Client) -> None:
         """Print how to check the folder."""

@@ -59,12 +59,14 @@ from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
 
 
-def open_folder(certify: str | os.PathLike[str] | None, dataset: str | None, trainer: Any = None) -> ScoreFolder | None:
+def open_folder(
+    certify: str | os.PathLike[str] | None, dataset: str | None, trainer: Any = None, include_data: bool = False
+) -> ScoreFolder | None:
     """Return the folder that the user named, if any. Raises `InvalidRequest` if it cannot hold a certified model."""
     if dataset is not None and not (isinstance(dataset, str) and DATASET_NAME.fullmatch(dataset)):
         raise InvalidRequest(f"`dataset` is {dataset!r}; it must have up to 96 letters, digits, spaces and ./-_")
-    path = CertifiedFolder.of(certify, trainer).path
-    return None if path is None else ScoreFolder(path, dataset or UNNAMED)
+    path = CertifiedFolder.of(certify, trainer, include_data).path
+    return None if path is None else ScoreFolder(path, dataset or UNNAMED, include_data)
 
 
 def with_requested_weights(client: Client, model: Any, request: Request) -> Any:

@@ -7,12 +7,8 @@ repository in the hub's local cache, and the task names the snapshot that has mo
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import suppress
 from functools import lru_cache
 from http import HTTPStatus
-from importlib.util import find_spec
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
@@ -24,28 +20,19 @@ from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.matching.market import Needs, find_supporting
 from solvent.ml.submitter.tasks.task_files import Hosting
+from solvent.ml.training.weights.hub_cache import CachedCommit, list_snapshots, search_snapshot
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.spec import MAXIMUM_BASE_URL
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Tensors
-    from solvent.ml.training.weights.base_files import TensorIdentity
 
 PROBE_SECONDS = 20.0
 """The timeout of the request that tests a URL."""
 PROBE_LASTS = 60
 """The seconds for which that request's answer is reused."""
-
-
-class CachedCommit(NamedTuple):
-    """The weights of one commit: the URL of their file or index, and their files in the hub's local cache."""
-
-    url: str
-    commit: str
-    files: tuple[Path, ...]
 
 
 class Reference(NamedTuple):
@@ -169,40 +156,6 @@ def _probe_despite_rate_limit(url: str, reach: Reach) -> None:
             probe_url(url, reach)
 
 
-def list_snapshots(repository: str) -> list[CachedCommit]:
-    """List the safetensors checkpoints of a repository in the hub's local cache, those of its main branch first."""
-    if find_spec("huggingface_hub") is None:
-        return []
-    from huggingface_hub import constants, hf_hub_url
-
-    folder = Path(constants.HF_HUB_CACHE) / f"models--{repository.replace('/', '--')}"
-    main_commit = ""
-    with suppress(OSError):
-        main_commit = (folder / "refs" / "main").read_text(encoding="ascii").strip()
-    snapshots = []
-    for commit in sorted(folder.glob("snapshots/*"), key=lambda path: (path.name != main_commit, path.name)):
-        for name, files in _list_checkpoints(commit):
-            url = hf_hub_url(repository, name, revision=commit.name)
-            if len(url) <= MAXIMUM_BASE_URL and url.isascii():
-                snapshots.append(CachedCommit(url, commit.name, files))
-    return snapshots
-
-
-def _list_checkpoints(commit: Path) -> Iterator[tuple[str, tuple[Path, ...]]]:
-    """Yield the name of each index or unsharded file in a snapshot, with its files."""
-    shards = set[Path]()
-    for index in sorted(commit.rglob("model.safetensors.index.json")):
-        with suppress(OSError, training.tensors.ArtifactError):
-            names = training.weights.base_files.parse_index(index.read_bytes())
-            files = tuple(index.parent / name for name in names)
-            shards.update(files)
-            if all(file.is_file() for file in files):
-                yield index.relative_to(commit).as_posix(), files
-    for file in sorted(commit.rglob("model*.safetensors")):
-        if file not in shards and file.is_file():
-            yield file.relative_to(commit).as_posix(), (file,)
-
-
 def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple[CachedCommit, frozenset[bytes]] | None:
     """Return the snapshot that has most bytes of a start state, and the ``roots`` that it has. None if none has any."""
     base_files = training.weights.base_files
@@ -215,9 +168,7 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
     for snapshot in list_snapshots(repository):
         if sum(file.stat().st_size for file in snapshot.files) > size_limit:
             continue
-        hosted_roots: frozenset[bytes] = frozenset()
-        for file in snapshot.files:
-            hosted_roots |= _search(file.resolve(), wanted)
+        hosted_roots = search_snapshot(snapshot, wanted)
         if hosted_roots:
             candidates.append((snapshot, hosted_roots))
 
@@ -226,11 +177,3 @@ def find_best(repository: str, state: Tensors, roots: dict[str, bytes]) -> tuple
         return sum(sizes[root] for root in hosted_roots)
 
     return max(candidates, key=count_hosted_bytes, default=None)
-
-
-@lru_cache(maxsize=64)
-def _search(file: Path, wanted: frozenset[TensorIdentity]) -> frozenset[bytes]:
-    """Return the wanted roots that a file of the hub's cache has. Such files never change, and commits share them."""
-    with stage("comparing with the hub's files"), suppress(OSError, training.tensors.ArtifactError):
-        return frozenset(root for root, _ in training.weights.base_files.find_tensors(file, wanted))
-    return frozenset()

@@ -17,7 +17,7 @@ from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
-from solvent.ml.submitter.errors import IncompatibleStart, NoResult
+from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
@@ -99,16 +99,16 @@ class Trained:
         training.tensor_files.write_model(Path(path), state_dict)
         return len(state_dict)
 
-    def certify(self, folder: Path | str, client: Client) -> int:
+    def certify(self, folder: Path | str, client: Client, *, include_data: bool = False) -> int:
         """Write what ``save_pretrained`` would, the trainer's tokenizer, a certificate and a model card.
 
         It warns if the tokenizer cannot be found, or if it moved files, such as another task's model, to a backup.
 
+        :param include_data: as in `solvent.train`.
         :returns: The number of tensors.
         """
-        return training.saved_models.model_folder.write_model_folder(
-            client, self.name, self.state, self.bundle, Path(folder)
-        )
+        validate_consent(include_data)
+        return write_folder(client, self, Path(folder), include_data)
 
     def accuracy(self, threads: int = 1) -> float | None:
         """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
@@ -254,17 +254,16 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     folder: Path | None = None,
     discards_earlier: bool = False,
     warn: Callable[[str], None] = warn_user,
+    include_data: bool = False,
 ) -> Result:
     """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`.
 
     If neither a bundle nor the task says how the model is saved, ``out`` has the state's names, as in every release.
-    ``discards_earlier`` and ``warn`` are those of `write_model_folder`.
+    The last three arguments are those of `write_folder`.
     """
     trained = fetch_trained(client, task_id, bundle)
     if folder is not None:
-        tensor_count = training.saved_models.model_folder.write_model_folder(
-            client, task_id, trained.state, bundle, folder, discards_earlier, warn
-        )
+        tensor_count = write_folder(client, trained, folder, include_data, discards_earlier, warn)
     elif bundle is None and trained.model_format == PLAIN:
         tensors = {state_name: trained.state[state_name] for state_name in name_model(trained.state).values()}
         training.tensor_files.write_model(out, tensors)
@@ -276,6 +275,30 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
         training.tensor_files.write_tensors(whole, trained.state)
     loss = trained.loss(threads) if accuracy is None else None
     return Result(accuracy, loss, tensor_count)
+
+
+def validate_consent(include_data: object) -> None:
+    """Raise `InvalidRequest` unless ``include_data`` is a Boolean: the text ``"false"`` must not publish anything."""
+    if not isinstance(include_data, bool):
+        raise InvalidRequest(f"`include_data` is {include_data!r}; it must be True or False")
+
+
+def write_folder(
+    client: Client,
+    trained: Trained,
+    folder: Path,
+    include_data: bool = False,
+    discards_earlier: bool = False,
+    warn: Callable[[str], None] = warn_user,
+) -> int:
+    """Write a certified folder as `write_model_folder` does, and add the inputs of its training."""
+    from solvent.ml.submitter.tasks.folder_inputs import add_training_inputs  # it needs NumPy
+
+    tensor_count = training.saved_models.model_folder.write_model_folder(
+        client, trained.name, trained.state, trained.bundle, folder, discards_earlier, warn
+    )
+    add_training_inputs(folder, trained.state, trained.bundle, include_data, warn)
+    return tensor_count
 
 
 def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = None) -> Tensors:

@@ -24,13 +24,13 @@ from solvent.ml.submitter.accounting.journal import find_run, record_result
 from solvent.ml.submitter.accounting.task_names import find_task, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.retry import patiently
-from solvent.ml.submitter.tasks.results import Trained, fetch_trained
+from solvent.ml.submitter.tasks.results import Trained, fetch_trained, validate_consent, write_folder
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.submitter.train_call.unsaved_changes import describe_unsaved_changes
 from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
-from solvent.ml.training.saved_models.model_folder import explain_unfixed_files, write_model_folder
+from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -56,6 +56,7 @@ class CertifiedFolder:
     path: Path | None = None
     trainer: Any = None
     """The library's trainer, which has the tokenizer; None for a plain call."""
+    include_data: bool = False
     loaded_tasks: list[bytes] = field(default_factory=list)
     """The tasks whose results the call has loaded, in order."""
     last_result: Trained | None = None
@@ -63,8 +64,11 @@ class CertifiedFolder:
     """The format of the compiler's trial load; None if more than the saved tensors may have changed since."""
 
     @classmethod
-    def of(cls, certify: str | os.PathLike[str] | None, trainer: Any) -> CertifiedFolder:
+    def of(cls, certify: str | os.PathLike[str] | None, trainer: Any, include_data: bool = False) -> CertifiedFolder:
         """Return the folder that the user named. Raises `InvalidRequest` if it cannot hold a certified model."""
+        validate_consent(include_data)
+        if certify is None and include_data:
+            raise InvalidRequest("`include_data` adds the rows to a certified folder: name that with `certify`")
         if certify is None:
             return cls(trainer=trainer)
         if not isinstance(certify, str | os.PathLike) or certify == "":
@@ -84,7 +88,7 @@ class CertifiedFolder:
                 f"`certify`: the trainer saves its checkpoints in {output}, and a folder with those does not verify. "
                 f"Nothing was paid; choose another folder, such as {str(output / 'certified')!r}"
             )
-        return cls(path, trainer)
+        return cls(path, trainer, include_data)
 
     def validate_owner(self, own_tasks: Collection[bytes], start: Origin, advances: bool) -> None:
         """Raise `InvalidRequest` if the folder holds the certified model of another training.
@@ -128,7 +132,7 @@ class CertifiedFolder:
         note = read_note(task_id)
         if note is not None and self._is_other_part(task_id):
             print_line(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")
-        command = _show_command(client, task_id)
+        command = _show_command(client, task_id) + (" --include-data" if self.include_data else "")
         if self.path is None:
             print_line(f"For a folder with the model and its certificate, pass certify=FOLDER, or run: {command}")
         else:
@@ -177,7 +181,7 @@ class CertifiedFolder:
             trained = patiently(client, partial(fetch_trained, client, task_id, kept_bundle(task_id)))
         earlier = EarlierResult.read(path)
         is_from_previous_call = earlier is not None and earlier.task_id in start.tasks
-        write_model_folder(client, task_id, trained.state, trained.bundle, path, is_from_previous_call, print_line)
+        write_folder(client, trained, path, self.include_data, is_from_previous_call, print_line)
 
     def _report_uncertifiable(self, client: Client) -> None:
         advice = ""

@@ -9,7 +9,7 @@ from solvent.certificates.card import with_text_count
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.folder import read_file
 from solvent.certificates.model_index import KEY, has_other_index, with_index
-from solvent.certificates.records import verify_evidence
+from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.scores import (
     FOLDER,
     Score,
@@ -38,10 +38,14 @@ def list_evaluations(folder: Path) -> list[str]:
     return list_statements(f"{FOLDER}/{path.name}" for path in (folder / FOLDER).glob("*"))
 
 
+def read_certified(folder: Path) -> Certified:
+    """Return what a folder's certificate proves. Raises `InvalidCertificate`."""
+    return verify_evidence(parse_statement(read_file(folder, CERTIFICATE_FILE, MAX_BYTES)).evidence)
+
+
 def read_leaves(folder: Path) -> dict[str, Leaf]:
     """Return the leaves of the model in a certified folder. Raises `InvalidCertificate`."""
-    statement = parse_statement(read_file(folder, CERTIFICATE_FILE, MAX_BYTES))
-    return read_model_leaves(find_weights_file(folder), verify_evidence(statement.evidence))
+    return read_model_leaves(find_weights_file(folder), read_certified(folder))
 
 
 def add_evaluation(  # noqa: PLR0913 - an evaluation, and where it goes

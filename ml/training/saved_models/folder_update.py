@@ -22,6 +22,7 @@ from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MAX_BYTE
 from solvent.certificates.verifying import hash_file
 from solvent.formats.model_format import ADAPTER_FILE, MODEL_FILE, PLAIN, read_format
 from solvent.machine.directories import data_path
+from solvent.ml.training.saved_models.input_files import list_input_files
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
 
@@ -116,13 +117,13 @@ def move_into_place(
     staged = {path.relative_to(staging).as_posix() for path in staging.rglob("*") if path.is_file()}
     stale = set[str]() if earlier is None else _list_earlier_files(folder, earlier, is_same_task)
     for path in staged | stale:
-        _validate_target(folder, path)
+        validate_target(folder, path)
     present = {path for path in staged | stale if (folder / path).is_file()}
     unchanged = {path for path in present & staged if _have_same_content(folder / path, staging / path)}
     lost = present - unchanged
     if earlier is not None and (is_same_task or discards_earlier):
-        lost = {path for path in lost if not earlier.is_as_written(folder, path)}
-    backup = _back_up(folder, lost) if lost else None
+        lost = {path for path in lost - list_input_files(folder) if not earlier.is_as_written(folder, path)}
+    backup = back_up(folder, lost) if lost else None
 
     # The old weights go first and the new ones come last, so that no mixture can be loaded.
     removed = present - staged if is_same_task else present
@@ -145,10 +146,11 @@ def _list_earlier_files(folder: Path, earlier: EarlierResult, is_same_task: bool
     evaluations = set(filter(STATEMENT_PATH.fullmatch, paths))
     evaluations |= {*map(name_results, evaluations), *map(name_texts, evaluations)}
     loaded = filter(LOADED_FILE.fullmatch, paths)
-    return {*earlier.digests, *WEIGHTS_FILES, CARD_FILE, SCALARS_FILE, *loaded, *evaluations}
+    return {*earlier.digests, *WEIGHTS_FILES, CARD_FILE, SCALARS_FILE, *loaded, *evaluations, *list_input_files(folder)}
 
 
-def _validate_target(folder: Path, path: str) -> None:
+def validate_target(folder: Path, path: str) -> None:
+    """Raise `ArtifactError` if a file would have to be written through a link, or in place of a folder."""
     target = folder / path
     for parent in Path(path).parents[:-1]:
         if (folder / parent).is_symlink() or (folder / parent).is_file():
@@ -161,7 +163,7 @@ def _have_same_content(first: Path, second: Path) -> bool:
     return first.stat().st_size == second.stat().st_size and hash_file(first) == hash_file(second)
 
 
-def _back_up(folder: Path, paths: Collection[str]) -> Path:
+def back_up(folder: Path, paths: Collection[str]) -> Path:
     """Copy files to a new folder in Solvent's data directory that only this user can read, and return it."""
     backups = data_path("replaced")
     backups.mkdir(parents=True, exist_ok=True)

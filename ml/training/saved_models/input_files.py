@@ -69,9 +69,9 @@ def name_environment(task_id: bytes) -> str:
     return _name("environment", task_id, "json")
 
 
-def list_input_files(folder: Path) -> set[str]:
-    """Return the paths of all such files in a folder, of whichever task."""
-    return {f"{FOLDER}/{path.name}" for path in (folder / FOLDER).glob("*") if OWN_NAME.fullmatch(path.name)}
+def list_input_files(folder: Path, kind: str = "*") -> set[str]:
+    """Return the paths of all such files in a folder, of whichever task, or of one ``kind``, such as ``data``."""
+    return {f"{FOLDER}/{path.name}" for path in (folder / FOLDER).glob(f"{kind}-*") if OWN_NAME.fullmatch(path.name)}
 
 
 def write_samples(folder: Path, spec: TaskSpec, samples: Tensors) -> None:

@@ -103,6 +103,7 @@ def write_model_folder(
             missing=model_format.companions.keys() - covered.keys(),
             unfixed={*model_format.unfixed} - files.keys(),
             base_model=_name_base_model(certified, model_format, bundle),
+            is_base_on_hub=bool((bundle and bundle.repository) or find_base_model(certified, {})),
             hyperparameters=bundle.hyperparameters if bundle and _is_bundle_of(certified, bundle, state) else {},
             final_loss=_read_final_loss(client, certified),
         )

@@ -105,7 +105,7 @@ def test_the_last_line_says_how_to_get_a_folder_and_the_repeated_call_writes_it_
 def test_an_unusable_folder_is_refused_before_anything_is_paid(notebook: Notebook, tmp_path: Path) -> None:
     train(notebook, *build(), certify=tmp_path / "taken")
     for path in ("file", f"project/{CARD_FILE}", "base/model.safetensors", "damaged/certificate.json"):
-        (tmp_path / path).parent.mkdir(exist_ok=True)
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text("mine")
     before = read_files(tmp_path / "taken")
     reasons: dict[Any, str] = {

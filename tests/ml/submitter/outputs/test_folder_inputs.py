@@ -1,0 +1,178 @@
+"""What a certified folder carries for a replay, with and without ``include_data``, and how that is read."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, nullcontext
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from click.testing import CliRunner
+from torch import nn
+
+import solvent
+from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates.evidence import NotChecked
+from solvent.certificates.folder import LFS_POINTER
+from solvent.cli.root import solvent as command_line
+from solvent.machine.directories import data_path
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.training.saved_models import input_files
+from solvent.ml.training.saved_models.input_files import list_input_files, read_samples
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets.tasks import TaskSpec
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
+from tests.support.chain import account
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+ROWS = (torch.sin(torch.arange(1024.0)).view(8, 128), torch.arange(8) % 2)
+TEST_ROWS = (ROWS[0] + 1, ROWS[1])
+FOLDER = Path("model")
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    monkeypatch.chdir(tmp_path)
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+        monkeypatch.setattr("solvent.cli.task.result.Client", lambda _: nullcontext(opened.client))
+        yield opened
+
+
+def train(notebook: Notebook, model: nn.Module | None = None, rows: Any = ROWS, **keywords: Any) -> nn.Module:
+    """Train the user's own pretrained layer. Its weight is large enough for the cache, and its bias is frozen."""
+    if model is None:
+        model = nn.Linear(128, 128)
+        for parameter in model.parameters():
+            parameter.data = torch.cos(torch.arange(parameter.numel())).view_as(parameter) / 9
+        model.bias.requires_grad_(False)
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    keywords = {"steps": 2, "batch_size": 4, "compare": False, "certify": FOLDER, **notebook.terms, **keywords}
+    solvent.train(model, nn.CrossEntropyLoss(), optimizer, rows, validation=TEST_ROWS, **keywords)
+    return model
+
+
+def rewrite(task_id: bytes, *options: str) -> str:
+    """Write the folder with the command, and return its warnings."""
+    arguments = ["task", "result", f"0x{task_id.hex()}", "--folder", str(FOLDER), "--json", *options]
+    result = CliRunner().invoke(command_line, arguments, catch_exceptions=False)
+    return " ".join(json.loads(result.stdout)["warnings"])
+
+
+def list_start(spec: TaskSpec) -> list[str]:
+    leaves = input_files.read_start_leaves(FOLDER, spec)
+    assert leaves
+    return list(input_files.read_start_tensors(FOLDER, spec, leaves))
+
+
+def test_rows_and_own_weights_are_published_only_while_the_user_consents(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    train(notebook)
+    [(task_id, spec)] = notebook.tasks.items()
+    without_consent = list_input_files(FOLDER)
+    assert (read_samples(FOLDER, spec), list_start(spec)) == (None, [])
+    environment = input_files.read_environment(FOLDER, task_id)
+    assert environment is not None
+    assert (environment.threads, environment.versions["torch"]) == (torch.get_num_threads(), torch.__version__)
+
+    train(notebook, include_data=True)
+    assert "Included 4.3 kB of rows and 65.6 kB of first weights" in capsys.readouterr().out
+    assert read_samples(FOLDER, spec)
+    assert list_start(spec) == ["model.weight"]  # the folder's weights have the frozen bias
+    verify_folder(FOLDER, notebook.site.genesis)
+
+    (FOLDER / "reproduce/train.py").touch()
+    assert "Removed rows or first weights" in rewrite(task_id)
+    assert list_input_files(FOLDER) == without_consent
+    assert (FOLDER / "reproduce/train.py").exists()
+    assert not data_path("replaced").exists()
+
+
+def test_a_folder_is_written_with_a_warning_if_inputs_are_gone(notebook: Notebook) -> None:
+    train(notebook)
+    [(task_id, spec)] = notebook.tasks.items()
+    shutil.rmtree(data_path("weights"))
+    assert "the first weights of `model.weight`" in rewrite(task_id, "--include-data")
+
+    notebook.move_to("elsewhere")
+    rewrite(task_id, "--include-data")
+    assert read_samples(FOLDER, spec)  # the folder's own still serve
+    assert "The earlier ones are in" in rewrite(task_id)
+    [backup] = data_path("replaced").iterdir()
+    assert read_samples(backup, spec)
+    assert "not on this machine: the rows" in rewrite(task_id, "--include-data")
+    verify_folder(FOLDER, notebook.site.genesis)
+
+
+def test_a_score_and_a_training_each_need_their_own_consent(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    model = train(notebook)
+    terms: dict[str, Any] = {"budget": 50, "account": notebook.me, "request": notebook.terms["request"]}
+    solvent.evaluate(model, TEST_ROWS, certify=FOLDER, include_data=True, **terms)
+    training, score = notebook.tasks.values()
+    assert list_input_files(FOLDER, "data") == {input_files.name_samples(score)}
+
+    capsys.readouterr()
+    train(notebook)
+    assert "of rows from another call" in capsys.readouterr().out
+
+    solvent.evaluate(model, TEST_ROWS, certify=FOLDER, **terms)
+    train(notebook, include_data=True)
+    assert list_input_files(FOLDER, "data") == {input_files.name_samples(training)}
+
+
+def test_a_folder_has_the_inputs_of_its_ancestors_and_none_of_the_model_that_it_replaces(notebook: Notebook) -> None:
+    train(notebook, train(notebook, certify=None), TEST_ROWS, include_data=True)
+    (first_id, first), (_, second) = notebook.tasks.items()
+    assert second.base == first_id
+    assert all(read_samples(FOLDER, spec) and input_files.read_scalars(FOLDER, spec) for spec in (first, second))
+    assert list_start(first) == ["model.weight"]
+
+    rewrite(first_id, "--force")
+    assert (list_input_files(FOLDER, "data"), list_start(first)) == (set(), [])
+
+
+def test_nothing_of_a_private_task_is_written(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
+    readers = tuple(to_ss58(account(who)) for who in (SOLVER, VERIFIER))
+    notebook.site.market.run(lambda: notebook.site.market.number > 6)  # until the workers have registered
+    train(notebook, include_data=True, request=replace(notebook.terms["request"], readers=readers))
+    assert "no inputs of 1 private task" in capsys.readouterr().out
+    assert not (FOLDER / "reproduce").exists()
+
+
+@pytest.mark.parametrize("keywords", [{"include_data": "false"}, {"include_data": True, "certify": None}])
+def test_an_unclear_consent_is_refused_before_paying(notebook: Notebook, keywords: dict[str, Any]) -> None:
+    with pytest.raises(InvalidRequest, match="`include_data`"):
+        train(notebook, **keywords)
+    assert not notebook.tasks
+
+
+def test_a_damaged_file_is_named_and_written_again(notebook: Notebook) -> None:
+    train(notebook, include_data=True)
+    [(task_id, spec)] = notebook.tasks.items()
+
+    def read_all() -> None:
+        assert read_samples(FOLDER, spec)
+        assert input_files.read_scalars(FOLDER, spec)
+        assert input_files.read_environment(FOLDER, task_id)
+        assert list_start(spec)
+
+    paths = list_input_files(FOLDER)
+    assert len(paths) == 5
+    malformed = [b"", b"[]", b"{}", b'{"a": ["f32", [-1], ""]}', b'{"threads": 1, "versions": {"torch": "\\u001b"}}']
+    for path in sorted(paths):
+        content = (FOLDER / path).read_bytes()
+        for damaged in [*malformed, content[:-1], content[:-1] + b"\x01", LFS_POINTER]:
+            (FOLDER / path).write_bytes(damaged)
+            with pytest.raises(InvalidCertificate, match=path) as raised:
+                read_all()
+            assert isinstance(raised.value, NotChecked) == (damaged == LFS_POINTER)
+        rewrite(task_id, "--include-data")
+        assert (FOLDER / path).read_bytes() == content
