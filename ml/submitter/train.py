@@ -117,6 +117,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     Solvent does not see a loop that you wrote. It prints which field goes to which argument, the batches and the number
     of updates, and compares only that step with PyTorch. Check that these are what your loop has.
 
+    In exact mode, the same seed and inputs give the same weights, and another seed is another training. The seed is
+    the ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds).
+
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
     returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
     ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task or, if a
@@ -187,8 +190,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             settings |= {"steps": steps, "epochs": epochs, "validation": validation}
             adapter = PlainAdapter(call, loss, optimizer, data, settings, metrics or {})
         else:
-            own_seed = loop.seed or None
-            call = TrainingCall(payer, loop.model, folder, advances=True, own_seed=own_seed, certified=certified)
+            call = TrainingCall(
+                payer, loop.model, folder, advances=True, own_seed=loop.own_seed, certified=certified, is_trainer=True
+            )
             adapter = TrainerAdapter(call, loop, settings | {"metrics": metrics})
         return run_stages(adapter)
 

@@ -23,7 +23,13 @@ def seed_generators(name: str) -> None:
     seed = zlib.crc32(name.encode())
     random.seed(seed)
     np.random.seed(seed)
-    torch.default_generator.manual_seed(seed)  # torch.manual_seed also records a stack trace for CUDA, which is slow
+    start_unseeded(seed)
+
+
+def start_unseeded(number: int) -> None:
+    """Give PyTorch a seed that counts as a new process's. It draws the same numbers as with the seed ``number``."""
+    # torch.manual_seed also records a stack trace for CUDA, which is slow.
+    torch.default_generator.manual_seed(2**32 + number)
 
 
 def seed_secrets(name: str) -> None:

@@ -74,12 +74,11 @@ def choose_init(
     return Initialization(made, tuple(sorted({*kept, *unknown})))
 
 
-def list_fresh(model: nn.Module) -> list[str]:
-    """Return the weights that still have their layer's default initialisation, whether they train or not."""
+def locate_fresh(model: nn.Module) -> dict[str, int]:
+    """Return where in PyTorch's stream each weight was drawn that still has its layer's default initialisation."""
     tensors = {name: parameter for name, parameter in model.named_parameters() if not is_unknown(parameter)}
-    return sorted(
-        _find_fresh(model, {name: tensor for name, tensor in tensors.items() if _find_pattern(tensor) is None})
-    )
+    fresh = _find_fresh(model, {name: tensor for name, tensor in tensors.items() if _find_pattern(tensor) is None})
+    return {name: position for name, (_, position) in fresh.items()}
 
 
 def find_scalar_bounds(model: nn.Module, trained: Collection[str]) -> dict[str, tuple[float, float]]:
@@ -179,12 +178,12 @@ def _find_origins(model: nn.Module, tensors: Mapping[str, Tensor]) -> dict[str, 
     noted = {name: origin for name, tensor in tensors.items() if (origin := origin_of(tensor)) is not None}
     fresh = _find_fresh(model, {name: tensor for name, tensor in tensors.items() if name not in noted})
     # Equal numbers, as of a model and its slowly following copy, are one draw.
-    alike = {_start(tensors[name]): Origin(draw) for name, draw in fresh.items()}
+    alike = {_start(tensors[name]): Origin(draw) for name, (draw, _) in fresh.items()}
     return {name: Origin() for name in tensors} | noted | {name: alike[_start(tensors[name])] for name in fresh}
 
 
-def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Draw]:
-    """Find the weights that still have their layer's default initialisation.
+def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, tuple[Draw, int]]:
+    """Find the weights that still have their layer's default initialisation, with their positions in the stream.
 
     If any layer has other weights, there are none: trained weights depend on the rest, even on unchanged layers.
     """
@@ -202,7 +201,7 @@ def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Dra
     others = {_start(tensor) for name, tensor in unseen.items() if name not in replayed}
     if any(_start(drawn.tensor) in others and (name in replayed or drawn.marks) for name, drawn in wanted.items()):
         return {}
-    return {name: wanted[name].draw for name in replayed}
+    return {name: (wanted[name].draw, position) for name, position in replayed.items()}
 
 
 def _start(tensor: Tensor) -> tuple[float, ...]:

@@ -65,25 +65,25 @@ class DrawnTensor(NamedTuple):
         return torch.equal(again, self.tensor.detach())
 
 
-def find_replayed(wanted: Mapping[str, DrawnTensor]) -> set[str]:
-    """Return the names of the tensors that the generator drew.
+def find_replayed(wanted: Mapping[str, DrawnTensor]) -> dict[str, int]:
+    """Return the tensors that the generator drew, by name, with their positions in its stream.
 
-    A tensor without marks, such as a single bias, is looked for directly after the others.
+    A tensor without marks, such as a single bias, is looked for directly after another, and shares its position.
     """
     marks = {name: own for name, drawn in wanted.items() if (own := drawn.marks) is not None}
     unmarked = [name for name in wanted if name not in marks]
-    replayed = set[str]()
-    for name, generator in _find_places(marks):
+    replayed = dict[str, int]()
+    for name, position, generator in _find_places(marks):
         if name not in replayed and wanted[name].is_next(generator):
-            replayed.add(name)
-            replayed.update(candidate for candidate in unmarked if wanted[candidate].is_next(generator.clone_state()))
-        if replayed >= marks.keys():
+            following = [candidate for candidate in unmarked if wanted[candidate].is_next(generator.clone_state())]
+            replayed |= dict.fromkeys([name, *following], position)
+        if replayed.keys() >= marks.keys():
             break
     return replayed
 
 
-def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tuple[str, torch.Generator]]:
-    """For each match of a tensor's marks in the stream, find a generator positioned at the tensor's start."""
+def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tuple[str, int, torch.Generator]]:
+    """For each match of a tensor's marks in the stream, yield the position of its start and a generator there."""
     cells = dict[int, list[str]]()
     for name, (_, first, _) in marks.items():
         for step in (-1, 0, 1):
@@ -103,7 +103,7 @@ def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tupl
                     if piece >= 0 and abs(second - marks[name][2]) < 1 / CELLS:
                         generator = starts[piece].clone_state()
                         _take(skipped, generator)
-                        yield name, generator
+                        yield name, piece * PIECE + skipped, generator
 
 
 def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:

@@ -30,11 +30,13 @@ class Completed(NamedTuple):
 class Adapter(ABC):
     """The user's side of one call. Its members are in the order in which `run_stages` first uses them. Mutable."""
 
-    def __init__(self, call: TrainingCall, default_name: str) -> None:
+    def __init__(self, call: TrainingCall, default_name: str, initial: Any = None) -> None:
         self.call = call
         """The call. `restore` replaces it with one that starts from the checkpoint's weights."""
         self.default_name = default_name
         """The run's name, unless the user gave one."""
+        self.initial = initial
+        """The user's keyword ``initial`` of a plain call."""
         self.journal_extras: Mapping[str, str] = {}
         """What the journal of a new run keeps for a later `restore`."""
         self.contexts = ExitStack()
@@ -78,8 +80,9 @@ class Adapter(ABC):
         """The updates after which the user's code saves the weights only if a part ends there anyway."""
         return ()
 
-    def adopt(self, requested: RequestedTraining) -> None:  # noqa: B027 - a plain model needs no preparation
-        """Prepare `run_and_load` for the training as it was compiled. This may refuse it."""
+    @abstractmethod
+    def adopt(self, requested: RequestedTraining) -> None:
+        """Prepare the later stages for the training as it was compiled. This may refuse it."""
 
     @abstractmethod
     def run_and_load(self, run: Run, objects: UserObjects) -> Any:

@@ -51,6 +51,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
+from solvent.ml.submitter.train_call.seeds import find_user_seed, mark_stream
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 
@@ -77,13 +78,19 @@ class TrainingCall:
     """Whether the call is one of a loop: the optimizer state goes in and comes back, and a model that was trained
     before trains further."""
     own_seed: int | None = None
-    """The seed of the batches, if the user's objects have one."""
+    """The seed of the library's trainer, if it has one."""
     carried: dict[str, ParameterState] = field(default_factory=dict)
     """The optimizer state at the start, by parameter name."""
     has_checkpoint: bool = False
     """Whether the model holds a checkpoint. Its weights then identify the training, as those of an earlier task do."""
     certified: CertifiedFolder = field(default_factory=CertifiedFolder)
     """Where the result is written."""
+    is_trainer: bool = False
+    """Whether a library's loop trains the model."""
+    script_seed: int | None = field(init=False)
+    """The seed from which that of the task is derived; None if the script has set none, or the request has one."""
+    stream: str = field(init=False, default_factory=mark_stream)
+    """Where PyTorch's generator was when the call began."""
     origin: Origin = field(init=False)
     """The weights that the model had when the call began, and the tasks that produced them."""
     seed: RecordingSeed = field(init=False)
@@ -105,16 +112,16 @@ class TrainingCall:
         self.trains_further = self.advances and (self.origin.is_trained or self.has_checkpoint)
         self.own_name = None if self._shares_name_with_previous_call() else self.payer.name
         start_weights = self.start_digest if self.trains_further else FIRST_CALL
-        user_seed = self.own_seed if request.seed is None else request.seed
+        user_seed = find_user_seed(request, self.own_seed)
+        self.script_seed = user_seed if request.seed is None else None
         self.seed = RecordingSeed.choose(self.model, start_weights, self.own_name, user_seed)
 
     def _shares_name_with_previous_call(self) -> bool:
-        """Return whether the weights come from a task called as this call, such as ``mnist``, or ``mnist-2.1``."""
-        if not self.trains_further or not self.origin.task or not self.payer.name:
+        """Return whether the weights come from a task of a call with this call's name."""
+        name = self.payer.name
+        if not self.trains_further or not name:
             return False
-        note = read_note(self.origin.task)
-        pattern = rf"{re.escape(self.payer.name)}(-\d+)?(\.\d+)?"
-        return note is not None and re.fullmatch(pattern, note.name) is not None
+        return any(note is not None and is_in_series(note.name, name) for note in map(read_note, self.origin.tasks))
 
     @cached_property
     def start_digest(self) -> str:
@@ -177,6 +184,11 @@ class TrainingCall:
     def certify(self) -> None:
         """Write the certified folder of the model or, if the user named none, print how to get one."""
         self.certified.finish(self.payer.client, self.model, self.origin)
+
+
+def is_in_series(task_name: str, name: str) -> bool:
+    """Return whether a task is from a loop of calls with one ``name``, as ``mnist-2.1`` is for ``mnist``."""
+    return re.fullmatch(rf"{re.escape(name)}(-\d+)?(\.\d+)?", task_name) is not None
 
 
 def await_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from functools import cache
 from pathlib import Path
@@ -16,7 +17,7 @@ from typing import Any
 import torch
 
 from solvent.ml.capture.batches.short_batches import list_shorter
-from solvent.ml.capture.init.initializers import list_fresh
+from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training, restoring_state
@@ -78,13 +79,21 @@ class Fingerprint:
     stops: str = SINGLE_TASK
     """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
-    """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
+    """The tensors that have their layer's default initialisation, if the model has frozen ones (`locate_fresh`)."""
     is_released: bool = False
     """Whether the call's loader was read as 0.2.0 did (`earlier_releases.shuffled_calls`)."""
     is_after_0_5: bool = False
     """Whether the call was not compiled as releases up to 0.5.0 did (`earlier_releases.earlier_calls`)."""
     is_loop: bool = False
     """Whether it is a trainer's loop, which may have more parts than `stops`. Releases up to 0.6.0 did not store it."""
+    is_after_0_6: bool = False
+    """Whether the task's seed follows from `seed`, if there is one. Releases up to 0.6.0 drew it at random."""
+    seed: int | None = None
+    """`TrainingCall.script_seed`. A task of those releases gets that of the first seeded call that finds it."""
+    draws: str = ""
+    """What tells apart two models whose weights a task would draw again (`_digest_draws`); empty for other models."""
+    stream: str = ""
+    """Where PyTorch's generator was when the call began (`mark_stream`)."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint | None:
@@ -118,28 +127,39 @@ def take_fingerprint(
             operations = digest_operations(training, batch.fields)
             settings = _describe_settings(objects, training)
             has_frozen = not all(parameter.requires_grad for parameter in model.parameters())
-            fresh = list_fresh(training.model) if has_frozen else []
+            fresh = locate_fresh(training.model)
         if "FEATURES" in settings:  # the samples are made by weights that stay local
             settings["features"] = bundle.record.data_root.hex()
+        start = digest_start(weights or digest_weight_roots(model), initial)
         return Fingerprint(
             settings=_digest([account.hex(), describe_terms(request), settings]),
             operations=operations,
-            weights=_digest_start(weights or digest_weight_roots(model), initial),
+            weights=start,
             tracer=digest_sources(*TRACER),
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
-            fresh=" ".join(fresh),
+            fresh=" ".join(sorted(fresh)) if has_frozen else "",
             is_after_0_5=not is_compiling_as_0_5(),
+            is_after_0_6=not is_compiling_as_0_5(),
+            draws=_digest_draws(fresh, start, initial),
         )
+
+
+def _digest_draws(fresh: Mapping[str, int], start: str, initial: Any) -> str:
+    """Return a digest of where in PyTorch's stream the ``fresh`` weights were drawn. Their values depend on the CPU."""
+    if fresh:
+        return _digest([torch.initial_seed(), *sorted(fresh.values())])
+    return start if initial else ""
 
 
 def digest_start_bytes(objects: UserObjects, initial: Any) -> str:
     """Return the `Fingerprint.weights` that releases up to 0.4.0 stored: they hashed the bytes of float32 weights."""
     with stage("identifying the weights"), objects.as_captured():
-        return _digest_start(digest_weights(objects.trainer.model), initial)
+        return digest_start(digest_weights(objects.trainer.model), initial)
 
 
-def _digest_start(weights: str, initial: Any) -> str:
+def digest_start(weights: str, initial: Any) -> str:
+    """Return the `Fingerprint.weights` of a model whose ``weights`` have this digest."""
     distributions = sorted(dict(initial or {}).items())
     return _digest([weights, repr(distributions)])
 

@@ -17,10 +17,12 @@ from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.fingerprint import (
     FIRST_CALL,
     SINGLE_TASK,
+    UNKNOWN_WEIGHTS,
     Fingerprint,
     digest_compiled,
     read_fingerprint,
 )
+from solvent.ml.submitter.train_call.seeds import NOTHING_DRAWN
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.codec import decode
@@ -46,7 +48,7 @@ class TrainingIdentity:
     """Where the caller reads the weights. It is the same training whether or not a task ends at each of these steps."""
 
     def compare(self, task_id: bytes, note: Note) -> Verdict:
-        """Decide from digests whether an earlier task is this training, ignoring its initial weights."""
+        """Decide from digests whether an earlier task is this training, ignoring its seed and initial weights."""
         if not note.spec or not self._has_same_steps(decode_spec(note)):
             return Verdict.DIFFERENT
         ours = self.fingerprint
@@ -111,6 +113,37 @@ class TrainingIdentity:
             return Verdict.UNKNOWN
         return verdict
 
+    def has_other_seed(self, task_id: bytes) -> bool:
+        """Return whether the script is seeded, and that of an earlier task is known not to have had this seed."""
+        theirs = read_fingerprint(task_id)
+        if self.fingerprint.seed is None or theirs is None or not theirs.is_after_0_6:
+            return False
+        return theirs.seed != self.fingerprint.seed
+
+    def draws_as(self, task_id: bytes) -> bool:
+        """Return whether the model also has the random weights of a task that it `begins_as`, or those are unknown."""
+        theirs = read_fingerprint(task_id)
+        if theirs is None or theirs.weights in (UNKNOWN_WEIGHTS, self.fingerprint.weights):
+            return True
+        return theirs.draws == self.fingerprint.draws and kept_bundle(task_id) is not None
+
+    def may_be_restart_of(self, task_id: bytes, note: Note) -> bool:
+        """Return whether other weights than an earlier task's may come from the same script, run again.
+
+        A script may build its model before it sets the seed, or initialize it from another generator.
+        """
+        ours = self.fingerprint
+        theirs = read_fingerprint(task_id)
+        if theirs is None or theirs.weights == UNKNOWN_WEIGHTS:
+            return True
+        if ours.draws:
+            return False
+        if ours.stream == NOTHING_DRAWN:
+            return True
+        was_interrupted = not note.model
+        may_be_same_position = not theirs.is_after_0_6 or theirs.stream == ours.stream
+        return was_interrupted and may_be_same_position
+
     def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
         """Return whether the model has the initial or final weights of an earlier task of this training.
 
@@ -128,7 +161,7 @@ class TrainingIdentity:
         if earlier_bundle is None:
             return True
 
-        # Tensors that are initialized at random both times differ after a restart, and that is no other training.
+        # Tensors that are initialized at random both times differ after the restart of an unseeded script.
         random_before = set(describe_weights(check_bytes(earlier_bundle.record.init)).drawn)
         if theirs is not None:
             random_before.update(theirs.fresh.split())

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cache, partial
 from pathlib import Path
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 import torch
 from torch import nn
@@ -35,6 +35,8 @@ DELETED_FILE = "deleted.txt"
 SEED_MODULUS = 2**63
 _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
+_LOADED = WeakKeyDictionary[nn.Module, bytes]()
+"""The task whose result a model got last. A seeded script has the same result under every name and account."""
 
 
 @dataclass(frozen=True)
@@ -44,7 +46,7 @@ class Origin:
     weights: str
     """Their `digest_weight_roots`."""
     tasks: tuple[bytes, ...]
-    """The settled tasks that produced them, the latest first."""
+    """The settled tasks that produced them: the one that they were loaded from, and then the latest first."""
     is_trained: bool
     """Whether an earlier call has trained this model."""
 
@@ -61,11 +63,12 @@ class Origin:
             task = client.read(tasks.TASKS, task_id)  # a development chain may have lost it
             if task is not None and task.status == tasks.TaskStatus.SETTLED and not _was_refuted(task_id, task):
                 settled.append(task_id)
+        settled.sort(key=lambda task_id: task_id != _LOADED.get(model))
         return cls(weights, tuple(settled), is_trained=bool(settled) or model in _ADVANCED)
 
     @property
     def task(self) -> bytes | None:
-        """The latest task that produced the weights."""
+        """The first of the `tasks`, if there is one."""
         return self.tasks[0] if self.tasks else None
 
     def find_full_state(self, optimizer_digest: str) -> bytes | None:
@@ -116,6 +119,7 @@ def remember_result(
 
     ``known`` is as in `digest_weight_roots`.
     """
+    _LOADED[model] = task_id
     note = read_note(task_id)
     if note is not None:
         write_note(task_id, replace(note, model=digest_weight_roots(model, known)))
@@ -159,7 +163,7 @@ def remember_advanced(model: nn.Module) -> None:
 class RecordingSeed:
     """The seed under which a call's batches are recorded, and the ``key`` by which a repeated call finds it.
 
-    After a restart PyTorch has another seed. Shuffled with that, the same script would have other data, and pay again.
+    After a restart an unseeded script has another seed. Shuffled with that, it would have other data, and pay again.
     """
 
     key: str
@@ -177,11 +181,10 @@ class RecordingSeed:
         shapes = [(tensor_name, tuple(tensor.shape)) for tensor_name, tensor in model.named_parameters()]
         key = hashlib.blake2b(repr((shapes, start_weights)).encode(), digest_size=16).hexdigest()
         offset = 0 if start_weights == FIRST_CALL else int(key, 16)
-        earlier_seed = _find_earlier_seed(key, name)
         if user_seed is not None:
             value = (user_seed + offset) % SEED_MODULUS
-        elif earlier_seed is not None:
-            value = earlier_seed
+        elif earlier_runs := list_recorded_runs(key, name):
+            value = int(earlier_runs[0].extras["seed"])
         else:
             value = (torch.initial_seed() + offset) % SEED_MODULUS
         return cls(key, value, is_named=name is not None, offset=offset)
@@ -197,14 +200,14 @@ class RecordingSeed:
         return {"recording": self.key, "seed": str(self.value), "named": "yes" if self.is_named else ""}
 
 
-def _find_earlier_seed(key: str, name: str | None) -> int | None:
-    """Return the seed of the oldest run with this ``key``, and with this ``name`` if there is one."""
+def list_recorded_runs(key: str, name: str | None) -> list[Journal]:
+    """Return the runs with a `RecordingSeed.key`, and with this ``name`` if there is one, the oldest first."""
     journals = [journal for journal in reversed(list_runs().values()) if journal.extras.get("recording") == key]
     if name is None:  # unnamed runs first: every unnamed call takes the same seed, whatever was named in between
         journals.sort(key=lambda journal: bool(journal.extras["named"]))
     else:
         journals = [journal for journal in journals if name in _list_names(journal)]
-    return int(journals[0].extras["seed"]) if journals else None
+    return journals
 
 
 def _list_names(journal: Journal) -> list[str]:

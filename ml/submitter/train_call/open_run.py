@@ -14,7 +14,6 @@ What happens depends on what became of the task that an earlier call sent for th
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -22,36 +21,26 @@ from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
 from solvent.ml.submitter.accounting.task_names import is_public
 from solvent.ml.submitter.engine.adoption import adopt_task
-from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import Cap, quote_maximum
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.tasks.task_files import as_compiled, tasks_folder
+from solvent.ml.submitter.tasks.task_files import as_compiled
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.certified_folder import require_certifiable
 from solvent.ml.submitter.train_call.confirmation import choose_limit, confirm_price
-from solvent.ml.submitter.train_call.deduplication import (
-    LOST,
-    EarlierTask,
-    RequestedTraining,
-    is_first_part,
-    read_live_task,
-)
+from solvent.ml.submitter.train_call.deduplication import LOST, EarlierTask, RequestedTraining, read_live_task
 from solvent.ml.submitter.train_call.disk_space import describe_disk
 from solvent.ml.submitter.train_call.earlier_releases.interrupted_calls import keep_first_format
-from solvent.ml.submitter.train_call.fingerprint import (
-    UNKNOWN_WEIGHTS,
-    read_fingerprint,
-    write_fingerprint,
-)
+from solvent.ml.submitter.train_call.fingerprint import write_fingerprint
 from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.ml.submitter.train_call.reused_task import reuse_task
+from solvent.ml.submitter.train_call.seeds import derive_task_seed
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
-from solvent.terminal import print_line
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
@@ -95,9 +84,8 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     if earlier is not None and task is None:
         # Pricing takes long. The interrupted call's task may have arrived by now, or still may. A new spec would have
         # another id, and both would be paid.
-        sent_spec = decode_spec(earlier.note)
-        if WORK(sent_spec) == WORK(first_spec):
-            adopt_task(run.journal, run.builder, earlier.task_id, sent_spec, EntryState.SENDING)
+        if _may_resend(requested, earlier, first_spec):
+            adopt_task(run.journal, run.builder, earlier.task_id, decode_spec(earlier.note), EntryState.SENDING)
         else:
             _wait_for_mempool(payer)
             task = read_live_task(payer.client, earlier.task_id)
@@ -130,7 +118,7 @@ def _open_paid_run(
 ) -> Run:
     """Return the run of an earlier call's task, which has a result or may still get one."""
     plan = requested.identity.plan
-    _reuse_task(requested, earlier, status)
+    reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
     if folder and has_stops_of(read_plan(Journal.read(folder)), plan):
         return reopen(Run.open(folder, payer.secret_key, payer.client), payer.cap)
@@ -151,32 +139,14 @@ def _wait_for_mempool(payer: Payer) -> None:
     wait_until(payer.client, lambda: not has_calls_in_mempool(payer.client, public_key(payer.secret_key)))
 
 
-def _reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
-    """Report that a paid task is this training, and store today's fingerprint with it.
-
-    :raises InvalidRequest: if its result was loaded before, and the model now has weights unrelated to it.
-    """
-    name = earlier.note.name
-    was_loaded = bool(earlier.note.model)
-    if was_loaded and not earlier.begins_alike and not requested.is_named:
-        raise InvalidRequest(
-            f"the earlier run {name!r} was this training, from other initial weights: pass name={name!r} to load its "
-            "result, or a new `name` to train again from the current weights"
-        )
-    fingerprint = requested.identity.fingerprint
-    has_parts = fingerprint.is_loop and is_first_part(earlier.note)
-    subject = "its first part " if has_parts else ""
-    print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
-    print_line("What it has paid for is not paid again. The cost at the end includes that of the earlier calls.")
-    if not earlier.begins_alike:
-        print_line("It started from other initial weights; another `name` trains again from the current ones.")
-
-    # With today's digests, the next call recognises the task without running programs or asking the user.
-    holds_its_result = requested.request.start.base == earlier.task_id
-    if holds_its_result or not earlier.begins_alike:  # the model's weights are not the task's initial ones
-        stored = read_fingerprint(earlier.task_id)
-        fingerprint = replace(fingerprint, weights=stored.weights if stored else UNKNOWN_WEIGHTS)
-    write_fingerprint(tasks_folder() / earlier.task_id.hex(), fingerprint)
+def _may_resend(requested: RequestedTraining, earlier: EarlierTask, new_spec: tasks.TaskSpec) -> bool:
+    """Return whether the spec of an earlier task that the chain lacks may be sent in place of a new one."""
+    sent_spec = decode_spec(earlier.note)
+    task_seed = derive_task_seed(requested.identity.fingerprint)
+    was_loaded = bool(earlier.note.model)  # so it cannot arrive any more: a development chain has lost it
+    if was_loaded and task_seed not in (None, sent_spec.seed):
+        return False
+    return bool(WORK(sent_spec) == WORK(new_spec))
 
 
 def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | None) -> Run:
@@ -187,6 +157,9 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     identity = requested.identity
     source = as_compiled(keep_first_format(requested))
     run = Run.create(payer.secret_key, payer.client, source, identity.plan, requested.request, requested.name)
+    task_seed = derive_task_seed(identity.fingerprint)
+    if task_seed is not None:  # in the request, it would change the training's identity and make parts wait
+        run.journal.seed = task_seed
     if identity.fingerprint.is_loop:
         sent_spec = decode_spec(sent.note) if sent else None
         divide_loop(run, requested, sent_spec, payer.cap)

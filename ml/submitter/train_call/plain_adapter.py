@@ -19,6 +19,7 @@ from solvent.ml.submitter.train_call.deduplication import RequestedTraining
 from solvent.ml.submitter.train_call.earlier_releases.shuffled_calls import find_shuffled_training
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.training.bundle import Bundle
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
@@ -34,13 +35,15 @@ AFRESH = (
 class PlainAdapter(Adapter):
     """Stands in for the PyTorch loop that the user would write. Mutable."""
 
+    _bundle: Bundle
+    """What this call has compiled. The run of an earlier call has that call's held-out samples and evaluation."""
     _trained: Trained
     """The result that `run_and_load` has loaded."""
 
     def __init__(
         self, call: TrainingCall, loss: Any, optimizer: Any, data: Any, settings: Mapping[str, Any], metrics: Metrics
     ) -> None:
-        super().__init__(call, default_name=type(call.model).__name__)
+        super().__init__(call, default_name=type(call.model).__name__, initial=settings.get("initial"))
         plain_optimizer = unwrap_prepared(optimizer)
         # Accelerate's loader counts epochs. With a plain optimizer it is read as in 0.4.0, whose tasks must be found
         # again.
@@ -59,6 +62,9 @@ class PlainAdapter(Adapter):
     def find_shuffled(self, objects: UserObjects) -> RequestedTraining | None:
         return find_shuffled_training(self.call, objects, self._arguments, self._settings)
 
+    def adopt(self, requested: RequestedTraining) -> None:
+        self._bundle = requested.identity.bundle
+
     def run_and_load(self, run: Run, objects: UserObjects) -> Any:
         self._trained = follow_round(run, 0, _build_bar(run))
         # The weights change only now, so a call that was interrupted before starts from the same ones again.
@@ -70,7 +76,7 @@ class PlainAdapter(Adapter):
         if self.call.advances:
             self.call.advance(self._data, self._settings["scheduler"], objects.config)
             advance_epoch(self._prepared_loader, objects.config.steps)
-        _report_result(run, self._trained, objects, self._metrics)
+        _report_result(run, _with_bundle(self._trained, self._bundle), objects, self._metrics)
         _report_repetition(self.call, run, self._trained)
 
 
@@ -79,6 +85,13 @@ def _build_bar(run: Run) -> TrainingBar:
     steps = run.builder.schedules[ONLY_VARIANT]
     update_ends = [end - steps.start for end in run.builder.bundle.update_ends if steps.start < end <= steps.stop]
     return TrainingBar(run.name, update_ends)
+
+
+def _with_bundle(trained: Trained, bundle: Bundle) -> Trained:
+    """Return a result that is scored on another ``bundle`` of the same training."""
+    # Another compiler may keep other tensors for the optimizer, and no score depends on those.
+    blank = bundle.matching(trained.state).blank_state()
+    return Trained(trained.name, {**blank, **trained.state}, bundle)
 
 
 def _report_result(run: Run, trained: Trained, objects: UserObjects, metrics: Metrics) -> None:

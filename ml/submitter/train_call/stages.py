@@ -6,15 +6,20 @@ continues where the first call stopped.
 
 from __future__ import annotations
 
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.patching import assigning
+from solvent.ml.samples.global_generators import GeneratorStates
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
+from solvent.ml.submitter.train_call.earlier_releases.borrowed_seeds import find_borrowed_seed
 from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.user_objects import UserObjects
@@ -36,10 +41,9 @@ def run_stages(adapter: Adapter) -> Any:
                 run, objects = restored
             else:
                 with adapter.reading_data():
-                    # 2. Describe. A repeated call records the same batches, because it finds the first call's seed.
-                    # 3. Compile and identify. Both stages may run twice, to find an earlier release's payment.
-                    requesting = requesting_training(adapter.call, adapter.describe, partial(_identify, adapter))
-                    requested = adapter.contexts.enter_context(requesting)
+                    # 2. Describe. A repeated call records the same batches, because it has the first call's seed.
+                    # 3. Compile and identify. Both stages may be repeated, to find an earlier release's payment.
+                    requested = _request_under_borrowed_seed(adapter) or _request(adapter, adapter.contexts)
                     adapter.adopt(requested)
                     objects = requested.objects
 
@@ -61,6 +65,28 @@ def run_stages(adapter: Adapter) -> Any:
         # 8. Probe again. A term of the loss that was 0 at the start may count padding or filler rows by now.
         objects.warn_of_final_difference()
     return result
+
+
+def _request(adapter: Adapter, contexts: ExitStack) -> RequestedTraining:
+    """Describe and identify the call's training. The later stages must run within the ``contexts``."""
+    return contexts.enter_context(requesting_training(adapter.call, adapter.describe, partial(_identify, adapter)))
+
+
+def _request_under_borrowed_seed(adapter: Adapter) -> RequestedTraining | None:
+    """Return the training on the batches of another seed than the script's, if an earlier release has paid for that."""
+    call = adapter.call
+    borrowed = find_borrowed_seed(call, adapter.initial)
+    if borrowed is None:
+        return None
+    generators = GeneratorStates.read()
+    with ExitStack() as contexts, suppress(BudgetExceeded):  # which only an unpaid training raises
+        contexts.enter_context(assigning(call, seed=borrowed, folder=call.folder / "borrowed"))
+        requested = _request(adapter, contexts)
+        if requested.is_paid:
+            adapter.contexts.enter_context(contexts.pop_all())
+            return requested
+    generators.restore()
+    return None
 
 
 def _identify(adapter: Adapter, described: UserObjects) -> RequestedTraining:

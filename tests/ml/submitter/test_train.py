@@ -35,6 +35,7 @@ from tests.support.chain import account
 from tests.support.evaluations import MergingLora, terms_of
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
 from tests.support.terminals import blocks
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "tutorials" / "first-task.md"
@@ -43,8 +44,8 @@ Y = (X[:, 0] > 0.5).long()
 
 
 def setup(seed: int = 0) -> tuple[nn.Module, nn.Module, torch.optim.Optimizer]:
-    """What a notebook has after its first cells."""
-    torch.manual_seed(seed)
+    """What an unseeded notebook has after its first cells."""
+    start_unseeded(seed)
     model = nn.Sequential(nn.Linear(6, 8), nn.ReLU(), nn.Linear(8, 2))
     return model, nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters(), lr=0.05)
 

@@ -109,6 +109,8 @@ class LibraryLoop(Library):
     """The call that runs the loop, as messages name it."""
     stop_setting: str
     """The library's setting that makes the loop stop every few updates, as messages name it."""
+    own_seed: int | None = None
+    """The seed that the library has, by default or from the user; None if it has none."""
     seed = 0
     """The seed of the batches, unless `record` is given one."""
     order_seed: int | None = None

@@ -37,6 +37,7 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_wei
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
 
 pytestmark = pytest.mark.extended
 GUIDE = Path(__file__).resolve().parents[4] / "docs" / "guides" / "continuing.md"
@@ -212,7 +213,7 @@ def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_
 
 @pytest.mark.thorough(except_cases=["True"])
 @pytest.mark.parametrize("has_generator", [False, True])
-def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_same(
+def test_each_round_records_other_batches_and_an_unseeded_restart_the_same(
     has_generator: bool, notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def add_noise(rows: list[Any]) -> tuple[Tensor, Tensor]:
@@ -220,7 +221,7 @@ def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_sa
         return x + torch.randn(x.shape, generator=generator), y
 
     for seed in (1, 2):
-        torch.manual_seed(seed)
+        start_unseeded(seed)
         model, generator = build(), torch.Generator().manual_seed(0) if has_generator else None
         optimizer = optim.Adam(model.parameters(), lr=0.05)
         scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
@@ -303,7 +304,7 @@ def test_a_loader_that_a_release_has_shuffled_is_not_paid_again(
 
 def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: Notebook) -> None:
     def train(seed: int, is_fresh: bool = True) -> Tensor:
-        torch.manual_seed(seed)
+        start_unseeded(seed)
         model = nn.Sequential(nn.Linear(6, 5).requires_grad_(False), nn.Tanh(), nn.Linear(5, 3))
         model[0] = model[0] if is_fresh else build()[0].requires_grad_(False)
         return solvent.train(model, LOSS, optim.Adam(model[2].parameters()), (X, Y), steps=2, **notebook.terms)[

@@ -26,6 +26,7 @@ from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE, read_f
 from solvent.ml.submitter.train_call.identity import decode_spec
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
+from tests.support.seeds import start_unseeded
 
 X = torch.arange(160).reshape(32, 5) ** 2 % 89 / 64
 Y = X[:, :2].argmax(dim=1)
@@ -72,7 +73,7 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         raise Followed(*run.submit_round())
 
     def call(given: Notebook = Notebook(), **keywords: Any) -> bytes:
-        torch.manual_seed(given.seed)
+        start_unseeded(given.seed)
         model = Net(given.between)
         given.edit(model)
         optimizer = given.optimizer(model.parameters())

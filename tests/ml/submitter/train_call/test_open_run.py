@@ -15,6 +15,7 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.train_call import open_run
 from solvent.runtime.pallets import tasks
 from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
 
 X = torch.arange(48.0).reshape(16, 3) / 48
 Y = (X[:, 0] > 0.5).long()
@@ -67,7 +68,7 @@ def test_a_restart_with_other_start_weights_pays_for_one_task(
     confirm_price = open_run.confirm_price
 
     def train(weight_seed: int) -> None:
-        torch.manual_seed(weight_seed)
+        start_unseeded(weight_seed)
         model = nn.Linear(3, 2)
         nn.init.orthogonal_(model.weight)  # no task can draw these, so they are uploaded and change the spec
         optimizer = optim.SGD(model.parameters(), lr=0.1)

@@ -27,6 +27,7 @@ from solvent.ml.training import atomic_files, hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
 from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
 
 X = torch.arange(16 * 200).reshape(16, 200) ** 2 % 89 / 64
 Y = X[:, :2].argmax(dim=1)
@@ -39,7 +40,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
 
 
 def build() -> nn.Sequential:
-    torch.manual_seed(0)
+    start_unseeded(0)
     model = nn.Sequential(nn.Linear(200, 100), nn.Tanh(), nn.Linear(100, 2))
     model[0].weight.data.copy_(torch.arange(20_000).reshape(100, 200) % 17 / 1000)  # as if it were pretrained
     return model

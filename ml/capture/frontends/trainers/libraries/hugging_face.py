@@ -112,7 +112,7 @@ class TransformersLoop(LibraryLoop):
     def __init__(self, trainer: Any, keywords: Mapping[str, Any] | None = None) -> None:
         super().__init__(_with_companions(unwrap(trainer.model), trainer))
         self.trainer = trainer
-        self.seed = trainer.args.seed
+        self.seed = self.own_seed = trainer.args.seed
         self._keywords = keywords or {}
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None

@@ -109,7 +109,8 @@ class LightningLoop(LibraryLoop):
         self._attribute_names = frozenset(vars(module))
         self._created: dict[str, Any] | None = None
         """The attributes that hooks have created by the first batch of the dry run. The traced step needs them too."""
-        self.seed = int(os.environ.get("PL_GLOBAL_SEED", 0))  # set by seed_everything
+        if "PL_GLOBAL_SEED" in os.environ:  # set by seed_everything
+            self.seed = self.own_seed = int(os.environ["PL_GLOBAL_SEED"])
 
     @classmethod
     def of(

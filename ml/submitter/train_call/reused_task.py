@@ -1,0 +1,87 @@
+"""Telling the user that a call of `solvent.train` gets an earlier call's model, and how the two calls differ."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.tasks.task_files import tasks_folder
+from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, is_first_part
+from solvent.ml.submitter.train_call.fingerprint import (
+    UNKNOWN_WEIGHTS,
+    Fingerprint,
+    read_fingerprint,
+    write_fingerprint,
+)
+from solvent.ml.submitter.train_call.user_objects import warn_of_difference
+from solvent.terminal import print_line
+
+OTHER_WEIGHTS = "It started from other initial weights; another `name` trains again from the current ones."
+UNSEEDED = (
+    "This script sets no seed, so it gets the earlier call's model, and no new one. To train another, call "
+    "torch.manual_seed with a new seed below 2**32 before you build the model, or pass a new `name`."
+)
+OTHER_START = (
+    "This call gets the model of {name!r}, which started from other initial weights. A new `name` trains from the "
+    "current ones. For the same weights in every run, set the seed right before you build the model."
+)
+OTHER_SEED = (
+    "This call has the seed {ours}, but gets the model of {name!r}, as a call with the seed {theirs} did. A new `name` "
+    "trains with this seed."
+)
+EARLIER_RELEASE = "An earlier release gave it a random seed. A new `name` trains with the script's seed."
+
+
+def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
+    """Report that a paid task is this training, and store today's fingerprint with it.
+
+    :raises InvalidRequest: if its result was loaded before, and the model now has weights unrelated to it.
+    """
+    name = earlier.note.name
+    was_loaded = bool(earlier.note.model)
+    if was_loaded and not earlier.begins_alike and not requested.is_named:
+        raise InvalidRequest(
+            f"the earlier run {name!r} was this training, from other initial weights: pass name={name!r} to load its "
+            "result, or a new `name` to train again from the current weights"
+        )
+    ours = requested.identity.fingerprint
+    has_parts = ours.is_loop and is_first_part(earlier.note)
+    subject = "its first part " if has_parts else ""
+    print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
+    print_line("What it has paid for is not paid again. The cost at the end includes that of the earlier calls.")
+
+    theirs = _update_fingerprint(requested, earlier)
+    if ours.seed is None:
+        if not earlier.begins_alike:
+            print_line(OTHER_WEIGHTS)
+        if requested.request.seed is None and earlier.task_id not in requested.held_results:
+            print_line(UNSEEDED)
+    elif not earlier.has_same_start:
+        warn_of_difference(OTHER_START.format(name=name))
+    elif theirs.seed not in (None, ours.seed):
+        warn_of_difference(OTHER_SEED.format(name=name, ours=ours.seed, theirs=theirs.seed))
+    elif not theirs.is_after_0_6:
+        print_line(EARLIER_RELEASE)
+
+
+def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> Fingerprint:
+    """Store and return a task's fingerprint with today's digests, by which the next call needs to run no programs."""
+    ours = requested.identity.fingerprint
+    unknown = replace(ours, weights=UNKNOWN_WEIGHTS, draws="", seed=None, is_after_0_6=False)
+    stored = read_fingerprint(earlier.task_id) or unknown
+
+    # What the task started from stays. Only a seeded call can supply what an earlier release did not store.
+    has_initial_weights = earlier.has_same_start and earlier.task_id not in requested.held_results
+    is_incomplete = not stored.is_after_0_6 and stored.seed is None
+    start = ours if is_incomplete and has_initial_weights and ours.seed is not None else stored
+    updated = replace(
+        ours,
+        weights=start.weights,
+        fresh=start.fresh,
+        draws=start.draws,
+        seed=start.seed,
+        stream=start.stream,
+        is_after_0_6=stored.is_after_0_6,
+    )
+    write_fingerprint(tasks_folder() / earlier.task_id.hex(), updated)
+    return updated

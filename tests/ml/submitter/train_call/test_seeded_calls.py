@@ -1,0 +1,228 @@
+"""A seed means to `solvent.train` what it means to PyTorch, and a call that finds its training says what it gets."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import nn, optim
+from torch.utils.data import DataLoader, TensorDataset
+
+import solvent
+from solvent.ml.samples.global_generators import list_generator_texts
+from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
+from solvent.ml.submitter.tasks.task_files import tasks_folder
+from solvent.ml.submitter.train_call import call
+from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
+from solvent.ml.submitter.train_call.user_objects import digest_weights
+from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
+
+pytestmark = pytest.mark.extended
+X = torch.sin(torch.arange(48.0) ** 2).reshape(16, 3)
+Y = (X[:, 0] > 0).long()
+RECORDED = DataLoader(TensorDataset(X, Y), 4, sampler=torch.utils.data.SubsetRandomSampler(range(12)))
+
+
+@pytest.fixture
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
+        yield opened
+
+
+def build(seed: int | None = None) -> nn.Sequential:
+    """Return a model whose weights a task draws again."""
+    if seed is not None:
+        torch.manual_seed(seed)
+    return nn.Sequential(nn.Dropout(0.2), nn.Linear(3, 2))
+
+
+def build_uploaded() -> nn.Sequential:
+    model = build()
+    nn.init.orthogonal_(model[1].weight)
+    return model
+
+
+def build_pretrained(seed: int) -> nn.Sequential:
+    model = build(seed)
+    for parameter in model.parameters():
+        nn.init.ones_(parameter)
+    return model
+
+
+def train(notebook: Notebook, model: nn.Module, data: Any = (X, Y), **keywords: Any) -> str:
+    """Return the digest of the trained weights."""
+    keywords = {"steps": 3, "compare": False} | notebook.terms | keywords
+    solvent.train(model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.5), data, **keywords)
+    return digest_weights(model)
+
+
+@contextmanager
+def paying_as_0_6() -> Iterator[None]:
+    """Ignore the script's seed in this block, and leave the fingerprints without what that release did not store."""
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(call, "find_user_seed", lambda *_: None)
+        yield
+    for path in tasks_folder().glob(f"*/{FINGERPRINT_FILE}"):
+        stored = json.loads(path.read_text())
+        for name in ("is_after_0_6", "seed", "draws", "stream"):
+            del stored[name]
+        path.write_text(json.dumps(stored))
+
+
+@pytest.mark.parametrize("data", [(X, Y), RECORDED], ids=["shuffled", "recorded"])
+def test_a_seed_decides_the_bits_whatever_the_name_and_the_earlier_runs(notebook: Notebook, data: Any) -> None:
+    first = train(notebook, build(1), data)
+    second = train(notebook, build(2), data)
+    assert train(notebook, build(1), data) == first != second
+    assert len(notebook.tasks) == 2
+
+    notebook.move_to("colleague")
+    assert train(notebook, build(2), data, name="theirs") == second
+    with pytest.raises(InvalidRequest, match="seed or terms differ"):
+        train(notebook, build(1), data, name="theirs")
+    assert len(notebook.tasks) == 3
+
+
+def test_the_seed_of_a_task_is_the_same_in_every_release_unless_the_request_has_one(notebook: Notebook) -> None:
+    train(notebook, build(0))
+    request = replace(notebook.terms["request"], seed=5)
+    assert train(notebook, build(0), request=request) == train(notebook, build(1), request=request)
+    assert [spec.seed for spec in notebook.tasks.values()] == [3243331418946818215, 5]
+
+
+@pytest.mark.parametrize("build_member", [build, build_uploaded])
+def test_each_model_of_a_seeded_ensemble_is_trained_once(
+    notebook: Notebook, build_member: Callable[[], nn.Module]
+) -> None:
+    def script() -> list[str]:
+        torch.manual_seed(0)
+        members = [build_member(), build_member()]
+        return [train(notebook, member) for member in members]
+
+    first, second = script()
+    assert first != second
+    assert script() == [first, second]
+    assert len(notebook.tasks) == 2
+
+
+@pytest.mark.thorough
+def test_another_seed_trains_the_same_weights_into_another_model(notebook: Notebook) -> None:
+    assert train(notebook, build_pretrained(1)) != train(notebook, build_pretrained(2))
+
+
+@pytest.mark.thorough(except_cases=["recorded"])
+@pytest.mark.parametrize("data", [(X, Y), RECORDED], ids=["shuffled", "recorded"])
+def test_neither_training_nor_finding_a_model_advances_a_generator(notebook: Notebook, data: Any) -> None:
+    for _ in range(2):
+        model = build(0)
+        before = [generator.read() for generator in list_generator_texts([])]
+        train(notebook, model, data, validation=(X, Y), compare=True)
+        assert [generator.read() for generator in list_generator_texts([])] == before
+    torch.rand(1)
+    with pytest.warns(NothingTrained):
+        train(notebook, model, data)
+    assert len(notebook.tasks) == 1
+
+
+def test_an_unseeded_script_is_told_whose_model_it_gets(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
+    first = train(notebook, build())
+    assert "sets no seed" not in capsys.readouterr().out
+    start_unseeded(1)
+    assert train(notebook, build()) == first
+    assert "sets no seed, so it gets the earlier call's model" in capsys.readouterr().out
+    assert train(notebook, build(1)) != first
+
+
+@pytest.mark.thorough
+def test_a_script_that_seeds_after_building_its_model_does_not_pay_at_each_restart(notebook: Notebook) -> None:
+    def script(process: int, **keywords: Any) -> str:
+        start_unseeded(process)
+        model = build()
+        torch.manual_seed(0)
+        return train(notebook, model, **keywords)
+
+    first = script(1)
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
+        script(2)
+    with pytest.warns(TrainingDiffers, match="set the seed right before you build the model"):
+        assert script(2, name="Sequential") == first
+
+
+def test_a_seeded_loop_trains_again_under_a_new_name_and_finds_its_own_tasks(notebook: Notebook) -> None:
+    def script(name: str) -> list[str]:
+        model = build(0)
+        return [train(notebook, model, name=name, advance=True, certify=notebook.folder / name) for _ in range(2)]
+
+    assert script("one") == script("other") == script("one")
+    first, second, third, fourth = (spec.seed for spec in notebook.tasks.values())
+    assert first == third != second == fourth
+
+
+def test_a_task_of_0_6_is_found_by_its_start_also_under_a_borrowed_seed(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def script() -> list[str]:
+        return [train(notebook, build(seed), RECORDED, steps=seed) for seed in (2, 3)]
+
+    with paying_as_0_6():
+        paid = script()
+    assert script() == script() == paid
+    assert capsys.readouterr().out.count("An earlier release gave it a random seed") == 4
+    assert len(notebook.tasks) == 2
+
+    longer = train(notebook, build(3), RECORDED, steps=4)
+    notebook.move_to("colleague")
+    assert train(notebook, build(3), RECORDED, steps=4) == longer
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_start_known", [True, False])
+def test_a_task_of_an_earlier_release_is_one_model_of_a_sweep(notebook: Notebook, is_start_known: bool) -> None:
+    with paying_as_0_6():
+        paid = train(notebook, build(1))
+    if not is_start_known:
+        next(tasks_folder().glob(f"*/{FINGERPRINT_FILE}")).unlink()
+    assert [train(notebook, build(seed)) == paid for seed in (1, 2, 1)] == [True, False, True]
+
+
+@pytest.mark.thorough
+def test_a_second_seed_that_gets_a_task_of_0_6_is_warned(notebook: Notebook) -> None:
+    with paying_as_0_6():
+        paid = train(notebook, build_pretrained(1))
+    assert train(notebook, build_pretrained(1)) == paid
+    with pytest.warns(TrainingDiffers, match="has the seed 2, but gets the model of 'Sequential'"):
+        assert train(notebook, build_pretrained(2)) == paid
+
+
+@pytest.mark.thorough
+def test_a_new_chain_does_not_get_the_random_seed_of_a_lost_task(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with paying_as_0_6():
+        train(notebook, build(1))
+    seeded = train(notebook, build(1), name="seeded")
+    with closing(Notebook(tmp_path / "restarted", monkeypatch)) as restarted:
+        assert restarted.client.genesis_hash() == notebook.client.genesis_hash()
+        notebook.move_to("home")
+        assert train(restarted, build(1), name="Sequential") == seeded
+
+
+def test_a_training_that_is_found_is_scored_on_this_calls_rows(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for rows, labels in [(X, Y), (X[:5], 1 - Y[:5])]:
+        model = build(0)
+        train(notebook, model, validation=(rows, labels))
+        accuracy = (model.eval()(rows).argmax(1) == labels).float().mean()
+        assert f"on {len(rows)} held-out samples: accuracy {accuracy:.1%}" in capsys.readouterr().out
+    train(notebook, build(0))
+    assert not re.search("held-out|accuracy", capsys.readouterr().out)
+    assert len(notebook.tasks) == 1
