@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+import warnings
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, nullcontext
 from functools import partial
@@ -34,8 +35,10 @@ from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
+from solvent.ml.patching import assigning
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.samples.table_header import AmbiguousHeader
 from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.runtime.errors import SolventError
 
@@ -100,6 +103,14 @@ def capture_names(
         compile_task(from_settings(names, beside, steps, batch_size, read_built), folder, shards)
 
 
+def _show_warning(show: Callable[..., None], message: Warning | str, *details: Any, **options: Any) -> None:
+    """Send a warning about a table to the parent, which shows other output only after a failure."""
+    if isinstance(message, AmbiguousHeader):
+        warn_parent(" ".join(str(message).splitlines()))
+    else:
+        show(message, *details, **options)
+
+
 def main() -> None:
     """Capture the file on the command line. On failure, print the reason to stderr and exit with code 1."""
     parser = argparse.ArgumentParser(prog="python -m solvent.ml.capture.compile_file")
@@ -130,6 +141,7 @@ def main() -> None:
         figures = parse_overrides(arguments.figures)
         sizes = arguments.steps, arguments.batch_size
         with reporting(report_to_parent) if arguments.report_progress else nullcontext(), ExitStack() as stack:
+            stack.enter_context(assigning(warnings, showwarning=partial(_show_warning, warnings.showwarning)))
             faults = stack.enter_context(compiling_as_0_5()) if arguments.as_0_5 else []
             capture_file(
                 arguments.file,

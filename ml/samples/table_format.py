@@ -14,7 +14,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice, zip_longest
 from pathlib import Path
 from typing import IO
@@ -44,6 +44,8 @@ class TableFormat:
     decimal: str
     columns: tuple[str, ...]
     first: int
+    doubt: str = field(default="", compare=False)
+    """A warning about the header."""
 
     def rows(self) -> Iterator[tuple[int, list[str]]]:
         """Yield every non-empty data row, with the line on which it starts."""
@@ -121,9 +123,9 @@ def _infer_format(path: Path, size: int) -> TableFormat:
     rows = list(number_rows(io.StringIO(text, newline=""), separator))
     if separator_line:
         rows = rows[1:]
-    columns, body = find_header(path, rows)
+    columns, body, doubt = find_header(path, rows)
     decimal = _find_decimal(path, body, separator)
-    return TableFormat(path, encoding, separator, decimal, columns, body[0][0])
+    return TableFormat(path, encoding, separator, decimal, columns, body[0][0], doubt)
 
 
 def _refuse_stray_quote(path: Path, encoding: str, separator: str) -> None:

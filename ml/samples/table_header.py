@@ -32,15 +32,21 @@ OUTLIER = 5
 """How far a name lies from the values of its column, as a multiple of their range."""
 
 
+class AmbiguousHeader(UserWarning):
+    """The first lines of a table could be read in another way."""
+
+
 class Header(NamedTuple):
     """The names of the columns, and the samples below them. An empty column has no name."""
 
     columns: tuple[str, ...]
     body: Rows
+    doubt: str = ""
+    """A warning, if the first lines could be read in another way."""
 
 
 def find_header(path: Path, rows: Rows) -> Header:
-    """Find the header among the first rows of a file. Raises `DataMalformed` if it is ambiguous."""
+    """Find the header among the first rows of a file. Raises `DataMalformed` for no table, or an unclear target."""
     width = Counter(len(row) for _, row in rows).most_common(1)[0][0] if rows else 0
     guess = _guess(rows, width)
     try:
@@ -49,7 +55,11 @@ def find_header(path: Path, rows: Rows) -> Header:
         if guess and keep_misreading(f"The first lines of a table may have been misread: {error}."):
             return guess
         raise
-    if guess and guess != header and keep_misreading(_describe_guess(path, guess, header)):
+    if (
+        guess
+        and (guess.columns, guess.body) != (header.columns, header.body)
+        and keep_misreading(_describe_guess(path, guess, header))
+    ):
         return guess
     return header
 
@@ -90,10 +100,15 @@ def _find(path: Path, rows: Rows, width: int) -> Header:
         below.insert(0, rows[start][1])
         start -= 1
     line, first = rows[start]
-    if _is_names(path, line, first, below):
+    is_names = _is_names(first, below)
+    doubt = ""
+    if is_names is None:
+        is_names = _is_heading(first, below[:3])
+        doubt = _describe_ambiguous(path, line, first, is_names)
+    if is_names:
         if not rows[start + 1 :]:
             raise DataMalformed(f"{path} has column names on line {line}, and no rows below them")
-        return Header(_name_columns(first, below, width), rows[start + 1 :])
+        return Header(_name_columns(first, below, width), rows[start + 1 :], doubt)
 
     samples = [first, *below]
     while start and _is_sample(rows[start - 1][1], samples[:MANY_ROWS]):
@@ -101,17 +116,21 @@ def _find(path: Path, rows: Rows, width: int) -> Header:
     body = rows[start:]
     line, above = rows[start - 1] if start else (0, [])
     if columns := _index_heading(above, [row for _, row in body if len(row) == width]):
-        return Header(columns, body)
+        return Header(columns, body, doubt)
     names = [cell for cell in above if cell]
+    kept = {0, *used}
+    unnamed = tuple(UNNAMED.format(place + 1) if place in kept else "" for place in range(width))
     if 2 * len(names) <= len(used) and not any(name.lower() in TARGETS for name in names):  # a title, or nothing
-        kept = {0, *used}
-        return Header(tuple(UNNAMED.format(place + 1) if place in kept else "" for place in range(width)), body)
-    if len(above) <= used[-1] or any(above[width:]):
-        raise DataMalformed(
-            f"line {line} of {path} has {len(names)} names, but the rows below have {len(used)} values: name each "
-            "column, or remove the line if it is a title"
-        )
-    return Header(_name_columns(above, samples, width), body)
+        return Header(unnamed, body, doubt)
+    if len(above) > used[-1] and not any(above[width:]):
+        return Header(_name_columns(above, samples, width), body, doubt)
+
+    mismatch = f"line {line} of {path} has {len(names)} names, but the rows below have {len(used)} values"
+    advice = "name each column, or remove the line if it is a title"
+    if any(name.lower() in TARGETS for name in names[:-1]) and names[-1].lower() not in TARGETS:
+        raise DataMalformed(f"{mismatch}: {advice}")  # without names, the last column would be the target
+    as_title = f"{mismatch}, so it is skipped as a title: {advice}"
+    return Header(unnamed, body, ". Also, ".join(filter(None, [as_title, doubt])))
 
 
 def _name_columns(names: list[str], samples: list[list[str]], width: int) -> tuple[str, ...]:
@@ -141,8 +160,8 @@ def _is_sample(row: list[str], samples: list[list[str]]) -> bool:
     return False
 
 
-def _is_names(path: Path, line: int, row: list[str], below: list[list[str]]) -> bool:
-    """Return whether a first row names the columns. Raises `DataMalformed` if it could as well be a sample."""
+def _is_names(row: list[str], below: list[list[str]]) -> bool | None:
+    """Return whether a first row names the columns; None if it could as well be a sample."""
     if not below or _has_word_above_numbers(row, below[:3]):
         return _is_heading(row, below[:3])
     new_words = _list_new_words(row, below)
@@ -170,10 +189,15 @@ def _is_names(path: Path, line: int, row: list[str], below: list[list[str]]) -> 
         is_lone_word = any(min(counts.values()) >= least for counts in classes)
         if not (is_unlike or is_lone_word):
             return False
+    return None
+
+
+def _describe_ambiguous(path: Path, line: int, row: list[str], is_names: bool) -> str:
+    reading = "names" if is_names else "a sample"
     shown = ", ".join(row if len(row) <= 6 else [*row[:3], "...", *[*filter(None, row)][-2:]]).rstrip(", ")
-    raise DataMalformed(
-        f"line {line} of {path} could be column names or a sample ({shown}). If it has names, replace them by words. "
-        "If it is a sample, add a line of names above it"
+    return (
+        f"line {line} of {path} could be column names or a sample ({shown}), and is read as {reading}. If it has "
+        "names, replace them by words. If it is a sample, add a line of names above it"
     )
 
 

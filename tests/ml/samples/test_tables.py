@@ -356,9 +356,6 @@ def test_a_first_sample_is_not_a_header(text: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "words", "earlier_rows"),
     [
-        ("0,1,2,0\n" + LABEL_FIRST, r"line 1 of .* column names or a sample \(0, 1, 2, 0\)", 4),
-        ("400,402,404,406\n" + LABEL_FIRST, "line 1 of .* column names or a sample", 4),
-        ("3,1,2,kind\n" + FRUIT * 10, "line 1 of .* column names or a sample", 31),
         ("label,a,b\n" + LABEL_FIRST, "line 1 of .* has 3 names, but the rows below have 4 values", 3),
         ("1,,3,0\n2,,4,1\n" + LABEL_FIRST, "line 1 of .*'column2' is empty", 3),
         ("label,a,,c\n1,,3,0\n" + LABEL_FIRST, "line 2 of .*'a' is empty", 3),
@@ -432,16 +429,35 @@ def test_a_cell_may_be_longer_than_the_limit_of_the_csv_module(text: str, tmp_pa
     assert csv.field_size_limit() == limit
 
 
-def test_a_wide_header_that_release_0_5_took_for_a_sample_is_read_so_again_with_a_fault(
+def test_a_wide_header_that_release_0_5_took_for_a_sample_is_read_so_again_with_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table_format, "SNIFFED_BYTES", 256)
     build_wide_frame(columns=40, rows=30).set_axis(range(400, 810, 10), axis=1).to_csv(tmp_path / "t.csv", index=False)
-    with pytest.raises(DataMalformed, match="could be column names or a sample"):
-        read(tmp_path / "t.csv")
-    with compiling_as_0_5() as faults:
+    with pytest.warns(UserWarning, match="could be column names or a sample"):
         assert len(read(tmp_path / "t.csv")) == 31
-    assert len(faults) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "words", "rows"),
+    [
+        ("0,1,2,0\n" + LABEL_FIRST, r"line 1 of .* \(0, 1, 2, 0\), and is read as a sample", 4),
+        ("400,402,404,406\n" + LABEL_FIRST, "line 1 of .* column names or a sample", 4),
+        ("3,1,2,kind\n" + FRUIT * 10, "line 1 of .* column names or a sample", 31),
+        ("Fruit, weighed in May, by hand\n" + FRUIT * 2, "line 1 of .* skipped as a title", 6),
+        ("Fruit, in May, June, July, August, by hand\n" + FRUIT * 2, "skipped as a title", 6),
+        ("Fruit, May 3, 2020\n" + FRUIT * 2, "skipped as a title", 6),
+    ],
+)
+def test_ambiguous_first_lines_are_read_as_in_release_0_5_with_a_warning(
+    text: str, words: str, rows: int, tmp_path: Path
+) -> None:
+    (tmp_path / "t.csv").write_text(text)
+    with pytest.warns(UserWarning, match=words):
+        data = read(tmp_path / "t.csv")
+    with pytest.warns(UserWarning, match=words), compiling_as_0_5() as faults:
+        assert read(tmp_path / "t.csv").root == data.root
+    assert (len(data), faults) == (rows, [])
 
 
 @pytest.mark.parametrize("row", [0, 3])
