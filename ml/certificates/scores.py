@@ -214,7 +214,10 @@ def _as_certified(verified: Verified, describe: Describe) -> Recall:
     def describe_score(score: Score) -> EvaluationConfig:
         if score.path not in by_path:
             is_its = partial(_is_evaluation_of, verified, score)
-            by_path[score.path] = describe_or_recall(partial(describe_scorer, score.scorer), is_its)
+            config = describe_or_recall(partial(describe_scorer, score.scorer), is_its)
+            if config.is_guessed and not is_its(config):  # an honest score may be of another output
+                raise CannotLoad(f"in your evaluation, {config.doubt}")
+            by_path[score.path] = config
         return by_path[score.path]
 
     return describe_score

@@ -1,7 +1,7 @@
 """Choosing what an evaluation scores: which of the model's outputs, against which field of the data.
 
 The model's own loss decides, if it is a known loss of exactly one output and one field. Otherwise names and shapes must
-leave one pair, or the user names it.
+leave one pair, or the user names it. Among several, that of `guess_by_convention` is taken with a warning.
 """
 
 from __future__ import annotations
@@ -80,6 +80,8 @@ class Choice:
     """A warning: the model's own loss does not confirm the pair."""
     correction: str = ""
     """How it differs from `guess_by_convention`."""
+    ambiguity: str = ""
+    """A warning: other pairs fit too, and only the convention has decided."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -132,7 +134,10 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
         with suppress(SolventError):
             readings = _read_pairs(own_loss, probe.list_pairs(others), wishes.scorer)
     candidates = list(readings) or _list_fitting(pairs, wishes, own_loss is not None, rows.data)
-    pair = _pick(candidates if readings else probe.without_inputs(candidates), own_loss, readings)
+    usual_targets = (NEXT_TOKENS, LABELS) if guess.target == NEXT_TOKENS else (guess.target,)
+    usual = [pair for pair in candidates if pair.target in usual_targets and probe.is_default(pair)]
+    candidates = candidates if readings else probe.without_inputs(candidates)
+    pair, ambiguity = _pick(candidates, usual if wishes.output is None else [], own_loss, readings)
     reading = readings.get(pair)
     if reading is not None and reading.obstacle:
         raise CannotEvaluate(reading.obstacle)
@@ -142,7 +147,7 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
         raise CannotEvaluate(obstacle)
 
     rows = probe.without_other_labels(ignoring_padding(rows, pair.target), pair.target)
-    choice = Choice(rows, pair.target, pair.output, reading and reading.scorer)
+    choice = Choice(rows, pair.target, pair.output, reading and reading.scorer, ambiguity=ambiguity)
     is_shifted = reading.is_shifted if reading else guess.target == NEXT_TOKENS and pair.target == LABELS
     if is_shifted and pair.target != NEXT_TOKENS:
         choice = replace(choice, rows=with_next_tokens(rows, pair.target), target=NEXT_TOKENS)
@@ -440,8 +445,10 @@ def _follows_from(pair: _Pair, other: _Pair) -> bool:
     return _is_same(pair.outputs, other.outputs.softmax(-1)) or _is_same(pair.outputs, other.outputs.sigmoid())
 
 
-def _pick(pairs: list[_Pair], own_loss: float | None, readings: Mapping[_Pair, Reading]) -> _Pair:
-    """Return the only pair. Raises `CannotEvaluate` if there are several that differ."""
+def _pick(
+    pairs: list[_Pair], usual: list[_Pair], own_loss: float | None, readings: Mapping[_Pair, Reading]
+) -> tuple[_Pair, str]:
+    """Return the only pair, or else a ``usual`` one with a warning. Raises `CannotEvaluate` if there is neither."""
     pairs = [pair for pair in pairs if not any(_follows_from(pair, other) for other in pairs)]
     first = pairs[0]
 
@@ -455,13 +462,17 @@ def _pick(pairs: list[_Pair], own_loss: float | None, readings: Mapping[_Pair, R
         )
 
     if all(map(is_equivalent, pairs)):
-        return first
+        return first, ""
     if own_loss is None:
         cause = "the model returns no loss that would tell"
     else:
         cause = f"its own loss is the plain loss of {'each' if readings else 'none'} of them"
     shown = "; ".join(f"{pair} (shape {list(pair.outputs.shape[1:])})" for pair in pairs[:6])
-    raise CannotEvaluate(f"it is ambiguous what to score, and {cause}: {shown}. To choose, {HOW_TO_NAME}")
+    ambiguity = f"it is ambiguous what to score, and {cause}: {shown}. To choose, {HOW_TO_NAME}"
+    guessed = next((pair for pair in pairs if pair in usual), None)
+    if guessed is None:
+        raise CannotEvaluate(ambiguity)
+    return guessed, f"the score is of {guessed}, and may be wrong: {ambiguity}"
 
 
 def _refuse_probabilities(pair: _Pair, scorer: str | None, reading: Reading | None) -> None:

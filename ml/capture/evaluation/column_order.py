@@ -29,13 +29,34 @@ def arrange_like(rows: Rows) -> tuple[Rows, str]:
     return replace(rows, data=data), REARRANGED if is_changed else ""
 
 
+def describe_renamed(rows: Rows) -> str:
+    """Return a warning if `arrange_like` takes features by position although their names are not the training's."""
+    if rows.training is None or not _seems_renamed(rows.data.columns, rows.training):
+        return ""
+    return (
+        f"the features {_list(rows.data.columns.features)} are taken by position for the training's "
+        f"{_list(rows.training.features)}, so the score may be wrong: give the columns the training's names"
+    )
+
+
+def _seems_renamed(own: ColumnNames, training: ColumnNames) -> bool:
+    """Return whether some features have new names, and none of the training's columns is in another place."""
+    if len(own.features) != len(training.features) or not _has_names(training, own):
+        return False
+    pairs = zip(own.features, training.features, strict=True)
+    changed = {name.casefold() for name, trained in pairs if name.casefold() != trained.casefold()}
+    known = {name.casefold() for name in (*training.features, training.target)}
+    is_reordered = set(own.features) == set(training.features)
+    return not is_reordered and changed.isdisjoint(known) and own.target not in training.features
+
+
 def _has_names(*tables: ColumnNames) -> bool:
     return not any(all(map(UNNAMED.fullmatch, table.features)) for table in tables)
 
 
 def _order_features(data: Dataset, training: ColumnNames) -> Dataset:
     own = data.columns.features
-    if own == training.features or not _has_names(training, data.columns):
+    if own == training.features or not _has_names(training, data.columns) or _seems_renamed(data.columns, training):
         return data
     places = {name: place for place, name in enumerate(own)}
     lacking = next((name for name in training.features if name not in places), None)

@@ -20,7 +20,7 @@ from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
-from solvent.ml.capture.evaluation.column_order import arrange_like
+from solvent.ml.capture.evaluation.column_order import arrange_like, describe_renamed
 from solvent.ml.capture.evaluation.own_evaluation import (
     BoundModel,
     list_doubts,
@@ -41,6 +41,7 @@ from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.misreadings import noting_misreadings
 from solvent.ml.training.datasets.data import ColumnNames
+from solvent.runtime.errors import SolventError
 from solvent.user_warnings import warn_user
 
 DEFAULT_BATCH_SIZE = 32
@@ -51,6 +52,10 @@ DROPPED = "The model does not get {}: to pass a field, name it after its argumen
 CLASSES_LAST = (
     "The outputs have {:,} positions and as many classes. The classes are taken to be the last axis: if the model has "
     "them first, as CrossEntropyLoss does, return logits.transpose(1, 2)."
+)
+OF_SENTENCES = (
+    "a {model} on pairs of texts can be trained but not scored, since a score compares one output with one target: use "
+    "an evaluator of Sentence Transformers ({error})"
 )
 OWN_PREDICTION_STEP = (
     "the trainer's own prediction_step is not called, so the score is of the model's outputs: if it changes them, move "
@@ -84,6 +89,8 @@ class EvaluationConfig:
     """What each field of the user's data is called in the ``rows``; empty if they do not have it."""
     drafts: tuple[Text, ...] = ()
     """The ``rows`` as generated texts, if they are such. The score's folder keeps them."""
+    is_guessed: bool = False
+    """Whether the user may mean another evaluation, as the ``doubt`` says. It then refutes no score."""
 
     @property
     def target(self) -> str:
@@ -145,7 +152,12 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
 
     wishes = Wishes(scorer, None if output is None else str(output), target, preprocess, loss)
     bind_rows = _bind_by_convention if Quirk.SCORES_BY_CONVENTION.applies else _bind_checked
-    config = _build_config(bind_rows(model, load, wishes), scorer, batch_size, processor)
+    try:
+        config = _build_config(bind_rows(model, load, wishes), scorer, batch_size, processor)
+    except SolventError as error:
+        if type(model).__module__.startswith("sentence_transformers."):
+            error.args = (OF_SENTENCES.format(model=type(model).__name__, error=error),)
+        raise
     if len(config.rows) * config.width > MAX_CELLS:
         raise CannotEvaluate(
             f"{len(config.rows):,} rows with {config.width:,} outputs are more than the {MAX_CELLS:,} results that one "
@@ -178,6 +190,7 @@ class _Binding:
     note: str = ""
     correction: str = ""
     ignores_target: bool = False
+    guesses: Sequence[str] = ()
 
 
 def _bind_checked(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) -> _Binding:
@@ -189,6 +202,7 @@ def _bind_checked(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) ->
         )
     with noting_misreadings() as misreadings:
         rows = load()
+    renamed = describe_renamed(rows)
     rows, rearrangement = arrange_like(rows)
     correction = " ".join(dict.fromkeys(misreadings)).removesuffix(".") or rearrangement
     with as_evaluated(model):
@@ -199,7 +213,8 @@ def _bind_checked(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) ->
         note = DROPPED.format(", ".join(bound.dropped)) if bound.dropped else ""
     if bound.choice.scorer == CLASSIFICATION and not wishes.scorer and has_one_label(model):
         correction = "the model's own loss is that of a classification"
-    return _Binding(bound, output_shape, rows.data.named_classes, doubts, note, correction)
+    guesses = [guess for guess in (bound.choice.ambiguity, renamed) if guess]
+    return _Binding(bound, output_shape, rows.data.named_classes, doubts, note, correction, guesses=guesses)
 
 
 def _bind_by_convention(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) -> _Binding:
@@ -248,8 +263,9 @@ def _build_config(binding: _Binding, scorer: str | None, batch_size: int | None,
         processor=processor,
         output=choice.output,
         note=" ".join(filter(None, notes)),
-        doubt=". Also, ".join(filter(None, [choice.doubt, *binding.doubts])),
+        doubt=". Also, ".join(filter(None, [*binding.guesses, choice.doubt, *binding.doubts])),
         correction=choice.correction or binding.correction,
+        is_guessed=bool(binding.guesses),
         ignores_target=binding.ignores_target,
         field_names={name: renamed.get(id(array), "") for name, array in choice.rows.data.fields.items()},
     )

@@ -27,13 +27,15 @@ class Outcome(NamedTuple):
 
 
 def judge(case: Case, **names: Any) -> Outcome:
-    """Evaluate a case. If that is refused as ambiguous, name the output and the target, as the message says."""
+    """Evaluate a case. If that is called ambiguous, name the output and the target, as the message says."""
     model, data = (case.model, case.data) if case.trainer is None else split_trainer(case.trainer)[:2]
     try:
         with warnings.catch_warnings(record=True, action="always") as caught:
             metrics = evaluate_locally(model, data, batch_size=case.recipe.batch_size, **names).metrics
     except SolventError as error:
         return _judge_refusal(case, str(error), names)
+    if ambiguity := next((str(warning.message) for warning in caught if "ambiguous" in str(warning.message)), None):
+        return _judge_refusal(case, ambiguity, names)
     is_same = metrics.keys() == case.expected.keys() and all(
         math.isclose(metrics[name], value, rel_tol=1e-4, abs_tol=1e-5) for name, value in case.expected.items()
     )

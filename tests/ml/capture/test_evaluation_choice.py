@@ -1,4 +1,4 @@
-"""An evaluation scores the output and the target of the model's own loss, and refuses to guess among several."""
+"""An evaluation scores the output and the target of the model's own loss, and warns if it guesses among several."""
 
 from __future__ import annotations
 
@@ -45,11 +45,12 @@ def test_the_own_loss_names_the_output_and_the_target(head: int, field: int) -> 
     assert (config.output or "0", config.doubt) == (str(head), "")
 
 
-def test_a_sum_of_two_losses_is_refused_until_the_pair_is_named() -> None:
+def test_a_sum_of_two_losses_is_doubted_until_the_pair_is_named() -> None:
     model = with_loss(lambda a, b, y, z: functional.cross_entropy(a, y) + functional.cross_entropy(b, z))
     rows = make_rows()
-    with pytest.raises(CannotEvaluate, match=r"ambiguous.*output 1 against labels.*`output=` and `target=`"):
-        describe_evaluation(model, rows)
+    assert "output 1 against labels" in describe_evaluation(model, rows).doubt
+    with pytest.raises(CannotEvaluate, match=r"ambiguous.*output 1 against other_labels.*`output=` and `target=`"):
+        describe_evaluation(model, rows, target="other_labels")
     config = describe_evaluation(model, rows, output=1, target="other_labels")
     assert (config.output, list(config.rows.data.fields)) == ("1", ["input", "labels"])
     assert config.rows.data.fields["labels"].tolist() == rows["other_labels"].tolist()
@@ -142,8 +143,19 @@ def test_a_name_like_a_label_does_not_displace_the_last_field() -> None:
     x, other, price = torch.randn(9, 4), torch.randn(9), torch.randn(9)
     config = describe_evaluation(nn.Linear(4, 1), {"input": x, "label_weight": other, "price": price})
     assert config.rows.data.fields["labels"].ravel().tolist() == price.tolist()
-    with pytest.raises(CannotEvaluate, match="ambiguous"):
-        describe_evaluation(nn.Linear(4, 1), {"input": x, "label_noise": other, "price": price})
+    config = describe_evaluation(nn.Linear(4, 1), {"input": x, "label_noise": other, "price": price})
+    assert "against price, and may be wrong: it is ambiguous" in config.doubt
+
+
+def test_the_first_of_two_outputs_is_scored_as_in_release_0_5_with_a_warning() -> None:
+    describe = partial(describe_evaluation, Heads(lambda *parts: parts[:2]), (torch.randn(9, 4), torch.arange(9) % 3))
+    config = describe()
+    with compiling_as_0_5():
+        released = describe()
+    assert (config.objective, config.output, config.scorer) == (released.objective, None, released.scorer)
+    assert config.rows.data.root == released.rows.data.root
+    assert config.doubt.startswith("the score is of the output 0 ")
+    assert not describe(output=0).doubt
 
 
 def test_the_own_loss_decides_between_a_label_and_the_last_field() -> None:

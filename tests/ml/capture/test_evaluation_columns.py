@@ -56,7 +56,8 @@ def test_a_table_without_a_header_counts_in_its_order_and_says_so(task: Evaluati
 @pytest.mark.parametrize(
     ("frame", "cause"),
     [
-        (FRAME.rename(columns={"weight": "mass"}), "lacks the training's numeric column 'weight'"),
+        (FRAME.set_axis(["height", "mass", "animal"], axis=1), "lacks the training's numeric column 'weight'"),
+        (FRAME.drop(columns="weight"), "lacks the training's numeric column 'weight'"),
         (FRAME.rename(columns={"animal": "Animal"}).assign(fold=[0, 1, 2]), "target 'animal'.*`target=`"),
         (FRAME.drop(columns="animal").assign(id=[0, 1, 2]), "target 'animal'.*`target=`"),
         (FRAME.replace("ant", "dog"), "has the class 'dog', but the training had ant, bee, cat"),
@@ -94,3 +95,10 @@ DATA = Absent()
     (tmp_path / "task.py").write_text(TASK + absent)
     FRAME.to_csv(tmp_path / "test.csv", index=False)
     assert len(read_evaluation_file(tmp_path / "task.py").describe(data=tmp_path / "test.csv").rows) == 3
+
+
+def test_a_renamed_feature_counts_by_its_position_with_a_warning(task: EvaluationFile, tmp_path: Path) -> None:
+    FRAME.rename(columns={"weight": "mass"}).to_csv(tmp_path / "test.csv", index=False)
+    config = task.describe(data=tmp_path / "test.csv")
+    assert config.rows.data.fields["input"][0].tolist() == [70.5, 1.5]
+    assert "mass, height are taken by position for the training's weight, height" in config.doubt

@@ -70,8 +70,6 @@ def test_a_score_of_the_wrong_output_is_found_and_doubted(has_loss: bool, notebo
     right = solvent.evaluate(model, data, output=1, certify=tmp_path / "right", **terms_of(notebook))
     assert right.rows["predicted"].tolist() == model(data["x"])[1].argmax(1).tolist()
     if not has_loss:
-        with pytest.raises(CannotEvaluate, match="ambiguous"):
-            solvent.evaluate(names["build"](), data, **terms_of(notebook))
         assert verify(notebook.site, tmp_path / "right", "--task", file)["verdict"] == "unconfirmed"
         file.write_text(file.read_text() + "SOLVENT_OUTPUT = 1\n")
     document = verify(notebook.site, tmp_path / "right", "--task", file, "--spot-check", 12)
@@ -115,9 +113,9 @@ def test_only_what_release_0_5_paid_for_is_recalled_and_never_for_another_target
 
     model = nn.Linear(4, 3)
     data = {"input": torch.randn(12, 4), "label_a": torch.arange(12) % 3, "label_b": torch.arange(12) // 4}
-    evaluate(target="label_b")
-    with pytest.raises(CannotEvaluate, match="ambiguous"):
-        evaluate()
+    named = evaluate(target="label_b")
+    with pytest.warns(UserWarning, match="ambiguous"):
+        assert evaluate().task == named.task
 
     model = nn.Linear(4, 3)
     with compiling_as_0_5():
