@@ -15,13 +15,18 @@ from transformers import Trainer, TrainingArguments
 from trl import SFTConfig, SFTTrainer
 
 import solvent
+from solvent.ml.capture.evaluation.config import split_trainer
+from solvent.ml.capture.evaluation.images import scoring_images
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.samples.sample_fields import build_fields
 from solvent.ml.submitter.tasks import task_files
+from solvent.runtime.errors import SolventError
 from tests.finetuning import tiny, tiny_vision
 from tests.finetuning.model_folders import capture_here
 from tests.finetuning.tiny_vision import list_chats
 from tests.solvent.certificates.verifying import verify
+from tests.support.evaluations import evaluate_locally
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -169,3 +174,32 @@ def test_a_late_batch_that_lacks_image_tokens_is_refused_as_the_library_would() 
         loop.record()
     with pytest.raises(ValueError, match="Image features and image tokens do not match"):
         trainer.train()
+
+
+@pytest.mark.thorough(except_cases=["idefics"])
+@pytest.mark.parametrize("name", ["smolvlm", "idefics", "llava", "gemma"])
+def test_a_score_has_the_librarys_loss(name: str) -> None:
+    chats = list_chats(2) + list_chats(2, images=2 if name in ("smolvlm", "idefics") else 1)
+    trainer = build_trainer(name, chats)
+    model, loader, _ = split_trainer(trainer, chats)
+    expected = model.eval()(**trainer.data_collator(chats)).loss.item()
+    assert evaluate_locally(model, loader).metrics["loss"] == pytest.approx(expected, rel=1e-5)
+
+
+@pytest.mark.thorough(except_cases=["qwen"])
+@pytest.mark.parametrize("name", ["qwen", "windowed_qwen", "llava_next"])
+def test_a_model_that_cannot_be_scored_is_refused_by_name(name: str) -> None:
+    chats = list_chats(5)
+    with pytest.raises(SolventError, match="Qwen-VL and LLaVA-NeXT do, can be trained but not scored"):
+        evaluate_locally(*split_trainer(build_trainer(name, chats), chats)[:2])
+
+
+def test_a_row_that_lacks_an_image_token_is_not_scored() -> None:
+    chats = list_chats(3)
+    trainer = build_trainer("smolvlm", chats)
+    batch = {name: tensor.numpy() for name, tensor in trainer.data_collator(chats).items()}
+    tokens = batch["input_ids"][2]
+    tokens[(tokens == tiny_vision.IMAGE_TOKEN).argmax()] = tokens[0]
+    data = build_fields(batch, of_torch=True)
+    with pytest.raises(SolventError, match=r"row 2 has \d+ image tokens"), scoring_images(trainer.model, data):
+        pass

@@ -140,7 +140,8 @@ def bind(model: nn.Module, rows: Rows, target: str, preprocess: Preprocess | Non
     if TOKEN_IDS in named:  # whichever integers the data had, so that the program is the same
         integers = {name: torch.int64 for name in named if data.fields[name].dtype == np.int32}
         bound = replace(bound, types=integers)
-    return Rows(data, lengths), bound
+    choices = frozenset(names[name] for name in rows.choices if name in names)
+    return Rows(data, lengths, choices=choices), bound
 
 
 def list_parameters(model: nn.Module) -> set[str]:
@@ -175,4 +176,6 @@ def try_model(model: nn.Module, objective: Objective, data: Dataset) -> tuple[Ob
             raise
         except Exception as error:  # whatever the user's code raises
             failures.append(error)
-    raise CannotEvaluate(f"the model does not take the data: {type(failures[0]).__name__}: {failures[0]}")
+    raise CannotEvaluate(
+        f"the model does not take the data: {type(failures[0]).__name__}: {failures[0]}"
+    ) from failures[0]

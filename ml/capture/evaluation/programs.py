@@ -23,6 +23,7 @@ from solvent.formats.evaluation_format import (
 )
 from solvent.ml.capture.evaluation.binding import predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.evaluation.images import scoring_images
 from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.trace.functional_call import with_tensors
@@ -118,9 +119,10 @@ def build_step(config: EvaluationConfig, rows: int, batch_size: int) -> Program:
         columns = [scored.columns[name].float().reshape(batch_size, -1) for name in COLUMNS[config.scorer]]
         return [places, (done + batch_size).clamp(max=rows), scored.loss, scored.traced, *columns]
 
-    places, done, loss, traced, *columns = lower_function(
-        model, builder, forward, tensors, [], [COUNTERS[0], *batch], refs
-    )
+    with scoring_images(model, config.rows.data):
+        places, done, loss, traced, *columns = lower_function(
+            model, builder, forward, tensors, [], [COUNTERS[0], *batch], refs
+        )
     traced = builder.materialise(traced)
     is_published = config.scorer != TOKENS and builder.types[traced.value].elements == batch_size * config.width
     if is_published:  # the tables have these outputs, or a loss from which they follow

@@ -24,6 +24,7 @@ from torch.utils.data import (
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.capture.batches.padding import conventional_padding
+from solvent.ml.capture.frontends.trainers.libraries.vision_language import SIZE_FIELDS
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.samples import hugging_face
 from solvent.ml.samples.paths import load_path
@@ -36,6 +37,10 @@ from solvent.ml.training.tensor_files import map_file
 
 TOKEN_IDS = "input_ids"
 SAMPLERS_OF_ALL_ROWS = (SequentialSampler, RandomSampler, WeightedRandomSampler)
+SIZED_IMAGES = (
+    "vision-language models that compute shapes from {}, as Qwen-VL and LLaVA-NeXT do, can be trained but not scored: "
+    "use the library's own evaluation"
+)
 READING_SEED = 0
 """The seed of whatever a dataset or a collator draws, so that the same data always has the same root."""
 
@@ -52,6 +57,8 @@ class Rows:
     """The user's loader, whose rows were read one by one."""
     batches: Sequence[Array] = ()
     """The loader's batches, as indices of its dataset. The rows are those indices in ascending order, each once."""
+    choices: frozenset[str] = frozenset()
+    """The padded fields of multiple choice, [rows, choices, tokens]. Their ``lengths`` count tokens."""
 
     def __len__(self) -> int:
         return len(self.data)
@@ -59,7 +66,9 @@ class Rows:
     def take_unpadded(self, row: int) -> dict[str, Array]:
         """Return one row as a batch of its own."""
         batch = {name: array[row : row + 1].copy() for name, array in self.data.fields.items()}
-        return batch | {name: batch[name][:, : lengths[row]] for name, lengths in self.lengths.items()}
+        for name, lengths in self.lengths.items():
+            batch[name] = batch[name].take(range(lengths[row]), axis=2 if name in self.choices else 1)
+        return batch
 
 
 def read_rows(
@@ -197,7 +206,12 @@ def _collate_alone(loader: DataLoader[Any], sample: Any) -> dict[str, Array]:
         return _drop_text(sample)
     batch = _drop_text(loader.collate_fn([sample]))
     if any(array.shape[:1] != (1,) for array in batch.values()):
-        raise DataMalformed("the collator does not turn one sample into a batch of one row: pass the rows instead")
+        if size_field := next((name for name in SIZE_FIELDS if name in batch), None):
+            raise DataMalformed(SIZED_IMAGES.format(size_field))
+        raise DataMalformed(
+            "the collator does not turn one sample into a batch of one row: pass the rows instead. Preference pairs, "
+            "as of DPOTrainer and RewardTrainer, can be trained but not scored: use trainer.evaluate()"
+        )
     return {name: array[0] for name, array in batch.items()}
 
 
@@ -271,14 +285,27 @@ def _pad(rows: list[dict[str, Array]], model: nn.Module) -> Rows:
         raise DataMalformed(f"not all rows have the fields {', '.join(rows[0])}")
     fields = {}
     lengths = {}
+    choices = set()
     for name in rows[0]:
         cells = [row[name] for row in rows]
         if len({cell.shape for cell in cells}) == 1:
             fields[name] = np.stack(cells)
-            continue
-        fields[name] = _pad_cells(name, cells, model)
-        lengths[name] = np.array([len(cell) for cell in cells])
-    return Rows(build_fields(fields, of_torch=True), lengths)
+        elif _has_choices(rows, name):
+            tokens_first = _pad_cells(name, [cell.T for cell in cells], model)
+            fields[name] = np.ascontiguousarray(tokens_first.swapaxes(1, 2))
+            lengths[name] = np.array([cell.shape[1] for cell in cells])
+            choices.add(name)
+        else:
+            fields[name] = _pad_cells(name, cells, model)
+            lengths[name] = np.array([len(cell) for cell in cells])
+    return Rows(build_fields(fields, of_torch=True), lengths, choices=frozenset(choices))
+
+
+def _has_choices(rows: list[dict[str, Array]], name: str) -> bool:
+    """Return whether a field has the shape [choices, tokens] of each row's tokens, with one number of choices."""
+    if TOKEN_IDS not in rows[0] or any(row[name].ndim != 2 or row[name].shape != row[TOKEN_IDS].shape for row in rows):
+        return False
+    return len({len(row[name]) for row in rows}) == 1
 
 
 def _pad_cells(name: str, cells: list[Array], model: nn.Module) -> Array:

@@ -74,7 +74,7 @@ class ImageBatches:
         if "video_grid_thw" in fields:
             raise UnsupportedTrainer(NO_VIDEOS)
         has_images = isinstance(fields.get(PIXELS), Tensor)
-        if not (has_images or self._first) or TOKENS not in fields or not (mergers := _list_mergers(self._model)):
+        if not (has_images or self._first) or TOKENS not in fields or not (mergers := list_mergers(self._model)):
             return fields
         merger = mergers[0]
         accepted = inspect.signature(merger.get_image_features).parameters
@@ -127,7 +127,7 @@ def encoding_images(model: nn.Module, batch: dict[str, Any]) -> Iterator[None]:
     if PIXELS not in batch:
         yield
         return
-    mergers = _list_mergers(model)
+    mergers = list_mergers(model)
     known: list[tuple[Tensor, Any]] = []
     with ExitStack() as stack:
         if ROW_SIZES in batch:
@@ -141,20 +141,28 @@ def encoding_images(model: nn.Module, batch: dict[str, Any]) -> Iterator[None]:
             for merger in mergers:
                 stack.enter_context(assigning(merger, get_rope_index=get_positions, rope_deltas=None))
         if _is_traced():
-            for merger in mergers:
-                if merger.config.model_type in PADS_IMAGES:
-                    encode = partial(_encode_real_images_first, merger.get_image_features)
-                else:
-                    encode = partial(_encode_with_known_sizes, merger.get_image_features, known)
-                if known or merger.config.model_type in PADS_IMAGES:
-                    stack.enter_context(assigning(merger, get_image_features=encode))
-            for layer in model.modules():
-                if hasattr(type(layer), "_deepstack_process"):
-                    stack.enter_context(assigning(layer, _deepstack_process=_add_to_image_tokens))
+            stack.enter_context(tracing_images(model, known))
         yield
 
 
-def _list_mergers(model: nn.Module) -> list[Any]:
+@contextmanager
+def tracing_images(model: nn.Module, known: list[tuple[Tensor, Any]]) -> Iterator[None]:
+    """Make a model encode images with static shapes in this block. ``known`` has traced sizes with their values."""
+    with ExitStack() as stack:
+        for merger in list_mergers(model):
+            if merger.config.model_type in PADS_IMAGES:
+                encode = partial(_encode_real_images_first, merger.get_image_features)
+            else:
+                encode = partial(_encode_with_known_sizes, merger.get_image_features, known)
+            if known or merger.config.model_type in PADS_IMAGES:
+                stack.enter_context(assigning(merger, get_image_features=encode))
+        for layer in model.modules():
+            if hasattr(type(layer), "_deepstack_process"):
+                stack.enter_context(assigning(layer, _deepstack_process=_add_to_image_tokens))
+        yield
+
+
+def list_mergers(model: nn.Module) -> list[Any]:
     """Return the modules that put encoded images in the place of tokens: the model's, and those of a teacher."""
 
     def is_merger(layer: nn.Module) -> bool:
