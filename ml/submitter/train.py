@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.client import Client
 from solvent.errors import ClientError
+from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
@@ -49,14 +50,18 @@ class Variables(TypedDict, total=False):
 
 
 def without_traceback(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch."""
+    """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch.
+
+    Only an error of the user's code stays as their cause.
+    """
 
     @wraps(function)
     def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
         try:
             return function(*args, **kwargs)
         except (SolventError, KeyboardInterrupt) as error:
-            raise error.with_traceback(None) from None
+            cause = None if isinstance(error, NOT_REFUSALS) else find_users_error(error)
+            raise error.with_traceback(None) from cause
 
     return call
 

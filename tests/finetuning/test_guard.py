@@ -116,7 +116,7 @@ def test_a_hook_that_changes_the_data_in_every_run_alike_is_recorded() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ("attribute of the owner", "the loss depends on anchor, .* no hook or callback may"),
+        ("attribute of the owner", "the loss depends on anchor, .* nothing may change"),
         ("one row", r"the callback Changing\.on_epoch_end changes the dataset"),
         ("weight through an old array", r"changes, freezes or unfreezes last\.bias"),
         ("moments", "the optimizer's momentum_buffer of"),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import operator
+import pickle
 import random
 import weakref
 from argparse import Namespace
@@ -182,6 +183,11 @@ class PythonState:
     def read_chances(self) -> list[Any]:
         """Return the state of every random number generator."""
         return [_get_rng_state(generator) for generator in self.chances]
+
+    def list_drawn(self, before: list[Any]) -> list[Any]:
+        """Return the generators that have been used since `read_chances` returned ``before``."""
+        states = zip(self.chances, before, self.read_chances(), strict=True)
+        return [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
 
     @contextmanager
     def restoring(self) -> Iterator[None]:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from traceback import StackSummary, format_exception
+from traceback import StackSummary, format_exception, walk_tb
 from types import FrameType
 from weakref import WeakKeyDictionary
 
@@ -19,6 +19,7 @@ from torch import nn
 from torch.fx.proxy import TracerBase
 from torch.nn.modules.module import register_module_module_registration_hook
 
+from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.patching import assigning
 
 CAPTURE = ("/ml/capture/trace/standard_step.py", "/ml/capture/trace/tracer.py", "/ml/capture/trace/custom_step.py")
@@ -41,6 +42,10 @@ OF_TRACING = re.compile(
 NEEDS_VALUES = (
     "it needs the values or the memory of a tensor, but a training step must be a static graph; compute with "
     "PyTorch's functions on tensors of fixed shapes, and not with NumPy or Python numbers"
+)
+MATCHES_OBJECTS = (
+    "the loss matches predictions to targets with {}, as in DETR's object detection. That matching depends on the "
+    "data and runs outside PyTorch, so this loss is not supported"
 )
 BIRTHPLACES: WeakKeyDictionary[nn.Module, str] = WeakKeyDictionary()
 """Layer -> ``file:line`` that put it into its parent. Mutable: filled by `recording_layer_lines`."""
@@ -100,9 +105,19 @@ def locate_error(error: BaseException, model: nn.Module) -> str:
 
 
 def explain_error(error: BaseException) -> str:
-    """Return the first line of an error of traced code, or its cause in plain words if it is about the tracer."""
-    reason = (str(error) or type(error).__name__).splitlines()[0]
-    return NEEDS_VALUES if OF_TRACING.search(reason) else reason
+    """Return the type and first line of an error of traced code, or its cause in plain words if that is the tracer."""
+    reason = str(error).partition("\n")[0]
+    if OF_TRACING.search(reason):
+        return f"it cannot be traced: {NEEDS_VALUES}"
+    summary = f"{type(error).__name__}: {reason}".removesuffix(": ")
+    *_, (frame, _) = walk_tb(error.__traceback__)
+    return f"this line raised {summary}" if is_users(get_module(frame)) else f"it cannot be traced: {summary}"
+
+
+def explain_matching(error: BaseException) -> str | None:
+    """Explain an error within a detector's matcher, whose own message would blame boxes that the trace made up."""
+    owners = (frame.f_code.co_qualname.partition(".")[0] for frame, _ in walk_tb(error.__traceback__))
+    return next((MATCHES_OBJECTS.format(owner) for owner in owners if owner.endswith("HungarianMatcher")), None)
 
 
 def locate(stack_trace: str, model: nn.Module) -> str:

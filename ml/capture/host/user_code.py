@@ -66,6 +66,7 @@ def find_users_error(error: BaseException) -> BaseException | None:
 
 
 def _skip_to_user(entry: TracebackType | None) -> TracebackType | None:
-    while entry is not None and not is_users(get_module(entry.tb_frame)):
+    # The tracer generates a wrapper that belongs to no module.
+    while entry is not None and not ("__name__" in entry.tb_frame.f_globals and is_users(get_module(entry.tb_frame))):
         entry = entry.tb_next
     return entry

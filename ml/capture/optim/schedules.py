@@ -148,7 +148,13 @@ def run_schedules(
     """Return the course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are
     no gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
     for scheduler in schedulers:
-        if not isinstance(scheduler, LRScheduler) or isinstance(scheduler, ReduceLROnPlateau):
+        if isinstance(scheduler, ReduceLROnPlateau):
+            raise TaskFileError(
+                "ReduceLROnPlateau is not a schedule that can be computed in advance, since it follows a metric. Call "
+                "solvent.train(..., epochs=1, advance=True) in a loop, without `scheduler`, and scheduler.step(metric) "
+                "after each call; or use another scheduler from torch.optim.lr_scheduler"
+            )
+        if not isinstance(scheduler, LRScheduler):
             name = type(scheduler).__name__
             raise TaskFileError(
                 f"{name} is not a schedule that can be computed in advance; use another scheduler from "

@@ -39,7 +39,13 @@ from solvent.ml.capture.decompose.decompositions import find_decompositions
 from solvent.ml.capture.graph.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.host.garbage import pausing_collection
 from solvent.ml.capture.host.python_state import PythonState
-from solvent.ml.capture.host.source_lines import explain_error, keeping_whole_stacks, locate, locate_error
+from solvent.ml.capture.host.source_lines import (
+    explain_error,
+    explain_matching,
+    keeping_whole_stacks,
+    locate,
+    locate_error,
+)
 from solvent.ml.capture.init.initializers import list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
@@ -277,14 +283,15 @@ def _trace(
             raise
         except Exception as error:  # whatever the user's code raises
             source = locate_error(error, model)
+            if matching := explain_matching(error):
+                raise UnsupportedOperator("the training step", source, matching) from None
             if isinstance(error, Refused):
                 raise UnsupportedOperator("an operation", source, str(error)) from error
             if OF_ANOTHER_TRACE.search(str(error)):
                 raise UnsupportedOperator(EARLIER, source, KEPT) from error
             if isinstance(error, OPEN):
                 raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
-            why = f"it cannot be traced: {explain_error(error)}"
-            raise UnsupportedOperator("the training step", source, why) from error
+            raise UnsupportedOperator("the training step", source, explain_error(error)) from error
 
 
 @contextmanager

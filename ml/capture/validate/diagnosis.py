@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import pickle
 import sys
 from collections import Counter
 from collections.abc import Callable, Container, Iterator
@@ -396,7 +395,7 @@ ROUND = 126_000
 UNUSUAL_SEED = 7_340_519_826_113
 BY_CHANCE = (
     "the forward pass uses Python's or NumPy's random numbers; use torch.rand and torch.where, or disable it (for "
-    "speech models of transformers: apply_spec_augment=False)"
+    "speech models of transformers: apply_spec_augment=False, with layerdrop=0)"
 )
 SEEDED = "the step calls torch.manual_seed, but Solvent draws new random numbers at every step; seed once, in build()"
 
@@ -455,8 +454,7 @@ def find_python_state(
         if any(_count_on(before.variables, once.variables)) or before.find_tensor_strides(once):
             training.fingerprint(batch, draws)  # what is set once, as the length of a cache, counts nothing
             twice = take_snapshot()
-        states = zip(state.chances, chances, state.read_chances(), strict=True)
-        drawn = [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
+        drawn = state.list_drawn(chances)
     later = LaterSteps(state, once, twice, trial, differs, lambda: training.tensors.values())
     # These come first: no trial restores them, so they would make any other change look like the cause.
     if cause := later.find_outside_tensor():

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import math
-import pickle
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any
@@ -41,7 +40,7 @@ class InstalledState:
         moving = PythonState(())
         moving.schedulers = [place for place in self._state.schedulers if place in start]
         moving.places = list(dict.fromkeys([*(place for place, _ in changed), *moving.schedulers]))
-        drawn = [generator for generator in self._list_drawn() if generator not in moving.chances]
+        drawn = [generator for generator in self._state.list_drawn(self._chances) if generator not in moving.chances]
         moving.chances += drawn
         if not moving.places and not drawn:
             return None
@@ -64,10 +63,6 @@ class InstalledState:
             except Exception:  # whatever the user's code raises: the step has run with other values of this state
                 return suspects
         return suspects if len(set(results)) > 1 else None
-
-    def _list_drawn(self) -> list[Any]:
-        states = zip(self._state.chances, self._chances, self._state.read_chances(), strict=True)
-        return [generator for generator, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
 
 
 def _list_changed(place: Place, before: Mapping[Any, Any], now: Mapping[Any, Any]) -> list[Any]:

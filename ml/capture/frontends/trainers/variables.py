@@ -219,5 +219,6 @@ def _name_table(table: str) -> str:
 
 
 def _identify_hooks(hooks: Mapping[int, Any]) -> list[int]:
-    """Return the handles of some hooks, without those that Solvent adds for the dry run."""
-    return [handle for handle, hook in hooks.items() if not str(getattr(hook, "__module__", "")).startswith("solvent.")]
+    """Return the handles of some hooks, without those that Solvent or Transformers adds to record a step."""
+    recorders = ("solvent.", "transformers.utils.")
+    return [handle for handle, hook in hooks.items() if not str(getattr(hook, "__module__", "")).startswith(recorders)]

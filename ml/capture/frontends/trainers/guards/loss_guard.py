@@ -6,6 +6,7 @@ import dis
 import linecache
 import re
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from torch import nn
@@ -15,14 +16,16 @@ from solvent.ml.capture.frontends.trainers.guards.placeholders import Operation
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes, StepDigest, StepDigester
 from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.frontends.trainers.variables import Variable, keeping_variables, read_variables
+from solvent.ml.capture.host.python_state import PythonState
 from solvent.ml.capture.host.user_code import get_module, is_users
 from solvent.ml.capture.user_step.devices import computing_on_cpu
+from solvent.ml.capture.validate.diagnosis import BY_CHANCE
 
 MAX_NAMED = 3
 TRACED_UPDATE = 2
 """The last update whose branches the tracer or the comparison with PyTorch decides about."""
 ONE_PROGRAM = (
-    "All steps run one program, so no hook or callback may change what the loss computes: set the value before the "
+    "All steps run one program, so nothing may change what the loss computes: set the value before the "
     "call, or make it a field of the batch, or a buffer that the step updates"
 )
 
@@ -71,7 +74,7 @@ class LossGuard:
             self._digests[shapes] = digest.value
             self._signatures.update(operation.signature for operation in digest.operations)
         elif digest.value != self._digests[shapes]:
-            raise UnsupportedTrainer(self._explain(digest, counters, update))
+            raise UnsupportedTrainer(self._explain(digest, counters, update, run_step))
         if update <= TRACED_UPDATE and not self._is_traced:
             for line in sorted(digest.branches - digest.hook_branches - self._branches):
                 self.has_stateful_branch |= self._sets_variable(line, run_step)
@@ -135,7 +138,9 @@ class LossGuard:
                 self.digester.release()
         self._is_traced = True
 
-    def _explain(self, digest: StepDigest, counters: Mapping[str, Any], update: int) -> str:
+    def _explain(
+        self, digest: StepDigest, counters: Mapping[str, Any], update: int, run_step: Callable[[], StepDigest]
+    ) -> str:
         new_operations = [operation for operation in digest.operations if operation.signature not in self._signatures]
         source = _read_source(new_operations[0]) if new_operations else ""
         location = f" The first difference is at {_locate(new_operations[0])}: `{source}`." if source else ""
@@ -144,11 +149,23 @@ class LossGuard:
         words = set(re.findall(r"\b[^\W\d]\w*", source))  # without numbers, which would match a list's indices
         if names := _join_names(variable for variable in (*changed, *added) if variable.key in words):
             return f"the loss depends on {names}, which changes during training{when}.{location} {ONE_PROGRAM}"
+        if self._draws_in_python(run_step):
+            return f"what the loss computes changes during training{when}, and {BY_CHANCE}.{location}"
         codes = {operation.code for operation in digest.operations if operation.code is not None}
         words = {word for code in codes for word in (*code.co_names, *code.co_freevars, *code.co_varnames)}
         names = _join_names(variable for variable in changed if variable.key in words or variable.is_of_layer)
         suspects = f" Of the variables that it may read, these have changed: {names}." if names else ""
         return f"what the loss computes changes during training{when}.{location}{suspects} {ONE_PROGRAM}"
+
+    def _draws_in_python(self, run_step: Callable[[], StepDigest]) -> bool:
+        """Return whether a step draws from a generator of Python or NumPy, as SpecAugment does."""
+        roots = [self._model, *self._list_roots()]
+        state = PythonState(roots)
+        before = state.read_chances()
+        with state.restoring(), keeping_variables(roots), silencing():
+            with suppress(UnsupportedTrainer):  # the change is what must be reported
+                run_step()
+            return bool(state.list_drawn(before))
 
     def _compare_variables(self, counters: Mapping[str, Any]) -> tuple[list[Variable], list[Variable]]:
         """Return the variables that have changed since the first digest, and those that are new."""

@@ -182,6 +182,8 @@ class Dataflow(TorchDispatchMode):
         """Every tensor that should have got values, and has not."""
         self.has_branched = False
         """Whether Python has asked for the truth of a placeholder, and was told False."""
+        self.last_branching_code: CodeType | None = None
+        """The function that has asked last."""
         self.users_branches: set[str] = set()
         """The user's lines that have asked, as ``file:line``."""
         self.has_drawn_scalar = False
@@ -290,6 +292,7 @@ class Dataflow(TorchDispatchMode):
             if line in self._assertions:
                 return True
             self.has_branched = True
+            self.last_branching_code = caller.f_code
             if is_users(get_module(caller)):
                 self.users_branches.add(line)
             return False

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from types import FrameType
-from typing import Any
+from typing import Any, NoReturn
 
 import numpy as np
 import torch
@@ -47,7 +47,7 @@ from solvent.ml.capture.frontends.trainers.guards.placeholders import ENTRY, Dat
 from solvent.ml.capture.frontends.trainers.guards.unknown_values import KeptTensors
 from solvent.ml.capture.frontends.trainers.patching import silencing
 from solvent.ml.capture.graph.builder import Refused
-from solvent.ml.capture.host.source_lines import explain_error, locate_error
+from solvent.ml.capture.host.source_lines import explain_error, explain_matching, locate_error
 from solvent.ml.capture.host.user_code import get_module, is_script
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN, TraceableSideEffects
 from solvent.ml.capture.user_step.wrappers import NARROW, disabling_wrappers
@@ -63,6 +63,10 @@ OF_DISPATCH = ("torch._tensor", "torch.overrides")
 """The modules whose frames lie between a tensor's method and its caller."""
 OF_LAYER_HOOKS = "BackwardHookFunctionBackward"
 """The nodes that PyTorch adds around a layer with backward hooks. Only their hooks can change a gradient."""
+AFTER_BRANCH = (
+    "That function branches on a tensor whose values only the worker has, so the error may not hold for your data. "
+    "A training step must be a static graph"
+)
 WRITES_GRADIENT = (
     "a hook of the backward pass writes to the gradient of {name}, which a trainer's task cannot do: remove the hook"
 )
@@ -162,10 +166,7 @@ class StepDigester:
                     self._assertions.add(line)
                     continue
                 if isinstance(error, Refused) or assuming.asked in (0, *self._denied):
-                    source = locate_error(error, self._model)
-                    raise UnsupportedTrainer(
-                        f"the loss cannot be traced: {source} raised {type(error).__name__}: {explain_error(error)}"
-                    ) from error
+                    self._refuse(error, flow)
                 self._denied.append(assuming.asked)  # a check that raises, such as one for NaN
                 continue
             finally:
@@ -177,6 +178,17 @@ class StepDigester:
                 self._flips_coins = True  # both sides of a branch on a random number count
             elif len(self.written) == written:
                 return digest
+
+    def _refuse(self, error: Exception, flow: Dataflow) -> NoReturn:
+        """Raise `UnsupportedTrainer` for a step's error, which may be only about the values that were made up."""
+        subject = f"the loss at {locate_error(error, self._model)}"
+        if matching := explain_matching(error):
+            raise UnsupportedTrainer(matching) from None
+        if isinstance(error, Refused):
+            raise UnsupportedTrainer(f"{subject}: {error}") from error
+        *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+        doubt = f". {AFTER_BRANCH}" if frame.f_code is flow.last_branching_code else ""
+        raise UnsupportedTrainer(f"{subject}: {explain_error(error)}{doubt}") from error
 
     def taking_branch(self, line: str) -> AbstractContextManager[None]:
         """Have steps in this block take the other side of the branch at one of a digest's ``branches``."""
