@@ -9,31 +9,35 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 import click
+from click.core import ParameterSource
 
 from solvent.certificates import InvalidCertificate, NotChecked, Unconfirmed, Verified, verify_folder
-from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, Standing, decide_verdict, render_claim
-from solvent.certificates.evidence import quote, show_hash
+from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, decide_verdict, render_claim
+from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings
+from solvent.certificates.folder import INPUTS_FOLDER
 from solvent.certificates.pools import render_drawn
+from solvent.certificates.redirects import is_hub_name
 from solvent.certificates.report import format_claims, format_list, format_summary
 from solvent.certificates.scores import count_texts, render_score
 from solvent.certificates.standings import has_training, is_fine_tuned
+from solvent.certificates.verifying import verify_unanchored
 from solvent.cli.commands import Command
 from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.client import Client
 from solvent.errors import BadAddress, ClientError
+from solvent.machine.resources import count_cores
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 
-FILE = UserPath(exists=True, dir_okay=False)
+MAX_THREADS = 256
 FAILED_EXIT_CODE = 1
 UNCONFIRMED_EXIT_CODE = 3
 """Not 2, which is click's code for wrong usage."""
 UNCHECKED_EXIT_CODE = 4
 FILE_HINT = (
-    "FILE is the publisher's script, with a function build(); some folders include it in reproduce/. "
-    "Read it first: --task runs its code."
+    "FILE is the publisher's script; some folders include it in reproduce/. Read it first: --task runs its code."
 )
 EXIT_CODES = {
     "verified": 0,
@@ -47,6 +51,17 @@ FIRST_LINES = {
     "unconfirmed": "Not confirmed {folder}: its weights are certified, but not all that it has or that you asked for",
     "unchecked": "Not checked {folder}",
 }
+UNANCHORED_LINE = "Not confirmed {folder}: you named no chain that you trust"
+
+
+class BaseType(UserPath):
+    """A path that exists, or a model's name on the Hugging Face Hub."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = super().convert(value, param, ctx)
+        if not path.exists() and not is_hub_name(str(value)):
+            self.fail(f"{str(value)!r} does not exist, and is not a model's name on the hub.", param, ctx)
+        return path
 
 
 def _parse_replay(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
@@ -82,8 +97,8 @@ SECTIONS = {
     "source",
     metavar="FILE",
     type=UserPath(exists=True),
-    help="Compare all that this task file or compiled folder describes: its training, weights, configuration and "
-    "tokenizer. Recompute the scores on its test rows. A task file is run as Python.",
+    help="Compare all that this script, task file or compiled folder describes: its training, weights, configuration "
+    "and tokenizer. Recompute the scores on its test rows. A file is run as Python, a script with the words after --.",
 )
 @click.option(
     "--spot-check",
@@ -95,19 +110,29 @@ SECTIONS = {
     "--replay",
     metavar="N|all",
     callback=_parse_replay,
-    help="Train the first N segments again, or all, and compare bits. The initialization is the first. Needs --task or "
-    "--data.",
+    help="Run the training's first N segments again, or all of it and the scores, and compare bits. The initialization "
+    "is the first. Needs --task or --data only if DIR lacks the rows.",
 )
 @click.option(
     "--data",
     type=UserPath(exists=True),
     help="With --replay, the training samples: a compiled task's data.safetensors. Otherwise the rows of the scores.",
 )
-@click.option("--base", type=FILE, help="The first state: start.safetensors, or a `task result --state` file.")
 @click.option(
-    "--threads", default=2, show_default=True, type=click.IntRange(1, 256), help="Threads for scoring and replaying."
+    "--base",
+    type=BaseType(),
+    metavar="PATH|NAME",
+    help="The base model: a safetensors file, a folder, or a hub name to download. Or a `task result --state` file. "
+    "Default: the model that DIR names, if your hub cache has it.",
 )
-@click.option("--verbose", is_flag=True, help="Also print hashes, accounts and all assumptions.")
+@click.option(
+    "--threads",
+    default=2,
+    show_default="2, or all cores with --replay",
+    type=click.IntRange(1, MAX_THREADS),
+    help="Threads for scoring and replaying.",
+)
+@click.option("--verbose", is_flag=True, help="Also print hashes, accounts, all assumptions and a few published rows.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def command(
     folder: Path,
@@ -121,21 +146,28 @@ def command(
 ) -> None:
     """Verify the certificate of the model in DIR, and print what each of its claims rests on.
 
-    DIR is a folder from `solvent task result --folder`. Name what you trust with --genesis, --checkpoint or --url. Only
-    --url uses the network, and only --task, --spot-check and --replay need the ML dependencies.
+    DIR is a folder from `solvent task result --folder`. Name what you trust with --genesis, --checkpoint or --url.
+    Without them a replay still runs, but DIR is not confirmed. Only --url and a hub name as --base use the network.
+    --replay needs NumPy, and --task and --spot-check need PyTorch.
 
     Exits with 0 if DIR is verified, with 3 if its weights are certified but something that is present or was asked for
     is not confirmed, with 1 if a claim is false, and with 4 if nothing could be checked.
     """
-    if not (genesis or checkpoint or url):
+    is_anchored = bool(genesis or checkpoint or url)
+    if not is_anchored and not inputs["replay"]:
         raise click.UsageError("anybody can start a chain: pass a --genesis hash, --checkpoint or --url that you trust")
     if inputs["arguments"] and not inputs["source"]:
         raise click.UsageError(f"unexpected argument {inputs['arguments'][0]}: only the script of --task takes any")
     _validate_inputs(**inputs)
+    if inputs["replay"] and click.get_current_context().get_parameter_source("threads") is ParameterSource.DEFAULT:
+        inputs["threads"] = min(count_cores(), MAX_THREADS)
     findings = Findings()
     try:
-        with Client(url) if url else nullcontext() as client:
-            verified = verify_folder(folder, genesis, checkpoint, client, allow=allow, accept_unconfirmed=True)
+        if is_anchored:
+            with Client(url) if url else nullcontext() as client:
+                verified = verify_folder(folder, genesis, checkpoint, client, allow=allow, accept_unconfirmed=True)
+        else:
+            verified = verify_unanchored(folder, allow)
         findings = verified.findings
         measured = _answer_options(verified, allow, inputs)
     except BadAddress as error:
@@ -152,14 +184,19 @@ def command(
     else:
         trusted = {"--genesis": genesis and show_hash(genesis), "--checkpoint": checkpoint and show_hash(checkpoint)}
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]
+        given = given or ["--genesis", "HASH"]
         given += [word for name in allow for word in ("--allow", name)]
         further = _list_further_options(verified, **inputs)
         source = inputs["source"]
+        if inputs["arguments"] and str(source) in further:
+            further += ["--", *inputs["arguments"]]
+        first_line = FIRST_LINES[verdict] if is_anchored else UNANCHORED_LINE
         command_line = shlex.join(["solvent", "verify", str(folder), *given, *further])
         say(
-            FIRST_LINES[verdict].format(folder=folder),
+            first_line.format(folder=folder),
             *format_summary(findings),
             *(_format_details(findings) if verbose else []),
+            *(format_list("Published rows", _show_rows(verified)) if verbose else []),
             *(["", f"To check more: {command_line}"] if further else []),
             *([FILE_HINT] if "FILE" in further and not (source and source.is_file()) else []),
         )
@@ -192,19 +229,30 @@ def _answer_options(verified: Verified, allow: tuple[str, ...], inputs: dict[str
     """Run the checks with the reader's inputs. One that cannot run leaves the weights certified."""
     if not (inputs["source"] or inputs["replay"] or inputs["spot_check"]):
         return {}
-    try:
+    with verified.findings.doubting_errors():
         from solvent.ml.certificates.options import answer_options
         from solvent.ml.certificates.reader_inputs import Options
 
-        return answer_options(verified, Options(allowed={Path(name).as_posix() for name in allow}, **inputs))
-    except InvalidCertificate:
-        raise
-    except ModuleNotFoundError as error:
-        verified.findings.doubt(WEIGHTS, f"What you asked for needs the module {error.name}. Install the extra [ml].")
-    except Exception as error:  # the reader's model may raise anything, and that must not exit like a forgery
-        cause = str(error) if isinstance(error, SolventError) else quote(f"{type(error).__name__}: {error}")
-        verified.findings.doubt(WEIGHTS, f"Cannot finish the checks that you asked for: {cause.rstrip('.')}.")
+        options = Options(allowed={Path(name).as_posix() for name in allow}, **inputs)
+        threads = count(options.threads, "thread")
+        return answer_options(verified, options, lambda work: say(f"Replaying {work}, on {threads}.", err=True))
     return {}
+
+
+def _has_rows(verified: Verified) -> bool:
+    """Return whether a folder seems to publish rows. Reading them needs NumPy."""
+    return any((verified.folder / INPUTS_FOLDER).glob("inputs/data-*.safetensors"))
+
+
+def _show_rows(verified: Verified) -> list[str]:
+    if not _has_rows(verified):
+        return []
+    try:
+        from solvent.ml.certificates.shown_rows import show_rows
+
+        return list(show_rows(verified))
+    except (ImportError, MemoryError, OSError) as error:
+        return [f"This machine cannot show them: {quote(repr(error))}."]
 
 
 def _list_further_options(
@@ -218,8 +266,10 @@ def _list_further_options(
     needs_base = is_fine_tuned(verified.certified)
     start = ["--base", str(base or "STATE")] if needs_base else []
     has_task_file = source is not None and source.is_file()
+    if not source and replay != "all" and is_exact and _has_rows(verified):
+        return ["--replay", "all", *(["--base", str(base)] if base else [])]
 
-    needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open and source is None))
+    needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open))
     needs_replay = is_trained and is_exact and COMPUTATION in is_open and replay != "all"
     needs_all_rows = has_open_score and inputs["spot_check"] is not None
     if not (needs_file or needs_replay or needs_all_rows):

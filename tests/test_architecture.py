@@ -70,7 +70,11 @@ HOMES: dict[str, set[str]] = {
     "onnx": {"ml/capture/frontends/onnx_import.py"},
     "pyarrow": {"ml/samples"},
     "datasets": {"ml/samples/hugging_face.py"},
-    "huggingface_hub": {"ml/training/weights/hub_cache.py", "ml/submitter/inputs/base_models.py"},
+    "huggingface_hub": {
+        "ml/certificates/reader_base.py",
+        "ml/training/weights/hub_cache.py",
+        "ml/submitter/inputs/base_models.py",
+    },
     "PIL": {"ml/samples/images.py"},
     "transformers": {
         "ml/capture/frontends/trainers/libraries/hugging_face.py",

@@ -1,2 +1,5 @@
-"""The checks of a certified model that need its inputs: `inputs` and `formats` compare a task file, `retraining`
-replays, and `scores` checks an evaluation's program and rows."""
+"""The checks of a certified model that need its inputs. `options` runs them.
+
+`task_checks` compares the reader's script or task file, and its scores, with PyTorch. `replaying` runs the
+certificate's own programs, without it.
+"""

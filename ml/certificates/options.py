@@ -2,58 +2,53 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from solvent.certificates import Verified
-from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, examining
-from solvent.certificates.standings import has_training, is_fine_tuned
+from solvent.certificates.claims import TRAINING, WEIGHTS, examining
+from solvent.certificates.standings import is_fine_tuned
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
-from solvent.ml.certificates.retraining import CannotReplay, retrain, retrain_shards
-from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.tensors import ArtifactError
-from solvent.ml.training.weights.weight_cache import read_shared
+from solvent.ml.certificates.replaying import replay_folder
+from solvent.ml.certificates.segments import CannotReplay, Work
+from solvent.ml.certificates.start_tensors import TensorFinder
 
 
-def answer_options(verified: Verified, options: Options) -> dict[str, float]:
+def answer_options(
+    verified: Verified, options: Options, on_plan: Callable[[Work], object] | None = None
+) -> dict[str, float]:
     """Run the checks that the options ask for, and add to the findings. Return what was measured.
 
+    :param on_plan: Called with the work of a replay, before it starts.
     :raises InvalidCertificate: A claim is false.
     """
     outcome = TaskOutcome()
     with TemporaryDirectory(prefix="solvent-verify-") as scratch, examining(TRAINING):
         if options.source or options.spot_check:
-            from solvent.ml.certificates.task_checks import check_task
+            with verified.findings.doubting_errors():
+                from solvent.ml.certificates.task_checks import check_task
 
-            outcome = check_task(verified, options, Path(scratch))
+                outcome = check_task(verified, options, Path(scratch))
         measured = dict(outcome.measured)
-        if options.base and not options.replay and not (outcome.training and is_fine_tuned(verified.certified)):
-            _confirm_base(verified, options.base)
-        is_recomputed = outcome.has_score and not has_training(verified.certified)
-        if options.replay and (options.data or not is_recomputed):
-            measured |= _replay(verified, outcome.training, dict(outcome.shards), options)
+        if options.replay:
+            if replayed := replay_folder(verified, options, outcome, on_plan):
+                measured["replayed"] = replayed
+        elif options.base and not (outcome.training and is_fine_tuned(verified.certified)):
+            _confirm_base(verified, TensorFinder(verified, options, outcome))
     return measured
 
 
-def _confirm_base(verified: Verified, base: Path) -> None:
+def _confirm_base(verified: Verified, finder: TensorFinder) -> None:
     """Compare a ``--base`` that neither a replay nor a task file reads."""
-    try:
-        root = compute_state_root(read_shared(base))
-    except ArtifactError as error:
-        verified.findings.doubt(WEIGHTS, f"Cannot read --base: {str(error).rstrip('.')}.")
+    if finder.is_base_a_start():
         return
-    if root not in {task.spec.start for task in verified.certified.lineage.values()}:
-        verified.findings.doubt(WEIGHTS, "--base is not a state that the certified training started from.")
-
-
-def _replay(verified: Verified, bundle: Bundle | None, shards: dict[bytes, Bundle], options: Options) -> dict[str, int]:
-    limit = int(options.replay) if options.replay and options.replay != "all" else None
+    first = next(task for task in verified.certified.lineage.values() if not task.spec.base and not task.origins)
     try:
-        if shards:
-            return {"replayed": retrain_shards(verified, limit, shards, options.threads)}
-        return {"replayed": retrain(verified, limit, bundle, options.data, options.base, options.threads)}
+        start = finder.find(finder.list_start(first))
     except CannotReplay as error:
-        subject = COMPUTATION if has_training(verified.certified) else TRAINING
-        verified.findings.doubt(subject, f"Cannot replay: {error}.")
-        return {}
+        verified.findings.doubt(WEIGHTS, f"Cannot compare --base: {error}.")
+        return
+    if not start:
+        verified.findings.doubt(WEIGHTS, "Cannot compare --base: the certified task started from no uploaded weights.")
+    finder.doubt_unrelated_base()

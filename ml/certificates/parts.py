@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.certificates.standings import continues_training
-from solvent.ml.submitter.inputs.cut_parts import cut_inputs
+from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import compute_scalars_root
 from solvent.ml.training.proof import build_copy_program, state_layout

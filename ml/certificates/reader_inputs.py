@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -34,7 +33,7 @@ class Options:
     @property
     def base_file(self) -> Path | None:
         """The ``base``, if it is a file, and so may be a task's state."""
-        return self.base if self.base and os.path.isfile(self.base) else None
+        return self.base if self.base and self.base.is_file() else None
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
 
@@ -45,6 +45,8 @@ class Check:
     standing: Standing
     how: str
     statement: str = ""
+    is_remark: bool = False
+    """Whether it only adds to the row of a claim that stays the publisher's word."""
 
 
 @dataclass(frozen=True)
@@ -89,13 +91,23 @@ def _weigh(checks: Sequence[Check], doubts: Sequence[Doubt]) -> Claim:
     """A refutation decides. Otherwise the best check does, unless a doubt leaves the claim at the first one's."""
     first = checks[0]
     ranks = list(Standing)
-    counted = [check for check in checks if not doubts or check.standing is first.standing]
+    counted = [check for check in checks if not check.is_remark and (not doubts or check.standing is first.standing)]
     best = max(reversed(counted), key=lambda check: ranks.index(check.standing))
     deciding = next((check for check in checks if check.standing is Standing.FALSE), best)
     unconfirmed = tuple(doubt.reason for doubt in doubts if not doubt.is_allowed)
     is_outdated = unconfirmed and deciding is first and first.standing is Standing.PUBLISHER
     how = "not confirmed" if is_outdated else deciding.how  # the first check says that nothing was compared
-    return Claim(first.subject, deciding.standing, "; ".join(filter(None, (first.statement, how))), unconfirmed)
+    remarks = [check.how for check in checks if check.is_remark and deciding.standing is Standing.PUBLISHER]
+    return Claim(
+        first.subject, deciding.standing, "; ".join(filter(None, (first.statement, how, *remarks))), unconfirmed
+    )
+
+
+def distrust_chain(check: Check) -> Check:
+    """Return what a check is worth if the publisher may have made up the chain, and with it the workers."""
+    if check.standing not in (Standing.CHAIN, Standing.WORKERS):
+        return check
+    return replace(check, standing=Standing.PUBLISHER, how=f"by the folder's own account, {check.how}")
 
 
 def decide_verdict(claims: Iterable[Claim]) -> str:

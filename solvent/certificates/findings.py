@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import groupby
 
 from solvent.amounts import show_amount
-from solvent.certificates.claims import CONFIGURATION, TRAINING, WEIGHTS, Check, Claim, Doubt, Standing, list_claims
-from solvent.certificates.evidence import InvalidCertificate, quote, show_hash
+from solvent.certificates.claims import (
+    CONFIGURATION,
+    TRAINING,
+    WEIGHTS,
+    Check,
+    Claim,
+    Doubt,
+    Standing,
+    distrust_chain,
+    list_claims,
+)
+from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote, show_hash
 from solvent.certificates.evidence import count as count
 from solvent.certificates.pools import describe_pool, describe_replaced, is_narrow
 from solvent.certificates.records import Certified, SettledTask
@@ -19,6 +30,7 @@ from solvent.formats.four_bit import describe_quantization
 from solvent.formats.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.runtime.vm.check import decode_program
@@ -64,11 +76,14 @@ class Findings:
     warnings: list[str] = field(default_factory=list)
     checks: list[Check] = field(default_factory=list)
     doubts: list[Doubt] = field(default_factory=list)
+    is_anchored: bool = True
+    """Whether the reader has named the chain. If not, no claim stands as its word, or as its workers'."""
 
     @property
     def claims(self) -> list[Claim]:
         """What the folder claims, each with its standing."""
-        return list_claims(self.checks, self.doubts)
+        checks = self.checks if self.is_anchored else [*map(distrust_chain, self.checks)]
+        return list_claims(checks, self.doubts)
 
     @property
     def unconfirmed(self) -> list[str]:
@@ -83,6 +98,10 @@ class Findings:
         """Record what a check found about a claim."""
         self.checks.append(Check(subject, standing, how))
 
+    def remark(self, subject: str, text: str) -> None:
+        """Add to the row of a claim that has been checked, for as long as it is the publisher's word."""
+        self.checks.append(Check(subject, Standing.PUBLISHER, text, is_remark=True))
+
     def refute(self, error: InvalidCertificate) -> None:
         """Record that a check found a claim false."""
         self.record(error.subject or WEIGHTS, Standing.FALSE, str(error))
@@ -90,6 +109,19 @@ class Findings:
     def doubt(self, subject: str, reason: str) -> None:
         """Record why a claim is not confirmed."""
         self.doubts.append(Doubt(subject, reason))
+
+    @contextmanager
+    def doubting_errors(self) -> Iterator[None]:
+        """End this block with a doubt if it raises anything but a refutation, as the reader's code or machine may."""
+        try:
+            yield
+        except ModuleNotFoundError as error:
+            self.doubt(WEIGHTS, f"What you asked for needs the module {error.name}. Install the extra [ml].")
+        except Exception as error:
+            if isinstance(error, InvalidCertificate) and not isinstance(error, NotChecked):
+                raise
+            cause = str(error) if isinstance(error, SolventError) else quote(f"{type(error).__name__}: {error}")
+            self.doubt(WEIGHTS, f"Cannot finish the checks that you asked for: {cause.rstrip('.')}.")
 
     def allow(self, subject: str, warning: str) -> None:
         """Record a doubt that the reader has accepted. It still keeps the claim from standing better."""
@@ -333,6 +365,11 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         yield "This network began with publicly known keys among its validators. Anybody can sign with those."
     if weights.model_format.has_configuration and not weights.model_format.preprocessing_files:
         yield NO_TOKENIZER
+    if weights.model_format.weights_file == ADAPTER_FILE and (quantization := describe_quantization(weights.omitted)):
+        yield (
+            f"The adapter and any score hold for a base in 4 bits: {quantization}. By default, PEFT loads the "
+            "unquantized base, which is another model."
+        )
     # Anybody can continue a public task, leave its weights as they are, and fix another configuration for them.
     if foreign := [settled for settled in lineage if settled.task.submitter != certified.last.task.submitter]:
         yield (

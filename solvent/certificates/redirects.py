@@ -98,6 +98,12 @@ def has_vocabulary_path(tokenizer: bytes) -> bool:
     return VOCABULARY_PATH.search(tokenizer) is not None
 
 
+def is_hub_name(name: str) -> bool:
+    """Return whether a text has the form of a model's name on the Hugging Face Hub, and not that of a weights file."""
+    has_form = re.fullmatch(r"(\w[\w.-]{0,95}/)?\w[\w.-]{0,95}", name, re.ASCII)
+    return has_form is not None and not name.endswith(".safetensors")
+
+
 def read_base_name(adapter_config: str) -> str:
     """Return the base model that an adapter's configuration names; empty if it names none."""
     try:

@@ -9,6 +9,7 @@ from solvent.certificates.evidence import count
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.weights import Weights
 from solvent.formats.evaluation_format import is_evaluation
+from solvent.formats.four_bit import find_codes
 from solvent.formats.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import tasks
@@ -77,7 +78,8 @@ def explain_unvouched(task: SettledTask) -> str:
 def _check_weights(weights: Weights) -> Check:
     statement = count(len(weights.certified) + len(weights.uncertified), "tensor")
     if weights.model_format.weights_file == ADAPTER_FILE:
-        statement = f"an adapter of {statement}, without its base"
+        base = "4-bit base" if find_codes(weights.omitted) else "base"
+        statement = f"an adapter of {statement}, without its {base}"
     if weights.uncertified:
         return Check(WEIGHTS, Standing.PUBLISHER, f"no task settled with {len(weights.uncertified):,}", statement)
     return Check(WEIGHTS, Standing.CHAIN, "a task settled with them", statement)

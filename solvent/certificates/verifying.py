@@ -10,6 +10,7 @@ import posixpath
 import re
 import time
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -70,7 +71,9 @@ from solvent.formats.model_format import (
     PLAIN,
     ModelFormat,
 )
+from solvent.runtime.block import header_hash
 from solvent.runtime.commitments import tensor_root
+from solvent.runtime.known_answers import WrongLibrary
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
 """How the names of a Sentence Transformer's tensors begin. Without its modules, a loader guesses the pooling."""
@@ -78,6 +81,10 @@ FIRST_EMBEDDING = re.compile(FIRST_MODULE.pattern + r"(embeddings\.word_embeddin
 """What tells a Sentence Transformer's plain ``state_dict`` from that of any other ``Sequential``."""
 TRANSFORMER_SETTINGS = "sentence_bert_config.json"
 """The file of a Transformer module. A `Router` keeps that module in a subfolder, and looks for its weights there."""
+UNANCHORED = (
+    "Anybody can start a chain, so nothing shows that a network settled these weights. Pass a --genesis hash, "
+    "--checkpoint or --url that you trust."
+)
 LOADS_DIFFERENTLY = (
     "The library loads this folder as another model than the one that was trained: the submitter's code changed a "
     "layer, a setting, the tokenizer or an adapter's base in a way that is not saved. Get that code from the "
@@ -126,7 +133,8 @@ class Unconfirmed(InvalidCertificate):
 
     def __init__(self, verified: Verified) -> None:
         reasons = " ".join(verified.findings.unconfirmed)
-        super().__init__(f"the weights are certified, but the folder is not verified. {reasons}")
+        certified = "the weights are certified, but " if verified.findings.is_anchored else ""
+        super().__init__(f"{certified}the folder is not verified. {reasons}")
         self.verified = verified
 
 
@@ -160,7 +168,7 @@ def verify_folder(
     checkpoint = read_hash(checkpoint, "checkpoint")
     now = time.time() if now is None else now
     names = [allow] if isinstance(allow, str) else allow
-    try:
+    with _excusing_machine():
         statement = _read_statement(folder)
         validate_origin(statement.evidence, genesis, checkpoint, client)
         certified = verify_evidence(statement.evidence)
@@ -184,11 +192,34 @@ def verify_folder(
             verified.scores.extend(scores)
         if CARD_FILE in verified.harmless:
             report_index(folder, verified.scores, allowed, verified.findings)
-    except OSError as error:
-        raise NotChecked(f"cannot read {quote(str(error.filename))}: {error.strerror}") from None
     if not verified.ok and not accept_unconfirmed:
         raise Unconfirmed(verified)
     return verified
+
+
+def verify_unanchored(folder: Path, allow: Collection[str] = ()) -> Verified:
+    """Check only that a folder agrees with itself, for a replay. It is never verified. Raises as `verify_folder`."""
+    with _excusing_machine():
+        claimed = header_hash(_read_statement(folder).evidence.genesis)
+    verified = verify_folder(folder, claimed, allow=allow, accept_unconfirmed=True)
+    findings = verified.findings
+    findings.is_anchored = False
+    findings.established.clear()  # all of it is from the chain's records
+    findings.doubt(WEIGHTS, UNANCHORED)
+    return verified
+
+
+@contextmanager
+def _excusing_machine() -> Iterator[None]:
+    """Raise `NotChecked` for a fault of the reader's machine, which says nothing about the folder."""
+    try:
+        yield
+    except OSError as error:
+        raise NotChecked(f"cannot read {quote(str(error.filename))}: {error.strerror}") from None
+    except MemoryError:
+        raise NotChecked("this machine ran out of memory") from None
+    except WrongLibrary as error:
+        raise NotChecked(str(error)) from None
 
 
 def find_weights_file(folder: Path) -> Path:

@@ -7,30 +7,25 @@ and scalars, and its init program copies the state that it is given. Its lineage
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import cached_property
 from pathlib import Path
-
-import numpy as np
 
 from solvent.ml.submitter.tasks.results import Base
 from solvent.ml.submitter.tasks.task_files import copy_bundle
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
+from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
-from solvent.ml.training.job import epoch_order
-from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.local import local_job
 from solvent.ml.training.proof import build_copy_program, state_layout
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
-from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime import codec
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.trees import Tree
-from solvent.runtime.vm.job import DataSource
 
 TRACED_AT_ONCE = 256
 """The most tensors in one call that shows a part's lineage, which keeps that call far below a block's size."""
@@ -58,25 +53,6 @@ class PartBundle(Bundle):
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
         return dict(self.predecessor.roots) if self.predecessor else dict.fromkeys(self.start_layout, bytes(32))
-
-
-def cut_inputs(whole: Inputs, batch_size: int, steps: range) -> Inputs:
-    """Return the samples and scalars with which a task's first steps are these ``steps`` of a recording."""
-    sample_count = len(next(iter(whole.fields.values())))
-    sources = _list_recorded_rows(sample_count).reshape(-1, batch_size)[steps.start : steps.stop]
-    targets = _list_recorded_rows(sources.size).reshape(-1, batch_size)
-    fields = {}
-    for name, array in whole.fields.items():
-        fields[name] = allocate_array((sources.size, *array.shape[1:]), array.dtype)
-        for source_rows, target_rows in zip(sources, targets, strict=True):  # a recording may not fit in memory
-            fields[name][target_rows] = array[source_rows]
-    return Inputs(fields, whole.scalars[steps.start : steps.stop])
-
-
-@lru_cache(maxsize=4)  # each part needs the order of the whole recording
-def _list_recorded_rows(sample_count: int) -> np.ndarray:
-    """Return the rows of a recording in the order in which its task reads them."""
-    return epoch_order(DataSource(RECORDED_ORDER, sample_count, (), RECORDED_ORDER, 1), 0)
 
 
 def read_inputs(bundle: Bundle) -> Inputs:

@@ -100,7 +100,8 @@ def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Sett
     assert not any(words in " ".join(doubted["established"]) for words in ("bit for bit", "compiles to"))
     write_tensors(task / START_FILE, {"w": 2 * WEIGHTS["w"]})
     assert "base model is not the one" in verify(site, folder, "--task", task)["error"]
-    assert "the base is not a state" in verify(site, folder, "--replay", 1, "--base", task / START_FILE)["error"]
+    other_base = verify(site, folder, "--replay", 1, "--data", task / DATA_FILE, "--base", task / START_FILE)
+    assert (other_base["verdict"], "neither --base nor the folder has" in other_base["error"]) == ("unconfirmed", True)
     write_tensors(task / DATA_FILE, {"x": site.tasks[name][0].inputs.fields["x"][::-1]})
     assert "the data is not what the task was trained on" in verify(site, folder, "--task", task)["error"]
 

@@ -1,0 +1,212 @@
+"""`replay_folder`: `solvent verify --replay`, for a folder's training and its scores.
+
+It needs only data. Nothing here imports PyTorch, the compiler or the submitter, starts a process, or runs the
+publisher's Python. Whatever keeps one replay from running is a doubt about its claim, and the others still run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
+from functools import cached_property, partial
+from itertools import count as count_from
+
+from solvent.certificates import InvalidCertificate, Verified
+from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, examining
+from solvent.certificates.evidence import count, quote
+from solvent.certificates.score_findings import name_score
+from solvent.certificates.scores import Score
+from solvent.certificates.standings import has_training
+from solvent.certificates.weights import read_model_leaves
+from solvent.ml.certificates.provenance import Supplied, report_start, trace_start
+from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
+from solvent.ml.certificates.replay_inputs import InputFinder
+from solvent.ml.certificates.retraining import Retraining, plan_training, report_training, retrain
+from solvent.ml.certificates.score_replays import build_first_state, plan_score, report_score
+from solvent.ml.certificates.segments import (
+    CannotReplay,
+    TaskReplay,
+    Work,
+    measure_work,
+    require_replayable,
+    run_segments,
+)
+from solvent.ml.certificates.start_tensors import Leaves, TensorFinder
+from solvent.ml.exact.devices import open_backend
+from solvent.ml.progress import Listener, reporting, stage
+from solvent.ml.training.replay import Inputs
+from solvent.ml.training.tensors import Tensors
+from solvent.runtime.errors import SolventError
+
+
+def replay_folder(
+    verified: Verified,
+    options: Options,
+    outcome: TaskOutcome | None = None,
+    on_plan: Callable[[Work], object] | None = None,
+    on_progress: Listener | None = None,
+) -> int:
+    """Replay what ``options.replay`` asks for, and add to the findings.
+
+    :param outcome: What the reader's task gave.
+    :param on_plan: Called with the work ahead, before any weights are loaded.
+    :param on_progress: Called in this thread as the work advances. Default: a thread shows that on stderr.
+    :returns: The segments that matched: the training's, or if there is none, the scores'.
+    :raises InvalidCertificate: A result is false, or a published input contradicts the certificate.
+    """
+    with reporting(on_progress) if on_progress else nullcontext(), examining(TRAINING):
+        replay = _FolderReplay(verified, options, outcome or TaskOutcome())
+        replay.plan()
+        if on_plan is not None and replay.work.segments:
+            on_plan(replay.work)
+        with stage("replaying", replay.work.steps, "steps") as advance:
+            steps = count_from(1)
+            return replay.run(lambda: advance(next(steps)))
+
+
+class _FolderReplay:
+    """One replay of a folder: first `plan`, then `run`. Mutable."""
+
+    def __init__(self, verified: Verified, options: Options, outcome: TaskOutcome) -> None:
+        self._verified = verified
+        self._findings = verified.findings
+        self._options = options
+        self._is_trained = has_training(verified.certified)
+        self._limit = int(options.replay) if options.replay and options.replay != "all" else None
+        self._has_score = outcome.has_score
+        self._inputs = InputFinder(verified, options.data, outcome)
+        self._tensors = TensorFinder(verified, options, outcome)
+        self._backend = open_backend(threads=options.threads)
+        self._training: Retraining | None = None
+        self._scores: list[tuple[Score, TaskReplay]] = []
+        self.work = Work()
+
+    def plan(self) -> None:
+        """Find the rows of all that can be replayed, and add up the `work`."""
+        self._doubt_unrelated_data()
+        if self._is_trained:
+            with _explaining(self._doubt_training):
+                base = self._tensors.base_state
+                training = plan_training(
+                    self._verified.certified, self._limit, base.root if base else None, self._inputs
+                )
+                self.work += measure_work(training.replays, self._backend, training.kept_states)
+                self._training = training
+        elif not self._has_score and not self._list_open_scores():
+            self._findings.doubt(TRAINING, "Cannot replay: the folder has no training, and no score to replay.")
+        if self._is_trained and self._limit:
+            return
+        for score in self._list_open_scores():
+            with examining(score.path), _explaining(partial(self._doubt_score, score)):
+                replay = plan_score(score, self._limit, self._inputs)
+                self.work += measure_work([replay], self._backend)
+                self._scores.append((score, replay))
+
+    def run(self, on_step: Callable[[], object]) -> int:
+        """Run what was planned, and return what `replay_folder` does."""
+        trained = 0
+        if self._training is not None:
+            with _explaining(self._doubt_training):
+                self._run_training(self._training, on_step)
+                trained = self._training.segments
+        scored = []
+        for score, replay in self._scores:
+            with _explaining(partial(self._doubt_score, score)):
+                state = build_first_state(replay, self._model)
+                with examining(score.path):
+                    run_segments(replay, state, self._backend, on_step)
+                report_score(self._verified, score, replay)
+                scored.append(len(replay.segments))
+        if self._is_trained:
+            return trained
+        if scored and len(scored) == len(self._verified.scores) and not self._limit:
+            how = f"you replayed the {count(sum(scored), 'segment')} of {count(len(scored), 'score')}, bit for bit"
+            self._findings.record(COMPUTATION, Standing.CHECKED, how)
+        return sum(scored)
+
+    def _run_training(self, training: Retraining, on_step: Callable[[], object]) -> None:
+        starts = {}
+        supplied: list[Supplied] = []
+        for replay in training.first_replays:
+            leaves = self._tensors.list_start(replay.task)
+            starts[replay.task.id] = self._tensors.find(leaves)
+            init = replay.get_program(0) if 0 in replay.segments else None
+            supplied += trace_start(leaves, self._tensors.suppliers, init)
+        self._tensors.doubt_unrelated_base()
+        report_start(self._findings, list(dict.fromkeys(supplied)))
+        with examining(COMPUTATION):
+            end = retrain(training, starts, self._backend, on_step)
+        report_training(self._verified, training)
+        self._tensors.add_computed(self._verified.weights.omitted, end)
+
+    @cached_property
+    def _model(self) -> Tensors:
+        """The tensors that the scores are of, with those that the folder leaves out."""
+        verified = self._verified
+        leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
+        try:
+            model = self._tensors.find(leaves)
+        except CannotReplay:
+            self._initialize(leaves)
+            model = self._tensors.find(leaves)
+        if not self._is_trained:
+            self._tensors.doubt_unrelated_base()
+            report_start(self._findings, list(trace_start(leaves, self._tensors.suppliers, None)))
+        return model
+
+    def _initialize(self, wanted: Leaves) -> None:
+        """Run the first init program, which may contain small frozen tensors that no file has. It needs no rows."""
+        certified = self._verified.certified
+        task = next(task for task in certified.lineage.values() if not task.spec.base and not task.origins)
+        with suppress(CannotReplay):
+            require_replayable(certified, task, task.segments)
+            inputs = Inputs({}, self._inputs.find_scalars(task))
+            replay = TaskReplay(certified, task, range(1), lambda: inputs)
+            measure_work([replay], self._backend)
+            start = self._tensors.find(self._tensors.list_start(task))
+            with examining(COMPUTATION):
+                self._tensors.add_computed(wanted, run_segments(replay, start, self._backend, lambda: None))
+
+    def _list_open_scores(self) -> list[Score]:
+        return [
+            score
+            for score in self._verified.scores
+            if score.path not in self._options.allowed
+            and self._findings.get_claim(score.path).standing is not Standing.CHECKED
+        ]
+
+    def _doubt_unrelated_data(self) -> None:
+        tasks = [*self._verified.certified.lineage.values(), *(score.task for score in self._verified.scores)]
+        if self._options.data and not any(map(self._inputs.is_data_of, tasks)):
+            self._findings.doubt(
+                TRAINING,
+                "--data does not have the certified samples. With --replay, --data takes a compiled task's "
+                "data.safetensors, and no test rows.",
+            )
+
+    def _doubt_training(self, cause: str) -> None:
+        self._findings.doubt(COMPUTATION, f"Cannot replay: {cause}.")
+
+    def _doubt_score(self, score: Score, cause: str) -> None:
+        reason = f"Cannot replay {name_score(score)}: {cause}."
+        # A reader who brings the inputs asks for what they describe, and the folder need not have the rest.
+        has_other_aim = self._has_score or (self._is_trained and (self._options.source or self._options.data))
+        if not has_other_aim:
+            self._findings.doubt(score.path, f"{reason} To leave it out, pass --allow {score.path}.")
+        elif not any(doubt.subject == score.path for doubt in self._findings.doubts):
+            self._findings.warnings.append(reason)
+
+
+@contextmanager
+def _explaining(doubt: Callable[[str], None]) -> Iterator[None]:
+    """End this block with a doubt if an input is missing, or this machine fails."""
+    try:
+        yield
+    except InvalidCertificate:
+        raise
+    except CannotReplay as error:
+        doubt(str(error).rstrip("."))
+    except MemoryError:
+        doubt("this machine ran out of memory")
+    except (SolventError, OSError) as error:
+        doubt(quote(str(error)))

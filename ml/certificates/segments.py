@@ -1,0 +1,141 @@
+"""Running the segments of certified tasks on this machine, and what that takes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from solvent.certificates.evidence import InvalidCertificate, count, show_hash
+from solvent.certificates.records import Certified, SettledTask
+from solvent.machine.resources import available_memory
+from solvent.machine.sizes import format_size
+from solvent.ml.exact.backend import Backend
+from solvent.ml.exact.executor import Executor
+from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.spec import segment_count, segment_job, segment_steps
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.job import Job
+
+STATE_COPIES = 2
+"""The states that a replay holds besides the executor's: a segment's start and its end."""
+
+
+class CannotReplay(SolventError):
+    """A replay lacks an input or memory, or the task is not exact. This says nothing against the certificate."""
+
+
+@dataclass(frozen=True)
+class TaskReplay:
+    """Consecutive ``segments`` of a task, and a function that loads its inputs."""
+
+    certified: Certified
+    task: SettledTask
+    segments: range
+    load: Callable[[], Inputs]
+
+    def get_program(self, segment: int) -> CheckedProgram:
+        """Return the program that a segment runs."""
+        spec = self.task.spec
+        return check_bytes(self.certified.programs[spec.program if segment else spec.init_program])
+
+
+@dataclass(frozen=True)
+class Work:
+    """What a replay takes: ``operations`` are scalar ones, and ``memory`` is the peak in bytes."""
+
+    segments: int = 0
+    steps: int = 0
+    operations: int = 0
+    memory: int = 0
+
+    def __add__(self, later: Work) -> Work:
+        return Work(
+            self.segments + later.segments,
+            self.steps + later.steps,
+            self.operations + later.operations,
+            max(self.memory, later.memory),
+        )
+
+    def __str__(self) -> str:
+        gflop = self.operations / 1e9
+        amount = f"{gflop:,.1f}" if gflop >= 0.1 else "under 0.1"
+        return f"{count(self.segments, 'segment')}: {amount} GFLOP, and about {format_size(self.memory)} of memory"
+
+
+def require_replayable(certified: Certified, task: SettledTask, segments: range) -> None:
+    """Raise `CannotReplay` unless the result of these segments can be computed and compared."""
+    if task.spec.mode != tasks.EXACT:
+        raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
+    if "programs" in certified.list_lacking(task):
+        raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
+    if task.checkpoints is None and segments.stop < task.segments.stop:
+        raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
+
+
+def measure_work(replays: Sequence[TaskReplay], backend: Backend, kept_states: int = 0) -> Work:
+    """Return the work of some replays, without allocating its memory. Raises `CannotReplay` if that is not available.
+
+    :param kept_states: How many final states of other tasks wait for a merge meanwhile.
+    """
+    work = Work()
+    memory: dict[bytes, int] = {}
+    for replay in replays:
+        for program, segments in _group_by_program(replay):
+            if program.root not in memory:
+                untouched = find_untouched(program)
+                changing = sum(kind.bytes for name, _, kind in program.state if name not in untouched)
+                placement = Executor(program, backend=backend).compute_placement()
+                memory[program.root] = placement.size + (STATE_COPIES + kept_states) * changing
+            steps = sum(segment_steps(replay.task.spec, segment) for segment in segments)
+            work += Work(len(segments), steps, steps * program.gas, memory[program.root])
+    available = available_memory()
+    if work.memory > available:
+        raise CannotReplay(f"it takes {work}, but only {format_size(available)} is available on this machine")
+    return work
+
+
+def _group_by_program(replay: TaskReplay) -> Iterable[tuple[CheckedProgram, range]]:
+    segments = replay.segments
+    groups = (segments[:1], segments[1:]) if 0 in segments else (segments,)
+    return [(replay.get_program(group[0]), group) for group in groups if group]
+
+
+def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: Callable[[], object]) -> Tensors:
+    """Replay segments from ``state``, compare each end with its certified root, and return the last.
+
+    :raises InvalidCertificate: A segment ends in another state.
+    :raises CannotReplay: This machine does not compute the same state twice.
+    """
+    task = replay.task
+    inputs = replay.load()
+    roots = task.checkpoints or (*[b""] * (segment_count(task.spec) - 1), task.task.final_root)
+    for program, segments in _group_by_program(replay):
+        executor = Executor(program, backend=backend)
+        runner = StepRunner(program, segment_job(task.spec, roots, segments[0]), inputs, executor=executor)
+        for segment in segments:
+            job = segment_job(task.spec, roots, segment)
+            end = _run_job(runner, job, state, on_step)
+            if roots[segment] and (root := compute_state_root(end)) != roots[segment]:
+                del end
+                place = f"segment {segment} of task {show_hash(task.id)}"
+                # Faulty memory at the reader must not accuse the publisher.
+                if compute_state_root(_run_job(runner, job, state, lambda: None)) != root:
+                    raise CannotReplay(f"this machine gave two different results for {place}, so try another")
+                raise InvalidCertificate(f"the replay differs after {place}: the certificate has a false result")
+            state = end
+        executor.release()
+    return state
+
+
+def _run_job(runner: StepRunner, job: Job, start: Tensors, on_step: Callable[[], object]) -> Tensors:
+    runner.load(start)
+    for step in range(job.first_step, job.first_step + job.steps):
+        runner.advance(step)
+        on_step()
+    return runner.state(keep_unchanged(runner.checked, start, job.steps))
