@@ -222,6 +222,20 @@ def test_a_changed_script_gets_its_own_metrics_and_checkpoints(
 
 
 @pytest.mark.thorough
+def test_other_rows_get_their_own_metrics_although_the_first_ones_agree(notebook: Notebook) -> None:
+    def build_with(folder: str, target: float) -> Any:
+        trainer = build(folder, **EVALUATED)
+        trainer.eval_dataset = build_rows(target)
+        return trainer
+
+    solvent.train(first := build_with("first", 0.2), **notebook.terms)
+    solvent.train(other := build_with("other", 2.2), **notebook.terms)
+    assert describe(other)["losses"][2] == pytest.approx(describe(first)["losses"][2], rel=1e-3)
+    assert_as_in_library(other, build_with("plain", 2.2))
+    assert len(notebook.tasks) == 1
+
+
+@pytest.mark.thorough
 def test_undoing_a_changed_evaluation_avoids_the_local_training(notebook: Notebook, local_training: mock.Mock) -> None:
     solvent.train(build("out", **BEST), **notebook.terms)
     for best_part in (4, 5):

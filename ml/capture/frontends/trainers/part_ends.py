@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
+from solvent.ml.capture.frontends.trainers.evaluated_rows import digest_datasets
 from solvent.ml.capture.frontends.trainers.guards.guard import Guard
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.recorded_draws import recording_draws, repeating_draws
@@ -55,12 +56,15 @@ class PartEnds:
         evaluate: Callable[[], Any],
         recording: AbstractContextManager[MetricTables],
         repeat: Callable[[MetricTables], Any],
+        list_datasets: Callable[[], Sequence[Any]],
     ) -> Any:
         """Run the library's evaluation within ``recording``, or ``repeat`` what that has yielded in an earlier call."""
         if self._is_at_stop and self._guard.is_in_hook:
             self._guard.read_stop()
         if not self._is_at_stop or self._guard.is_in_hook or self._is_evaluating:
             return evaluate()
+        if self.history.lacks_rows:
+            self.history.note_rows(digest_datasets(list_datasets()))
         recalled = self.history.recall_evaluation()
         if recalled is not None:
             with repeating_draws(self._streams.borrowed, recalled.draws):

@@ -19,6 +19,8 @@ class Evaluation:
 
     tables: MetricTables
     draws: Draws
+    rows: str = ""
+    """The `digest_datasets` of the call that ran it."""
 
 
 @dataclass(frozen=True)
@@ -46,6 +48,11 @@ class StopHistory:
 
     is_skipped = False
     """Whether the weights of the latest part are not loaded. The guard asks for them if any code reads them."""
+    lacks_rows = False
+    """Whether it needs `note_rows` before the next evaluation."""
+
+    def note_rows(self, digest: str) -> None:
+        """Note the `digest_datasets` of what this call evaluates."""
 
     def note_read(self) -> None:
         """Note that code reads the weights which a repeated call would have to run again."""

@@ -5,7 +5,7 @@ other, only the results of its evaluations stay. A repeated call *skips* such a 
 and writes no checkpoint, which the trainer would delete anyway.
 
 The evaluation is no part of what identifies a training. So the first evaluated state stays too, and is evaluated in
-every call. If that gives other results, or the trainer now keeps other checkpoints, the records do not apply, and
+every call. If its rows or results differ, or the trainer keeps other checkpoints, the records do not apply, and
 `deleted_states` gets the weights back. That can take days, so the records are kept for a user who undoes the change.
 """
 
@@ -43,7 +43,7 @@ SKIPPING = (
     "The checkpoints that the trainer did not keep are deleted, and are not written again. From here on, an evaluation "
     "that an earlier call has made is not run again: its metrics are that call's."
 )
-OTHER_EVALUATION = "The evaluation gives other metrics than in the earlier call, so all later ones run again too."
+OTHER_EVALUATION = "The evaluation has other rows or metrics than in the earlier call, so all later ones run again too."
 BEST_NOT_WRITTEN = (
     "the trainer now ends with {path} among its best checkpoints, but an earlier call found a better one, and deleted "
     "those weights. Repeat the call: it fetches or computes them, and nothing is paid twice"
@@ -85,6 +85,8 @@ class KeptStates(StopHistory):
         """The latest stop."""
         self._evaluation_count = 0
         """The evaluations that this call has reported there."""
+        self._rows = ""
+        self.lacks_rows = not policy.needs_every_state
         self._has_skipped = False
         self._deleted: set[int] = set()
         self._unwritten: dict[Path, int] = {}
@@ -130,6 +132,10 @@ class KeptStates(StopHistory):
         for index in self._records.keys() & {self._index - 1, self._index}:
             self._records[index].is_read = True
 
+    def note_rows(self, digest: str) -> None:
+        self._rows = digest
+        self.lacks_rows = False
+
     def note_read(self) -> None:
         self._record.is_read = True
 
@@ -146,7 +152,7 @@ class KeptStates(StopHistory):
 
     def note_evaluation(self, evaluation: Evaluation) -> None:
         try:
-            evaluation = Evaluation(json.loads(json.dumps(evaluation.tables)), evaluation.draws)
+            evaluation = Evaluation(json.loads(json.dumps(evaluation.tables)), evaluation.draws, self._rows)
         except (TypeError, ValueError):  # a metric such as an image
             self.note_read()
             return
@@ -178,6 +184,8 @@ class KeptStates(StopHistory):
         # deleted. The trainer might then choose one of those as the best, or pay for further parts.
         number = self._evaluation_count
         if not self._has_skipped or number >= len(self._record.evaluations):
+            return None
+        if not _may_be_same_rows(self._record.evaluations[number].rows, self._rows):
             return None
         self._evaluation_count += 1
         return copy.deepcopy(self._record.evaluations[number])
@@ -243,11 +251,16 @@ def _agree(first: Evaluation, second: Evaluation) -> bool:
     """Return whether two evaluations of the same weights can be of the same data and metrics."""
     ours = _select_comparable(first)
     theirs = _select_comparable(second)
-    if ours.keys() != theirs.keys():
+    if ours.keys() != theirs.keys() or not _may_be_same_rows(first.rows, second.rows):
         return False
     if first.draws.sources != second.draws.sources:  # then the values prove nothing
         return True
     return all(_is_close(ours[key], theirs[key]) for key in ours)
+
+
+def _may_be_same_rows(first: str, second: str) -> bool:
+    """Compare two `Evaluation.rows`. A call that keeps every state does not read them."""
+    return not first or not second or first == second
 
 
 def _select_comparable(evaluation: Evaluation) -> dict[tuple[int, str], Any]:

@@ -189,11 +189,15 @@ class TransformersLoop(LibraryLoop):
         own_save = trainer._save_checkpoint
         own_on_save = trainer.callback_handler.on_save
 
+        def list_datasets() -> list[Any]:
+            datasets = trainer.eval_dataset
+            return list(datasets.values()) if isinstance(datasets, dict) else [datasets]
+
         @functools.wraps(own_evaluate)
         def evaluate(*args: Any, **kwargs: Any) -> Any:
             recording = recording_evaluation(trainer, lambda: self._guard.is_in_hook)
             repeat = functools.partial(repeat_evaluation, trainer)
-            return self._part_ends.evaluate(lambda: own_evaluate(*args, **kwargs), recording, repeat)
+            return self._part_ends.evaluate(lambda: own_evaluate(*args, **kwargs), recording, repeat, list_datasets)
 
         @functools.wraps(own_save)
         def save(*args: Any, **kwargs: Any) -> None:

@@ -284,9 +284,13 @@ class LightningLoop(LibraryLoop):
         own_run = validation.run
         own_save = trainer.save_checkpoint
 
+        def list_datasets() -> list[Any]:
+            validation.setup_data()
+            return [loader.dataset for loader in tree_leaves(trainer.val_dataloaders) if hasattr(loader, "dataset")]
+
         def run() -> Any:
             return self._part_ends.evaluate(
-                own_run, recording_validation(validation), partial(repeat_validation, validation)
+                own_run, recording_validation(validation), partial(repeat_validation, validation), list_datasets
             )
 
         def save(filepath: Any, *args: Any, **kwargs: Any) -> None:
