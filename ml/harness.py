@@ -28,6 +28,7 @@ from solvent.certificates.scores import HARNESS_DATASET, Score
 from solvent.certificates.standings import explain_unvouched
 from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
 from solvent.formats.evaluation_format import TOKENS
+from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, describe_evaluation
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS
@@ -244,6 +245,8 @@ class SolventLM(HFLM):  # type: ignore[misc]
         return _Row(tuple(tokens), tuple(continuation))
 
     def _evaluate(self, configs: Sequence[EvaluationConfig]) -> list[Columns]:
+        if stand_in := get_stand_in():
+            return [evaluation.rows for evaluation in stand_in.evaluate(configs)]
         requests = b"".join(config.rows.data.root for config in configs)
         reserved = sum(amount for other, amount in self._reserved.items() if other != requests)
         remaining = max(0, self._budget - sum(self._costs.values()) - reserved)

@@ -20,11 +20,12 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, Self
+from typing import BinaryIO, NamedTuple, Self, cast
 from urllib.parse import urlsplit
 
 from solvent.client import Client
 from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable, RpcFailed
+from solvent.interception import AbsentChain, get_stand_in
 from solvent.machine.directories import data_path, expand_home
 from solvent.outcomes import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
@@ -61,6 +62,8 @@ def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
     :raises BadArgument: if ``base_path`` is no path.
     """
     folder = _choose_folder(base_path)
+    if stand_in := get_stand_in():
+        return cast(DevChain, AbsentChain(folder, stand_in.genesis_hash))
     with _running_lock:
         chain = _running.get(folder)
         if chain is None or not chain._is_intact():

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from solvent.interception import StandIn, standing_in
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides
@@ -32,6 +33,7 @@ from solvent.ml.capture.host.child_process import (
     warn_parent,
 )
 from solvent.ml.capture.host.source_lines import describe_error
+from solvent.ml.capture.host.threads import using_threads
 from solvent.ml.capture.init.provenance import forget_origins
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
@@ -80,7 +82,9 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
             )
         else:
-            config = from_task_file(path, on_warning, steps, batch_size, constants, is_released, for_verification)
+            config = from_task_file(
+                path, on_warning, steps, batch_size, constants, is_released, for_verification, as_script
+            )
         if as_script:
             forget_origins()
             wrappers.close()  # a script's model is saved and loaded again in its own dtypes
@@ -119,6 +123,7 @@ def main() -> None:
     parser.add_argument("--steps", type=int)
     parser.add_argument("--batch-size", type=int)
     parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--threads", type=int)
     parser.add_argument("--set", metavar="NAME=VALUE", action="append", default=[], dest="figures")
     parser.add_argument(
         "--archive", metavar="JSON", help="set the fields of solvent.ml.capture.frontends.archives.Settings"
@@ -142,6 +147,9 @@ def main() -> None:
         sizes = arguments.steps, arguments.batch_size
         with reporting(report_to_parent) if arguments.report_progress else nullcontext(), ExitStack() as stack:
             stack.enter_context(assigning(warnings, showwarning=partial(_show_warning, warnings.showwarning)))
+            stack.enter_context(using_threads(arguments.threads))
+            if arguments.for_verification:
+                stack.enter_context(standing_in(StandIn()))
             faults = stack.enter_context(compiling_as_0_5()) if arguments.as_0_5 else []
             capture_file(
                 arguments.file,

@@ -2,46 +2,71 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import CONFIGURATION, WEIGHTS, Standing
 from solvent.certificates.findings import show_some
 from solvent.certificates.standings import has_training
-from solvent.certificates.weights import read_model_leaves
 from solvent.formats.model_format import PLAIN
 from solvent.ml.capture.evaluation.compiler import save_model_files
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, read_evaluation_file
 from solvent.ml.capture.init.provenance import origin_of
+from solvent.ml.certificates.differences import TASK_FILE
+from solvent.ml.certificates.folder_tensors import map_model, map_published, read_leaves
 from solvent.ml.certificates.formats import SavedModel, confirm_format
-from solvent.ml.certificates.recomputing import name_tensor, take_as_settled
+from solvent.ml.certificates.recomputing import is_rounded, name_tensor, take_as_settled
 
 
-def confirm_weights(verified: Verified, file: EvaluationFile) -> None:
+def confirm_weights(verified: Verified, file: EvaluationFile, source: str = TASK_FILE) -> None:
     """Compare the weights that a file builds with the certified ones, and add to the findings."""
     findings = verified.findings
-    leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
     tensors = list_tensors(file.model)
-    names = {name_tensor(state_name, leaf): (state_name, leaf) for state_name, leaf in leaves.items()}
-    same = {name for name in names if take_as_settled(tensors.get(name), *names[name]) is not None}
-    differing = sorted((names.keys() | tensors.keys()) - same)
+    names = {name_tensor(state_name, leaf) for state_name, leaf in read_leaves(verified).items()}
+    same, rounded = _find_same(verified, tensors)
+    differing = sorted((names | tensors.keys()) - same - rounded)
     if not differing:
-        findings.record(WEIGHTS, Standing.CHECKED, "the task file's model has the same")
-        findings.established.append("The task file's model has the certified weights.")
-    elif names.keys() == tensors.keys() and _are_placeholders(verified, file, differing):
+        remark = ", up to rounding" if rounded else ""
+        findings.record(WEIGHTS, Standing.CHECKED, f"the {source}'s model has the same{remark}")
+        findings.established.append(f"The task file's model has the certified weights{remark}.")
+    elif source == TASK_FILE and names == tensors.keys() and _are_placeholders(verified, file, differing):
         findings.warnings.append("The task file's model is untrained, so the folder's weights were put into it.")
     else:
         findings.doubt(
             WEIGHTS,
-            f"The task file's model has other weights than the folder: {show_some(differing)}. If it only supplies "
+            f"The {source}'s model has other weights than the folder: {show_some(differing)}. If it only supplies "
             "the code, load the folder's weights in it.",
         )
+
+
+def has_saved_weights(verified: Verified, model: nn.Module) -> bool:
+    """Return whether a model has all tensors of a folder's weights files, up to rounding."""
+    leaves = read_leaves(verified)
+    same, rounded = _find_same(verified, list_tensors(model))
+    return {
+        name_tensor(name, leaves[name]) for name in leaves.keys() - verified.weights.omitted.keys()
+    } <= same | rounded
+
+
+def _find_same(verified: Verified, tensors: Mapping[str, Tensor]) -> tuple[set[str], set[str]]:
+    """Return the names of the tensors that are the certified ones, and of those that differ only in rounding."""
+    published = map_model(verified) | map_published(verified)
+    same = set()
+    rounded = set()
+    for state_name, leaf in read_leaves(verified).items():
+        name = name_tensor(state_name, leaf)
+        if take_as_settled(tensors.get(name), state_name, leaf) is not None:
+            same.add(name)
+        elif is_rounded(tensors.get(name), state_name, published):
+            rounded.add(name)
+    return same, rounded
 
 
 def _are_placeholders(verified: Verified, file: EvaluationFile, names: list[str]) -> bool:

@@ -9,11 +9,12 @@ from __future__ import annotations
 import json
 import os
 from dataclasses import replace
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from solvent.certificates import InvalidCertificate, Verified
-from solvent.certificates.claims import CONFIGURATION, Standing, examining
+from solvent.certificates.claims import CONFIGURATION, Standing
 from solvent.certificates.evidence import quote, require
 from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, show_some
 from solvent.certificates.folder import read_file
@@ -31,6 +32,14 @@ from solvent.formats.model_format import (
     ModelFormat,
     with_format,
 )
+from solvent.ml.certificates.differences import (
+    COMPILED_FOLDER,
+    NO_EXCUSES,
+    Contradiction,
+    Excuses,
+    describe_other_libraries,
+    settle,
+)
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -38,6 +47,12 @@ ADAPTED_ATTENTION = ".base_layer.out_proj.lora_B."
 """A part of the names of the tensors that PEFT doubles on loading, if an adapter's stamp is before 0.22."""
 MISTRAL_FIX = b"fix_mistral_regex"
 """A tokenizer's setting that Transformers applies only if the model's stamp is before 5.0."""
+IDLE_SETTING = "use_cache"
+"""A model's setting that changes no output. A ``Trainer`` turns it off."""
+LOCATIONS = {"base_model_name_or_path", "name_or_path", "_name_or_path", "revision", "is_local", "local_files_only"}
+"""The settings that say where a model was loaded from."""
+CHOSEN_SETTINGS = {"hidden_act", "lora_alpha", "r"}
+"""Settings whose values come from the script or its base, in every release of the libraries."""
 UNALTERED_MODEL = (
     "The task file does not patch a library's code, nor a model's private attributes. The check that a model loads as "
     "it was built compares layers, settings and tensors, and a tokenizer's output for a few texts."
@@ -51,34 +66,52 @@ class SavedModel(NamedTuple):
     model_format: ModelFormat
 
 
-def confirm_format(verified: Verified, bundle: Bundle | SavedModel) -> bool:
+class _OtherChoice(InvalidCertificate):
+    """One of the `CHOSEN_SETTINGS` differs."""
+
+
+def confirm_format(verified: Verified, bundle: Bundle | SavedModel, excuses: Excuses = NO_EXCUSES) -> bool:
     """Compare the tensors' names, the configuration and the companions with those of a compiled task.
 
     :returns: Whether all are confirmed. Otherwise the findings say what is not.
-    :raises InvalidCertificate: One of them differs.
+    :raises InvalidCertificate: One of them differs, and nothing excuses that.
     """
     fixed = verified.weights.model_format
     expected = bundle.model_format
     try:
-        with examining(CONFIGURATION):
-            doubts = [
-                _compare_names(fixed, _without_omitted_buffers(expected, fixed)),
-                _compare_configuration(verified, bundle),
-                _compare_companions(verified, bundle),
-                _compare_stamps(verified, bundle),
-                _compare_unfixed(verified, expected),
-            ]
+        doubts = [
+            _compare_names(fixed, _without_omitted_buffers(expected, fixed)),
+            _compare_configuration(verified, bundle),
+            _compare_companions(verified, bundle),
+            _compare_stamps(verified, bundle),
+            _compare_unfixed(verified, expected),
+        ]
     except InvalidCertificate as error:
-        if not is_format_outdated(verified.certified, fixed):
-            raise
-        doubts = [f"The folder has an earlier task's configuration, as its certificate says, and {error}."]
+        if is_format_outdated(verified.certified, fixed):
+            excuses = Excuses(circumstance="The folder has an earlier task's configuration, as its certificate says")
+        libraries = describe_other_libraries(verified) or describe_other_stamps(verified, bundle)
+        depends_on_libraries = not isinstance(error, _OtherChoice)
+        contradiction = Contradiction(CONFIGURATION, str(error), attrgetter("model_format"), depends_on_libraries)
+        settle(verified.findings, [contradiction], excuses._replace(libraries=libraries))
+        return False
     for doubt in filter(None, doubts):
         verified.findings.doubt(CONFIGURATION, doubt)
     return verified.weights.is_format_known and not any(doubts)
 
 
-def record_same_format(verified: Verified, source: Path, has_program: bool) -> None:
-    """Record that `confirm_format` found no difference from what ``source`` gave.
+def describe_other_stamps(verified: Verified, bundle: Bundle | SavedModel) -> str:
+    """Say if a folder's configuration is from another release of its library than the reader's; else return ""."""
+    for name, text in _read_configuration(bundle).items():
+        if name in STAMP_OF_FILE and os.path.lexists(verified.folder / name):
+            certified = parse_json(read_file(verified.folder, name), name)
+            stamp = STAMP_OF_FILE[name]
+            if isinstance(certified, dict) and certified.get(stamp) != json.loads(text).get(stamp):
+                return f"{quote(name)} names another version of its library; compare again with that version"
+    return ""
+
+
+def record_same_format(verified: Verified, source: str, has_program: bool) -> None:
+    """Record that `confirm_format` found no difference from what the reader's kind of ``source`` gave.
 
     :param has_program: Whether that also gave the certified computation. Otherwise the task may have computed with
         another configuration than it states.
@@ -88,23 +121,17 @@ def record_same_format(verified: Verified, source: Path, has_program: bool) -> N
         return
     findings = verified.findings
     findings.established.append(
-        f"The {name_source(source)} gives the same tensor names, and the same configuration and tokenizer where the "
-        "task fixed them."
+        f"The {source} gives the same tensor names, and the same configuration and tokenizer where the task fixed them."
     )
-    if source.is_dir():  # it has no code that builds the model, and only repeats what its author stated
+    if source == COMPILED_FOLDER:  # it has no code that builds the model, and only repeats what its author stated
         findings.record(CONFIGURATION, Standing.PUBLISHER, "a compiled folder only repeats it")
     elif not has_program:
-        findings.record(CONFIGURATION, Standing.PUBLISHER, "the task file has the same, but not the certified program")
+        findings.record(CONFIGURATION, Standing.PUBLISHER, f"the {source} has the same, but not the certified program")
     else:
-        findings.record(CONFIGURATION, Standing.CHECKED, "the task file's model has the same")
+        findings.record(CONFIGURATION, Standing.CHECKED, f"the {source}'s model has the same")
         findings.drop_assumptions([STATED_FORMAT, KEPT_FORMAT])
         if model_format.has_configuration:
             findings.assumed.append(UNALTERED_MODEL)
-
-
-def name_source(source: Path) -> str:
-    """Return what the argument of ``--task`` is."""
-    return "compiled folder" if source.is_dir() else "task file"
 
 
 def is_same_init(certified: Certified, spec: TaskSpec, init: bytes) -> bool:
@@ -164,12 +191,13 @@ def _compare_configuration(verified: Verified, bundle: Bundle | SavedModel) -> s
         require(not differing, f"only one of the task and the task file has {show_some(differing)}")
     texts = _read_configuration(bundle)
     absent = []
+    doubt = ""
     for name in sorted(expected):
         if name in texts and os.path.lexists(verified.folder / name):
-            _require_same_settings(name, read_file(verified.folder, name), texts[name])
+            doubt = _compare_settings(name, read_file(verified.folder, name), texts[name]) or doubt
         else:
             absent.append(name)
-    return f"The task file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else ""
+    return f"The task file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else doubt
 
 
 def _name_configuration(model_format: ModelFormat) -> set[str]:
@@ -198,13 +226,15 @@ def _compare_companions(verified: Verified, bundle: Bundle | SavedModel) -> str:
     differing = sorted(fixed.keys() ^ expected.keys())
     require(not differing, f"only one of the task and the task file has {show_some(differing)}")
     unread = []
+    doubt = ""
     for name in sorted(name for name in fixed if fixed[name] != expected[name]):
         require(is_configuration(name), f"{quote(name)} is not the task file's: it has another tokenizer or processor")
         if name in verified.missing or not (bundle.folder / COMPANIONS / name).is_file():
             unread.append(name)
         else:
-            _require_same_settings(name, read_file(verified.folder, name), read_file(bundle.folder / COMPANIONS, name))
-    return f"The task file gives other digests for files that are missing: {show_some(unread)}." if unread else ""
+            own = read_file(bundle.folder / COMPANIONS, name)
+            doubt = _compare_settings(name, read_file(verified.folder, name), own) or doubt
+    return f"The task file gives other digests for files that are missing: {show_some(unread)}." if unread else doubt
 
 
 def _compare_stamps(verified: Verified, bundle: Bundle | SavedModel) -> str:
@@ -238,22 +268,29 @@ def _compare_unfixed(verified: Verified, expected: ModelFormat) -> str:
     return f"The task file's model needs files that the task did not fix: {show_some(absent)}." if absent else ""
 
 
-def _require_same_settings(name: str, certified_text: bytes, expected_text: bytes) -> None:
-    certified = parse_json(certified_text, name)
-    expected = parse_json(expected_text, f"the task file's {name}")
+def _compare_settings(name: str, certified_text: bytes, expected_text: bytes) -> str:
+    certified = _drop_idle(name, parse_json(certified_text, name))
+    expected = _drop_idle(name, parse_json(expected_text, f"the task file's {name}"))
     # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
-    if json.dumps(drop_stamps(name, certified)) == json.dumps(drop_stamps(name, expected)):
-        return
+    if json.dumps(certified) == json.dumps(expected):
+        return ""
     cause = f"{quote(name)} is not the task file's configuration"
-    if isinstance(certified, dict) and isinstance(expected, dict):
-        differing = sorted({key for key, _ in _list_settings(name, certified) ^ _list_settings(name, expected)})
-        if differing:
-            cause += f": it differs in {show_some(differing)}"
-        stamp = STAMP_OF_FILE.get(name)
-        if stamp and certified.get(stamp) != expected.get(stamp):
-            cause += ". It names another version of its library; compare again with that version"
-    raise InvalidCertificate(cause)
+    require(isinstance(certified, dict) and isinstance(expected, dict), cause)
+    differing = {key for key, _ in _list_settings(certified) ^ _list_settings(expected)}
+    require(bool(differing), cause)
+    if chosen := differing & CHOSEN_SETTINGS & certified.keys() & expected.keys():
+        raise _OtherChoice(f"{cause}: it differs in {show_some(sorted(chosen))}")
+    cause += f": it differs in {show_some(sorted(differing))}"
+    require(differing <= LOCATIONS, cause)
+    return f"{cause}. That may be the same model in another place, but a loader takes the folder's."
 
 
-def _list_settings(name: str, settings: dict[str, Any]) -> set[tuple[str, str]]:
-    return {(key, json.dumps(value)) for key, value in drop_stamps(name, settings).items()}
+def _drop_idle(name: str, settings: Any) -> Any:
+    settings = drop_stamps(name, settings)
+    if name in (MODEL_CONFIG, "generation_config.json") and isinstance(settings, dict):
+        return {key: value for key, value in settings.items() if not (key == IDLE_SETTING and type(value) is bool)}
+    return settings
+
+
+def _list_settings(settings: dict[str, Any]) -> set[tuple[str, str]]:
+    return {(key, json.dumps(value)) for key, value in settings.items()}

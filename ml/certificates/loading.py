@@ -20,7 +20,7 @@ from solvent.formats.model_format import ADAPTER_FILE, MODEL_CONFIG
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.certificates.inputs import _map_model
+from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.submitter.tasks.results import MODEL, Trained
 from solvent.runtime.errors import SolventError
 
@@ -79,7 +79,7 @@ def find_dtype(verified: Verified) -> torch.dtype:
 def _undo_rounding(verified: Verified, model: nn.Module) -> None:
     """Give a half-precision model the folder's tensors of another dtype unrounded, such as a trained head."""
     loaded = list_tensors(model)
-    for name, stored in Trained(verified.certified.last.id, _map_model(verified), None).model().items():
+    for name, stored in Trained(verified.certified.last.id, map_model(verified), None).model().items():
         components = name.split(".")
         endings = (".".join(components[start:]) for start in range(len(components)))  # the folder leaves out a wrapper
         tensor = next((loaded[ending] for ending in endings if ending in loaded), None)
@@ -121,7 +121,7 @@ def _load_adapter(verified: Verified, dtype: torch.dtype) -> nn.Module:
 
 
 def _map_saved(verified: Verified) -> dict[str, Any]:
-    tensors = _map_model(verified)
+    tensors = map_model(verified)
     return {name: tensors[source] for name, source in verified.weights.certified.items()}
 
 
@@ -129,7 +129,7 @@ def with_certified_weights(verified: Verified, model: nn.Module) -> nn.Module:
     """Return a float32 copy of a task file's model with the folder's weights. Raises `CannotLoad`."""
     loaded: nn.Module = copy.deepcopy(unwrap(model)).float()
     targets = list_tensors(loaded)
-    certified = Trained(verified.certified.last.id, _map_model(verified), None).model()
+    certified = Trained(verified.certified.last.id, map_model(verified), None).model()
     omitted = {
         split_name(name, leaf.dtype, leaf.shape)[0].removeprefix(MODEL)
         for name, leaf in verified.weights.omitted.items()

@@ -14,8 +14,9 @@ from solvent.formats.half_precision import split_name
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.programs import list_batches, list_tensors
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
-from solvent.ml.certificates.inputs import _map_model
+from solvent.ml.certificates.folder_tensors import map_model, map_published
 from solvent.ml.certificates.loading import HALF_DTYPES, CannotLoad
+from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
@@ -46,17 +47,27 @@ def take_as_settled(tensor: Tensor | None, state_name: str, leaf: Leaf) -> np.nd
     return content.view(DTYPES[leaf.dtype]).reshape(leaf.shape)
 
 
+def is_rounded(tensor: Tensor | None, state_name: str, published: Tensors) -> bool:
+    """Return whether a model's tensor is the ``published`` one of that name, up to float32's rounding."""
+    if tensor is None or tensor.dtype != torch.float32 or state_name not in published:
+        return False
+    return measure_distance(state_name, tensor.detach().cpu().numpy(), published[state_name]) <= Distance.ROUNDING
+
+
 def restore_omitted(verified: Verified, model: nn.Module) -> tuple[Tensors, list[str]]:
     """Take the tensors that a folder leaves out, such as an adapter's base, from a model.
 
     :returns: Those that have the certified values, by their names in the state, and the names of the others.
     """
     tensors = list_tensors(model)
+    published = map_published(verified)
     restored = {}
     foreign = []
     for state_name, leaf in sorted(verified.weights.omitted.items()):
         name = name_tensor(state_name, leaf)
         array = take_as_settled(tensors.get(name), state_name, leaf)
+        if array is None and is_rounded(tensors.get(name), state_name, published):
+            array = published[state_name]
         if array is None:
             foreign.append(name)
         else:
@@ -71,12 +82,18 @@ def compute_tables(verified: Verified, config: EvaluationConfig, bundle: Bundle,
     """
     program = check_bytes(bundle.record.train)
     layout = state_layout(program)
-    weights = _map_model(verified) | restore_omitted(verified, config.model)[0]
+    weights = map_model(verified) | restore_omitted(verified, config.model)[0]
     needed = {name: kind for name, kind in layout.items() if name.startswith(MODEL_PREFIX)}
     differing = sorted({name.removeprefix(MODEL_PREFIX) for name, _ in needed.items() ^ layout_of(weights).items()})
     if differing:
         raise CannotLoad(f"the task file's model has other tensors, or another base: {show_some(differing)}")
+    return run_scoring(config, bundle, weights, threads)
 
+
+def run_scoring(config: EvaluationConfig, bundle: Bundle, weights: Tensors, threads: int) -> dict[str, bytes]:
+    """Return the results that an evaluation's ``bundle`` gives with these tensors of its state."""
+    program = check_bytes(bundle.record.train)
+    layout = state_layout(program)
     zeros = {name: np.zeros(shape, DTYPES[dtype]) for name, (dtype, shape) in layout.items() if name not in weights}
     executor = Executor(program, threads)
     executor.load(zeros | weights)

@@ -26,8 +26,10 @@ from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
 from solvent.ml.certificates.overlap import warn_of_overlap
 from solvent.ml.certificates.recomputing import compute_tables, restore_omitted
+from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.spot_checks import describe_foreign
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.saved_models.input_files import read_samples
 from solvent.runtime.errors import SolventError
 
 
@@ -62,6 +64,20 @@ def has_data(score: Score, config: EvaluationConfig) -> bool:
     source = score.task.spec.data
     data = config.rows.data
     return (source.sample_count, source.fields) == (len(data), data.layout) and source.root == data.root
+
+
+def with_published_rows(verified: Verified, score: Score, config: EvaluationConfig) -> EvaluationConfig:
+    """Return an evaluation with the folder's rows of a score, if its own differ only in rounding; else as it is."""
+    own = config.rows.data
+    if has_data(score, config) or (score.rows, score.task.spec.data.fields) != (len(own), own.layout):
+        return config
+    published = read_samples(verified.folder, score.task.spec)
+    if published is None:
+        return config
+    if max(measure_distance(name, rows, published[name]) for name, rows in own.fields.items()) > Distance.ROUNDING:
+        return config
+    data = replace(own, fields={name: published[name] for name in own.fields})
+    return replace(config, rows=replace(config.rows, data=data))
 
 
 def record_same_program(verified: Verified, score: Score) -> None:

@@ -17,6 +17,7 @@ from torch import nn
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import Standing, are_files_confirmed
 from solvent.certificates.evidence import quote
+from solvent.certificates.findings import Findings
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
 from solvent.ml.capture.evaluation.checks import COMPARED_ROWS
@@ -28,7 +29,13 @@ from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.certificates.loading import CannotLoad, has_library, load_with_library, with_certified_weights
 from solvent.ml.certificates.overlap import warn_of_overlap
 from solvent.ml.certificates.recomputing import restore_omitted
-from solvent.ml.certificates.score_programs import compiling, has_data, recompute, record_same_program
+from solvent.ml.certificates.score_programs import (
+    compiling,
+    has_data,
+    recompute,
+    record_same_program,
+    with_published_rows,
+)
 from solvent.ml.certificates.spot_checks import OF_FILE, OF_LIBRARY, describe_foreign, spot_check
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.runtime.errors import SolventError
@@ -120,17 +127,21 @@ class _Checker:
         describe = self._from_file or self._from_folder
         if describe is None or not (check.file or check.data):
             raise CannotLoad("that needs a task file with its test rows, or --spot-check with --data")
-        config = describe(score)
+        own = describe(score)
+        config = with_published_rows(self._verified, score, own)
         if not has_data(score, config):
             return False
         if config.doubt:
             findings.warnings.append(f"In {name_score(score)}, {config.doubt}.")
         if check.file is not None:
-            warn_of_overlap(findings, config, check.file, name_score(score))
+            warn_of_overlap(findings, own, check.file, name_score(score))
             self._confirm_with_file(score, config)
         is_recomputed = findings.get_claim(score.path).standing is Standing.CHECKED
         if self._from_folder and check.spot_check and (has_library(self._verified) or not is_recomputed):
-            self._spot_check(score, self._from_folder(score), check.spot_check)
+            loaded = with_published_rows(self._verified, score, self._from_folder(score))
+            self._spot_check(score, loaded, check.spot_check)
+        if config is not own:
+            _note_rounded_rows(findings, score)
         return True
 
     def has_rows(self, score: Score) -> bool:
@@ -179,6 +190,17 @@ class _Checker:
                     raise
                 record_same_program(verified, score)
                 recompute(verified, score, compiled, self._check.threads)
+
+
+def _note_rounded_rows(findings: Findings, score: Score) -> None:
+    """Correct what the checks of a score have recorded: they ran on the folder's rows."""
+    _, *later = (index for index, check in enumerate(findings.checks) if check.subject == score.path)
+    for index in later:
+        check = findings.checks[index]
+        findings.checks[index] = replace(check, how=f"{check.how}; its rows are yours up to rounding")
+    exact = f"Your data has the root of {name_score(score)}"
+    rounded = f"Up to rounding, your data is that of {name_score(score)}"
+    findings.established = [sentence.replace(exact, rounded) for sentence in findings.established]
 
 
 def _describe_folder(verified: Verified, check: ScoreCheck) -> Describe:

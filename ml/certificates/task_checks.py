@@ -6,17 +6,34 @@ whatever the folder has. So what the folder lacks becomes a doubt, and is never 
 
 from __future__ import annotations
 
+import copy
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.certificates import Verified
+from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import TRAINING, WEIGHTS, Doubt, Standing, are_files_confirmed
+from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
-from solvent.ml.certificates.formats import name_source, record_same_format
-from solvent.ml.certificates.inputs import confirm_inputs, open_source, score_model
+from solvent.interception import StandIn, standing_in
+from solvent.ml.certificates.differences import (
+    COMPILED_FOLDER,
+    SCRIPT,
+    TASK_FILE,
+    Excuses,
+    find_environment,
+    find_threads,
+)
+from solvent.ml.certificates.folder_watch import FolderChanged, FolderWatch
+from solvent.ml.certificates.formats import record_same_format
+from solvent.ml.certificates.held_out import score_model
+from solvent.ml.certificates.inputs import confirm_inputs
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
+from solvent.ml.certificates.scripts.syntax import Syntax
+from solvent.ml.certificates.task_compilation import compile_twice, open_source
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.errors import SolventError
@@ -33,23 +50,109 @@ class Described:
     evaluation: EvaluationFile | None = None
 
 
+class _Reading(NamedTuple):
+    """What one way of reading ``--task`` found, and the ``error`` that ended it, if any."""
+
+    findings: Findings
+    outcome: TaskOutcome
+    error: Exception | None = None
+
+    @property
+    def has_compared(self) -> bool:
+        """Whether the file gave a training or a score."""
+        return self.outcome.training is not None or self.outcome.has_score or isinstance(self.error, InvalidCertificate)
+
+    @property
+    def rank(self) -> tuple[bool, bool, int]:
+        """A key by which the reading that confirms more is the greater."""
+        checked = sum(claim.standing is Standing.CHECKED for claim in self.findings.claims)
+        return self.error is None, not self.findings.unconfirmed, checked
+
+
 def check_task(verified: Verified, options: Options, scratch: Path) -> TaskOutcome:
     """Compare a folder with the reader's task and rows, and add to the findings. The bundles live in ``scratch``.
 
     :raises InvalidCertificate: A claim is false.
     """
+    if options.source is None or options.source.is_dir():
+        return _check_task_file(verified, options, scratch)
+    watch = FolderWatch(verified.folder)
+    syntax = Syntax(options.source)
+    if options.arguments or syntax.is_script:
+        reading = _read(_check_script, verified, options, scratch)
+    else:
+        with standing_in(StandIn()):
+            reading = _read(_check_task_file, verified, options, scratch)
+        # A script's own function may be called `build`, or its main block may set the seed.
+        if syntax.uses_solvent and _leaves_open(verified, reading):
+            as_script = _read(_check_script, verified, options, scratch)
+            # Without an environment, a script excuses every difference. That must not undo a task file's verdict.
+            may_decide = find_environment(verified) is not None or not _leaves_open(verified, as_script)
+            if not reading.has_compared or (may_decide and as_script.has_compared and as_script.rank > reading.rank):
+                reading = as_script
+    try:
+        watch.validate()
+    except FolderChanged as error:  # whatever was found since may be about other files
+        verified.findings.doubt(WEIGHTS, str(error))
+        return TaskOutcome()
+    vars(verified.findings).update(vars(reading.findings))
+    if reading.error is not None:
+        raise reading.error
+    return reading.outcome
+
+
+def _read(
+    check: Callable[[Verified, Options, Path], TaskOutcome], verified: Verified, options: Options, scratch: Path
+) -> _Reading:
+    """Run a check on a copy of the findings. The reader's file may change the working directory."""
+    copied = replace(verified, folder=verified.folder.absolute(), findings=copy.deepcopy(verified.findings))
+    if options.base_file:
+        options = replace(options, base=options.base_file.absolute())
+    try:
+        return _Reading(copied.findings, check(copied, options, scratch))
+    except Exception as error:
+        return _Reading(copied.findings, TaskOutcome(), error)
+
+
+def _leaves_open(verified: Verified, reading: _Reading) -> bool:
+    """Return whether a task file differs from a folder, or says nothing of what that certifies first."""
+    if reading.error or len(reading.findings.unconfirmed) > len(verified.findings.unconfirmed):
+        return True
+    return reading.outcome.training is None if has_training(verified.certified) else not reading.outcome.has_score
+
+
+def _check_task_file(verified: Verified, options: Options, scratch: Path) -> TaskOutcome:
     may_load = are_files_confirmed(verified.claims)
     described = _open_task(verified, options, scratch)
+    source = options.source
     shards = {}
-    if described.training is not None and options.source is not None:
-        shards = confirm_inputs(verified, described.training, options.source, options.base_file)
+    if described.training is not None and source is not None:
+        excuses = Excuses(circumstance=Syntax(source).describe_unordered())
+        if source.is_file():
+            excuses = excuses._replace(rebuild=partial(compile_twice, verified, source, scratch))
+        shards = confirm_inputs(verified, described.training, source, options.base_file, excuses)
     has_format = _compare_evaluated_model(verified, described.evaluation)
     has_score = _check_scores(verified, described, options, may_load)
-    if has_format and options.source is not None:
-        record_same_format(verified, options.source, has_program=_is_evaluated_as_described(verified))
+    if has_format:
+        record_same_format(verified, TASK_FILE, has_program=_is_evaluated_as_described(verified))
     _limit_scores_to_folder(verified)
     measured = _measure(verified, described, options, has_score)
     return TaskOutcome(described.training, shards, has_score, measured)
+
+
+def _check_script(verified: Verified, options: Options, scratch: Path) -> TaskOutcome:
+    from solvent.ml.certificates.scripts.checking import check_script
+
+    may_load = are_files_confirmed(verified.claims)
+    training, evaluation, scores = check_script(verified, options, scratch / "calls")
+    described = Described(training, evaluation)
+    has_score = scores.has_score
+    if options.rows or (options.spot_check and not scores.has_evaluated):
+        has_score = _check_scores(verified, described, options, may_load)
+    if scores.has_format and training is None:
+        record_same_format(verified, SCRIPT, has_program=_is_evaluated_as_described(verified))
+    _limit_scores_to_folder(verified)
+    return TaskOutcome(training, {}, has_score, _measure(verified, described, options, has_score))
 
 
 def _open_task(verified: Verified, options: Options, scratch: Path) -> Described:
@@ -62,34 +165,37 @@ def _open_task(verified: Verified, options: Options, scratch: Path) -> Described
     file = None
     if needs_rows:
         try:
-            file = _read_evaluation(source)
+            file = _read_evaluation(verified, source)
         except SolventError as error:
             findings.doubt(WEIGHTS, f"Cannot read the task file's model and test rows: {str(error).rstrip('.')}.")
     if file is not None and not file.trains:
         return Described(evaluation=file)
     if not is_trained:
         if file is not None or source.is_dir():
-            doubt = f"The {name_source(source)} describes a training, and the folder certifies none."
+            kind = COMPILED_FOLDER if source.is_dir() else TASK_FILE
+            doubt = f"The {kind} describes a training, and the folder certifies none."
             findings.doubt(TRAINING, f"{doubt} Its weights may have been made in any way.")
         return Described(evaluation=file)
     try:
         bundle = open_source(verified, source, scratch)
     except CaptureFailed as error:
         with suppress(SolventError):
-            if not needs_rows and not (file := _read_evaluation(source)).trains:
+            if not needs_rows and not (file := _read_evaluation(verified, source)).trains:
                 return Described(evaluation=file)
         findings.doubt(TRAINING, f"Cannot compile the task file: {error}")
         return Described(evaluation=file)
     if not needs_rows and source.is_file() and bundle.record.test_samples:
         with suppress(SolventError):  # such as an archive of a model: only Python can be measured
-            file = _read_evaluation(source)
+            file = _read_evaluation(verified, source)
     return Described(bundle, file)
 
 
-def _read_evaluation(source: Path) -> EvaluationFile:
+def _read_evaluation(verified: Verified, source: Path) -> EvaluationFile:
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
+    from solvent.ml.capture.host.threads import using_threads
 
-    return read_evaluation_file(source)
+    with using_threads(find_threads(verified)):
+        return read_evaluation_file(source)
 
 
 def _compare_evaluated_model(verified: Verified, file: EvaluationFile | None) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from solvent.interception import get_stand_in
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected, without_traceback
@@ -87,19 +88,24 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     has_trainer = is_trainer(model)
     if has_trainer:
         model, data, processor = split_trainer(model, data)
+    describe = partial(
+        describe_evaluation,
+        data=data,
+        scorer=scorer,
+        batch_size=batch_size,
+        target=target,
+        preprocess=preprocess,
+        processor=processor,
+        output=output,
+    )
+    if stand_in := get_stand_in():
+        with exposing_scales(model):
+            config = describe(model, training=None if has_trainer else stand_in.columns)
+        evaluation: Evaluation = stand_in.evaluate([config])[0]
+        return evaluation
     with exposing_scales(model), _connected(account) as (secret_key, client):
-        describe = partial(
-            describe_evaluation,
-            with_requested_weights(client, model, request),
-            data,
-            scorer=scorer,
-            batch_size=batch_size,
-            target=target,
-            preprocess=preprocess,
-            processor=processor,
-            output=output,
-            training=None if has_trainer else find_training_columns(client, model, request),
-        )
+        evaluated = with_requested_weights(client, model, request)
+        columns = None if has_trainer else find_training_columns(client, model, request)
         payment = Payment(secret_key, client, limit, confirm)
-        config = describe_once(payment, describe, request, warn_user)
+        config = describe_once(payment, partial(describe, evaluated, training=columns), request, warn_user)
         return run_evaluations(payment, [config], request, folder)[0]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.client import Client
 from solvent.errors import ClientError
+from solvent.interception import TrainArguments, get_stand_in
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
@@ -182,7 +183,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         raise InvalidRequest(str(error)) from None
     if loop is None:
         _validate_plain_call(model, optimizer, data, keywords)
+        settings |= {"steps": steps, "epochs": epochs, "validation": validation}
     settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
+    if stand_in := get_stand_in():
+        return stand_in.train(TrainArguments((model, loss, optimizer, data), loop, settings, request, advance))
     library_trainer = None if loop is None else model
     certified = CertifiedFolder.of(certify, library_trainer, include_data)
 
@@ -192,7 +196,6 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         adapter: PlainAdapter | TrainerAdapter
         if loop is None:
             call = TrainingCall(payer, model, folder, advances=advance, certified=certified)
-            settings |= {"steps": steps, "epochs": epochs, "validation": validation}
             adapter = PlainAdapter(call, loss, optimizer, data, settings, metrics or {})
         else:
             call = TrainingCall(

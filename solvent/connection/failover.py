@@ -21,6 +21,7 @@ import httpx
 
 from solvent.connection.endpoint import Endpoint, logger, require_node
 from solvent.errors import ClientError, RateLimited, RpcFailed
+from solvent.interception import Intercepted, get_stand_in
 from solvent.pacing import NOW, due_at
 
 REVIEW_SECONDS, PROBE_SECONDS, SHUN_SECONDS = 5.0, 5.0, 30.0
@@ -92,6 +93,8 @@ class Failover:
 
     def pick(self) -> Endpoint:
         """Return the node to use. Raises ``httpx.ConnectError`` if there is none now."""
+        if get_stand_in():
+            raise Intercepted
         if not self._is_usable:
             self._review(time.monotonic())
         if not self._is_usable:

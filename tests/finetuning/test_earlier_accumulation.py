@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.certificates.inputs import AS_RELEASED
+from solvent.ml.certificates.task_compilation import AS_RELEASED
 from solvent.runtime.pallets import tasks
 from tests.finetuning.processes import read_weights, running_network
 from tests.support.sealed import unpack_release

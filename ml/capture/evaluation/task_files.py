@@ -92,29 +92,34 @@ def read_evaluation_file(path: Path) -> EvaluationFile:
             raise TaskFileError(f"{path} has no function build() that returns the model")
         with noting_origins():
             built = names["build"]()
-        settings = {
-            "scorer": names.get("SOLVENT_SCORER"),
-            "batch_size": names.get("EVALUATION_BATCH"),
-            "output": names.get("SOLVENT_OUTPUT"),
-        }
-        if settings["output"] is not None:  # a trainer's file may use this name for something else
-            settings["target"] = names.get("TARGET")
-        if is_trainer(built):
-            trains = built.train_dataset is not None
-            if built.eval_dataset is None:
-                return EvaluationFile(path, built.model, None, trains, settings, trainer=built)
-            model, loader, processor = split_trainer(built)
-            return EvaluationFile(path, model, loader, trains, settings | {"processor": processor}, trainer=built)
+        return from_built(path, built, names)
 
-        settings |= {"target": names.get("TARGET"), "preprocess": names.get("PREPROCESS")}
-        if isinstance(built, nn.Module):
-            data = call_source(names.get("DATA"))
-            return EvaluationFile(path, built, data, False, settings, data)
-        model, loss, *_ = split_objects(built)
-        settings["scorer"] = settings["scorer"] or _name_scorer(loss)
-        settings["loss"] = loss if callable(loss) else None
-        data = call_source(names.get("DATA", "mnist"))
-        return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings, data)
+
+def from_built(path: Path, built: Any, names: Mapping[str, Any]) -> EvaluationFile:
+    """Describe what the ``build`` of a file with these settings has returned. Raises `TaskFileError`."""
+    settings = {
+        "scorer": names.get("SOLVENT_SCORER"),
+        "batch_size": names.get("EVALUATION_BATCH"),
+        "output": names.get("SOLVENT_OUTPUT"),
+    }
+    if settings["output"] is not None:  # a trainer's file may use this name for something else
+        settings["target"] = names.get("TARGET")
+    if is_trainer(built):
+        trains = built.train_dataset is not None
+        if built.eval_dataset is None:
+            return EvaluationFile(path, built.model, None, trains, settings, trainer=built)
+        model, loader, processor = split_trainer(built)
+        return EvaluationFile(path, model, loader, trains, settings | {"processor": processor}, trainer=built)
+
+    settings |= {"target": names.get("TARGET"), "preprocess": names.get("PREPROCESS")}
+    if isinstance(built, nn.Module):
+        data = call_source(names.get("DATA"))
+        return EvaluationFile(path, built, data, False, settings, data)
+    model, loss, *_ = split_objects(built)
+    settings["scorer"] = settings["scorer"] or _name_scorer(loss)
+    settings["loss"] = loss if callable(loss) else None
+    data = call_source(names.get("DATA", "mnist"))
+    return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings, data)
 
 
 def _has_test_set(data: Any) -> bool:

@@ -32,7 +32,6 @@ from solvent.ml.capture.frontends.overrides import run_with
 from solvent.ml.capture.frontends.settings import TaskFile, refuse_script
 from solvent.ml.capture.frontends.trainers.task_files import find_built_loop, from_loop, is_trainer, may_build_trainer
 from solvent.ml.capture.host.source_lines import recording_layer_lines
-from solvent.ml.capture.host.threads import using_idle_cores
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.optim.schedules import Interval, choose_interval, count_epoch_steps
 from solvent.ml.capture.user_step.step_arguments import find_all
@@ -54,7 +53,7 @@ NO_DATA_WARNING = (
 
 
 @naming_untested_versions()
-def from_task_file(
+def from_task_file(  # noqa: PLR0913 - the ways in which a file may have been submitted
     path: Path,
     warn: Callable[[str], None],
     steps: int | None = None,
@@ -62,9 +61,11 @@ def from_task_file(
     constants: Mapping[str, Any] | None = None,
     is_released: bool = False,
     for_verification: bool = False,
+    as_script: bool = False,
 ) -> TrainingConfig:
     """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
-    file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. Raises
+    file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. With
+    ``as_script``, a loader is recorded under the file's own seed, as in `solvent.train`. Raises
     `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
     refuse_script(path)
@@ -78,10 +79,25 @@ def from_task_file(
     if config is None:
         if "DATA" not in file.names:
             warn(NO_DATA_WARNING)
-        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released, warn)
+        seed = RECORDING_SEED
+        if as_script:
+            _build_once(file)  # which may set the seed
+            seed = torch.initial_seed()
+        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released, warn, seed)
     if untested := describe_untested():  # only now, since `build` may import the libraries
         warn(f"{untested}.")
     return config
+
+
+def _build_once(file: TaskFile) -> tuple[Any, Any]:
+    """Return a file's data and what ``build`` returns, and keep both for later calls."""
+    names = file.names
+    with stage("loading the data"):
+        data = call_source(names.get("DATA"))
+    with stage("building the model"), disabling_wrappers():
+        built = run_build(names["build"])
+    names |= {"build": lambda: built, **({"DATA": lambda: data} if callable(names.get("DATA")) else {})}
+    return data, built
 
 
 def _from_trainer(
@@ -89,11 +105,7 @@ def _from_trainer(
 ) -> TrainingConfig | None:
     """Describe the training of the trainer that ``build`` returns, if it does. Neither it nor ``DATA`` runs twice."""
     names = file.names
-    with stage("loading the data"):
-        data = call_source(names.get("DATA"))
-    with stage("building the model"), disabling_wrappers(), using_idle_cores():
-        built = run_build(names["build"])
-    names |= {"build": lambda: built, **({"DATA": lambda: data} if callable(names.get("DATA")) else {})}
+    data, built = _build_once(file)
     loop = find_built_loop(built, data, steps or names.get("STEPS"), None if steps else names.get("EPOCHS"))
     if loop is None:
         return None
@@ -116,7 +128,7 @@ def _from_trainer(
     return config
 
 
-def from_settings(
+def from_settings(  # noqa: PLR0913 - the ways in which a file may have been submitted
     names: Mapping[str, Any],
     beside: Path,
     steps: int | None = None,
@@ -124,6 +136,7 @@ def from_settings(
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
     is_released: bool = False,
     warn: Callable[[str], None] = warn_user,
+    seed: int = RECORDING_SEED,
 ) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
     completes the settings from what ``build`` returns and the fields of the data. If the training ``is_released``,
@@ -136,7 +149,7 @@ def from_settings(
         if is_released:
             batch_size = batch_size or find_batch_size(source)
             source = _read_as_released(source)
-        if not is_released and (recorded := record_source(source, batch_size, steps, epochs, RECORDING_SEED)):
+        if not is_released and (recorded := record_source(source, batch_size, steps, epochs, seed)):
             steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
         else:
             train, test = load_data(source, beside, names.get("TARGET"))
@@ -156,7 +169,7 @@ def from_settings(
                 TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=originals
             )
     interval = read_interval(names, steps, epoch)
-    with stage("building the model"), disabling_wrappers(), using_idle_cores():
+    with stage("building the model"), disabling_wrappers():
         built = run_build(names["build"])
     names = read_built(built, fields) if read_built else names
     with disabling_wrappers():

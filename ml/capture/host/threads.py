@@ -17,9 +17,16 @@ def using_idle_cores() -> Iterator[None]:
 
     Its threads spin while they wait for each other: on shared cores, two take three times as long as one.
     """
-    before = torch.get_num_threads()
     free = min(count_cores(), (os.cpu_count() or 1) - os.getloadavg()[0])
-    torch.set_num_threads(max(1, min(before, round(free))))
+    with using_threads(max(1, min(torch.get_num_threads(), round(free)))):
+        yield
+
+
+@contextmanager
+def using_threads(count: int | None) -> Iterator[None]:
+    """Give PyTorch this many threads, if a count is given, and restore its own count after this block."""
+    before = torch.get_num_threads()
+    torch.set_num_threads(count or before)
     try:
         yield
     finally:

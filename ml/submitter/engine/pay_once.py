@@ -246,9 +246,14 @@ def _send_public_name(context: RunContext, job: Job, entry: Entry) -> None:
     require_accepted(outcome, f"the name of task 0x{entry.task.hex()}, which is on chain")
 
 
+def derive_order_seed(scalar_names: tuple[str, ...], seed: int, start: bytes) -> bytes:
+    """Return the seed of the sample order of a task that has this ``seed`` and the root ``start``."""
+    return choose_order(scalar_names, hash_tagged(b"solvent:order", seed.to_bytes(8) + start))
+
+
 def _with_seed(spec: TaskSpec, seed: int) -> TaskSpec:
     """Return a spec whose weights, dropout and sample order follow from a seed, however often it is prepared."""
-    order_seed = choose_order(spec.scalar_names, hash_tagged(b"solvent:order", seed.to_bytes(8) + spec.start))
+    order_seed = derive_order_seed(spec.scalar_names, seed, spec.start)
     return codec.replace(spec, seed=seed, data=codec.replace(spec.data, order_seed=order_seed))
 
 

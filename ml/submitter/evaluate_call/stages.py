@@ -20,6 +20,7 @@ from solvent.certificates.scores import DATASET_NAME, UNNAMED, name_statement
 from solvent.client import Client
 from solvent.development import describe_interruption
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
+from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
@@ -65,6 +66,8 @@ def open_folder(
     """Return the folder that the user named, if any. Raises `InvalidRequest` if it cannot hold a certified model."""
     if dataset is not None and not (isinstance(dataset, str) and DATASET_NAME.fullmatch(dataset)):
         raise InvalidRequest(f"`dataset` is {dataset!r}; it must have up to 96 letters, digits, spaces and ./-_")
+    if get_stand_in():  # nothing is written, and the reader's folder may be read-only
+        return None if certify is None else ScoreFolder(Path(certify), dataset or UNNAMED)
     path = CertifiedFolder.of(certify, trainer, include_data).path
     return None if path is None else ScoreFolder(path, dataset or UNNAMED, include_data)
 

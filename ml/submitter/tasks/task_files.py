@@ -132,6 +132,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     as_script: bool = False,
     for_verification: bool = False,
     caches_weights: bool = False,
+    threads: int | None = None,
 ) -> Bundle:
     """Compile a task file or an archive into ``folder``, in a subprocess.
 
@@ -142,6 +143,7 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     :param as_script: keep random initial weights where `solvent.train` keeps them, and let casts round.
     :param for_verification: accept a trainer that may stop early or pick its best checkpoint.
     :param caches_weights: write large weights into this machine's cache of weights, and only list them in the folder.
+    :param threads: PyTorch's thread count while the file runs; by default 1.
     :raises CaptureFailed: with the compiler's reason.
     """
     for library in ("torch", "numpy"):
@@ -154,6 +156,8 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
         arguments += ["--steps", str(steps)]
     if batch_size:
         arguments += ["--batch-size", str(batch_size)]
+    if threads:
+        arguments += ["--threads", str(threads)]
     if shards > 1:
         arguments += ["--shards", str(shards)]
     for override in figures:

@@ -15,8 +15,8 @@ from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
 from solvent.compat.shims.certified_shards import rebuild_shards
 from solvent.ml.certificates import shards
-from solvent.ml.certificates.inputs import OTHER_CPU, open_source
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value
+from solvent.ml.certificates.task_compilation import open_source
 from solvent.ml.submitter.tasks import task_files
 from solvent.runtime import codec
 from tests.solvent.certificates.verifying import capture_here, verify
@@ -134,7 +134,7 @@ def test_a_submitter_cannot_plant_a_bias_that_the_task_file_does_not_draw(
     assert f"initial value {bias} of `model.1.bias`" in (document.get("error") or " ".join(document["assumed"]))
 
 
-def test_inputs_that_differ_in_rounding_name_the_cpu_as_a_possible_cause(sharded: Sharded, tmp_path: Path) -> None:
+def test_inputs_that_differ_in_rounding_are_no_forgery(sharded: Sharded, tmp_path: Path) -> None:
     notebook = sharded.notebook
     file = tmp_path / "task.py"
     folder = tmp_path / "model"
@@ -151,9 +151,9 @@ def test_inputs_that_differ_in_rounding_name_the_cpu_as_a_possible_cause(sharded
         (weights, "torch.randn(1, 8192)", "Cannot confirm the initial weights"),
     ):
         file.write_text(script.replace(old, new))
-        error = verify(notebook.site, folder, "--task", file)["error"]
-        assert finding in error
-        assert OTHER_CPU in error
+        document = verify(notebook.site, folder, "--task", file)
+        assert document["verdict"] == "unconfirmed"
+        assert finding in document["error"]
 
 
 def test_rebuild_shards_takes_its_arguments_of_0_4_0(sharded: Sharded, tmp_path: Path) -> None:

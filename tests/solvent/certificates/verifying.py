@@ -33,4 +33,6 @@ def capture_here(file: Path, arguments: list[str]) -> None:
     options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
     sizes = (options.get("--steps"), options.get("--batch-size"))
     caches_weights = "--cache-weights" in arguments
-    capture_file(file, Path(folder), *sizes, shards=options.get("--shards", 1), caches_weights=caches_weights)
+    as_script = "--as-script" in arguments
+    shards = options.get("--shards", 1)
+    capture_file(file, Path(folder), *sizes, shards=shards, as_script=as_script, caches_weights=caches_weights)

@@ -1,0 +1,203 @@
+"""Checking a folder with the script that made it, unmodified. Start reading at `check_script`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from traceback import extract_stack
+from typing import Any, NamedTuple
+
+from solvent.certificates import InvalidCertificate, Verified
+from solvent.certificates.claims import TRAINING, WEIGHTS, Standing
+from solvent.certificates.evidence import count
+from solvent.certificates.findings import Findings
+from solvent.certificates.standings import has_training
+from solvent.interception import StandIn, TrainArguments
+from solvent.ml.capture.evaluation.config import EvaluationConfig, is_trainer
+from solvent.ml.capture.evaluation.task_files import EvaluationFile, from_built
+from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
+from solvent.ml.certificates.differences import Excuses, find_environment, find_threads
+from solvent.ml.certificates.folder_watch import FolderWatch
+from solvent.ml.certificates.inputs import record_training
+from solvent.ml.certificates.reader_inputs import Options
+from solvent.ml.certificates.scripts.call import get_model
+from solvent.ml.certificates.scripts.process import StopScript, run_script
+from solvent.ml.certificates.scripts.scores import ScoreMatcher
+from solvent.ml.certificates.scripts.syntax import Syntax
+from solvent.ml.certificates.scripts.trainings import Attempt, TrainingMatcher
+from solvent.ml.samples.recording import seeded
+from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.column_names import read_column_names
+from solvent.runtime.errors import SolventError
+
+
+class ScriptOutcome(NamedTuple):
+    """What a script gave.
+
+    :ivar training: Its first training that may be the folder's, which has the base model.
+    :ivar evaluation: The model and the held-out rows of that, if it is the only one.
+    """
+
+    training: Bundle | None
+    evaluation: EvaluationFile | None
+    scores: ScoreMatcher
+
+
+def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptOutcome:
+    """Run ``options.source`` until its calls have matched a folder's training and scores, and add to the findings.
+
+    :raises InvalidCertificate: A claim is false.
+    """
+    findings = verified.findings
+    run = _Run(verified, options, scratch)
+    failure = run.run()
+    trainings = run.trainings
+    is_trained = has_training(verified.certified)
+    attempt = trainings.final or trainings.closest
+    if attempt is not None:
+        rebuild = partial(_run_again, verified, options, scratch / "again", trainings.bundles[: attempt.number])
+        excuses = Excuses(circumstance=_find_circumstance(verified, run, attempt, failure), rebuild=rebuild)
+        giver = f"the script, up to line {run.line}, gives"
+        if attempt.number > 1:
+            giver = f"the script, up to its call {attempt.number} in line {run.line}, gives"
+        record_training(verified, attempt.comparison, attempt.parts, excuses, giver)
+        if run.training is None and run.scores.has_score:
+            findings.warnings.append("The scored rows were not compared with the script's training rows.")
+    elif is_trained and trainings.bundles and not failure:
+        calls = count(len(trainings.bundles), "call")
+        findings.doubt(TRAINING, f"The folder's model was trained further than by the script's {calls}.")
+    elif is_trained and run.scores.has_score:
+        findings.record(TRAINING, Standing.PUBLISHER, "not compared, since the script only evaluates")
+
+    has_call = bool(trainings.bundles) or run.scores.has_evaluated
+    if failure and trainings.final:
+        for score in run.scores.pending:
+            findings.doubt(score.path, f"Cannot follow the script to this score: {failure}")
+    elif failure:
+        findings.doubt(TRAINING if is_trained else WEIGHTS, f"Cannot follow the script: {failure}")
+    elif not has_call:
+        findings.doubt(
+            TRAINING, "The file has no function build(), and calls neither solvent.train nor solvent.evaluate."
+        )
+    elif not run.is_over and (run.scores.has_evaluated or not is_trained):
+        run.scores.doubt_pending()
+    if attempt is None and not run.scores.has_score and verified.ok:
+        findings.doubt(TRAINING, "The script gives neither a training nor a score that the folder certifies.")
+    training = attempt.comparison.bundle if attempt else None
+    if attempt is not None and attempt.calls > 1:
+        training = trainings.first
+    return ScriptOutcome(training, run.training, run.scores)
+
+
+def _find_circumstance(verified: Verified, run: _Run, attempt: Attempt, failure: str) -> str:
+    """Return why a script's call may honestly differ from the folder's training; empty if there is no reason."""
+    loop = attempt.call.arguments.loop
+    if run.trainings.final is None and (failure or len(run.trainings.bundles) > attempt.calls):
+        return f"That is call {attempt.number} of the script's several, and another may have made the folder"
+    if find_environment(verified) is None:
+        return "The folder does not say which libraries made it, and earlier releases seeded scripts in another way"
+    if loop is not None and not attempt.comparison.agrees and loop.find_checkpoint():
+        return "The script may have resumed from a checkpoint"
+    return run.syntax.describe_unordered()
+
+
+def _run_again(verified: Verified, options: Options, scratch: Path, bundles: Sequence[Bundle]) -> list[Bundle]:
+    """Return the last of a script's ``bundles``, and what the same call gives in a second run."""
+    run = _Run(replace(verified, findings=Findings(), scores=[]), options, scratch, last_call=len(bundles))
+    run.run()
+    return [bundles[-1], *run.trainings.bundles[len(bundles) - 1 :]]
+
+
+class _Run(StandIn):
+    """One run of a script. Mutable.
+
+    :ivar line: The script's line of the call that stands for the folder's training.
+    :ivar training: That call's model and rows, unless the script has trained before.
+    :ivar is_over: Whether the script was stopped.
+    """
+
+    def __init__(self, verified: Verified, options: Options, scratch: Path, last_call: int | None = None) -> None:
+        assert options.source is not None
+        self._path = options.source.absolute()
+        self._verified = verified
+        self._arguments = options.arguments
+        self._last_call = last_call
+        self._watch = FolderWatch(verified.folder)
+        self._error: Exception | None = None
+        self.genesis_hash = verified.certified.chain.genesis
+        self.syntax = Syntax(self._path)
+        self.trainings = TrainingMatcher(verified, options, scratch, self.syntax.trains_once)
+        self.scores = ScoreMatcher(verified, options, self._path)
+        self.line = 0
+        self.training: EvaluationFile | None = None
+        self.is_over = False
+
+    def run(self) -> str:
+        """Run the script. Return why it could not be followed, if so. Raises `InvalidCertificate`."""
+        failure = run_script(self._path, self._arguments, self, find_threads(self._verified))
+        self._watch.validate()
+        if isinstance(self._error, InvalidCertificate):
+            raise self._error
+        if self._error is not None:
+            return str(self._error) if isinstance(self._error, SolventError) else repr(self._error)
+        return "" if self.is_over else failure
+
+    def train(self, arguments: TrainArguments) -> Any:
+        with self._answering(get_model(arguments)):
+            result = self.trainings.answer(arguments)
+            self.columns = read_column_names(self.trainings.bundles[-1].folder)
+            final = self.trainings.final
+            if final is not None and final.call.arguments is arguments:
+                lines = [frame.lineno or 0 for frame in extract_stack() if frame.filename == str(self._path)]
+                self.line = lines[-1] if lines else 0
+                self.training = _describe_rows(self._path, final) if final.number == 1 else None
+        return result
+
+    def evaluate(self, configs: Sequence[EvaluationConfig]) -> list[Evaluation]:
+        with self._answering(configs[0].model), seeded(0):  # the checks must leave the script's generators alone
+            return self.scores.answer(configs, self.trainings.loaded, self.training)
+
+    @contextmanager
+    def _answering(self, model: Any) -> Iterator[None]:
+        """Stop the script after this block if nothing is left to match. It never sees, or hides, an error."""
+        if self.is_over:
+            raise StopScript
+        try:
+            self._watch.validate()
+            with exposing_scales(model):
+                yield
+        except Exception as error:
+            self._error = error
+        self.is_over = self._error is not None or self._has_enough()
+        if self.is_over:
+            raise StopScript
+
+    def _has_enough(self) -> bool:
+        final = self.trainings.final
+        if len(self.trainings.bundles) == self._last_call:
+            return True
+        if final is not None:
+            return not self.scores.pending or not self.trainings.loaded or bool(final.comparison.contradictions)
+        awaits_training = has_training(self._verified.certified) and self.syntax.trains
+        return self.scores.has_score and not self.scores.pending and not awaits_training
+
+
+def _describe_rows(path: Path, attempt: Attempt) -> EvaluationFile | None:
+    """Return a call as a task file would describe it, for its held-out rows and their overlap with the training's."""
+    arguments = attempt.call.arguments
+    *built, data = arguments.objects
+    if arguments.loop is not None and not is_trainer(built[0]):
+        return None
+    names = {name.upper(): value for name, value in arguments.settings.items()}
+    validation = arguments.settings.get("validation")
+    names["DATA"] = data if validation is None else (data, validation)
+    if callable(data) or callable(validation):  # calling it again could give other rows
+        return None
+    with suppress(SolventError):
+        # A script's paths are relative to the working directory.
+        return from_built(Path.cwd() / path.name, built[0] if arguments.loop else built, names)
+    return None

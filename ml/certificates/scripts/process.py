@@ -1,0 +1,91 @@
+"""Running a script as ``__main__`` in this process, as ``python`` would. That is no sandbox."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import secrets
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, chdir, contextmanager, redirect_stdout
+from pathlib import Path
+
+import torch
+
+from solvent.development import URL_VARIABLE
+from solvent.interception import NO_NODE, Intercepted, StandIn, standing_in
+from solvent.ml.capture.host.source_lines import describe_error
+from solvent.ml.capture.host.threads import using_threads
+from solvent.ml.patching import assigning
+from solvent.ml.samples.recording import seeded
+
+STDOUT = 1
+STDERR = 2
+
+
+class StopScript(BaseException):
+    """Ends a script from within a call. Its own ``except Exception`` does not catch this."""
+
+
+def run_script(path: Path, arguments: Sequence[str], stand_in: StandIn, threads: int | None) -> str:
+    """Run a script until it ends or is stopped. Return how it failed; empty if it did not."""
+    try:
+        with _as_own_process(path, arguments), using_threads(threads), standing_in(stand_in):
+            runpy.run_path(str(path), run_name="__main__")
+    except StopScript:
+        pass
+    except Intercepted as error:
+        return str(error)
+    except SystemExit as error:  # it must not pass for the command's own exit code
+        return f"it exited with {error.code!r}. Its arguments go after --" if error.code else ""
+    except Exception as error:
+        advice = "" if arguments else " (any arguments for it go after --)"
+        return f"it raised an error{advice}:\n{describe_error(error, path)}"
+    return ""
+
+
+@contextmanager
+def _as_own_process(path: Path, arguments: Sequence[str]) -> Iterator[None]:
+    """Give a script what a new process has, and undo afterwards what scripts commonly change."""
+    folder = path.resolve().parent
+    with ExitStack() as stack:
+        argv = [str(path), *arguments]
+        stack.enter_context(assigning(sys, argv=argv, path=[str(folder), *sys.path], dont_write_bytecode=True))
+        stack.callback(_forget_neighbours, folder, set(sys.modules))
+        stack.enter_context(chdir(Path.cwd()))
+        stack.callback(_restore_environment, dict(os.environ))
+        os.environ[URL_VARIABLE] = NO_NODE
+        stack.enter_context(_printing_to_stderr())
+        stack.enter_context(seeded(2**62 + secrets.randbits(62)))  # a seed of this size counts as none
+        stack.enter_context(torch.enable_grad())
+        stack.callback(torch.set_default_dtype, torch.get_default_dtype())
+        yield
+
+
+def _forget_neighbours(folder: Path, earlier: set[str]) -> None:
+    """Let a second run import the script's own modules again, since they may draw its data."""
+    for name in sys.modules.keys() - earlier:
+        package = name.partition(".")[0]
+        file = Path(getattr(sys.modules[name], "__dict__", {}).get("__file__") or "")
+        if package not in earlier and (file.parent == folder or file.is_relative_to(folder / package)):
+            del sys.modules[name]
+
+
+def _restore_environment(variables: Mapping[str, str]) -> None:
+    os.environ.clear()
+    os.environ.update(variables)
+
+
+@contextmanager
+def _printing_to_stderr() -> Iterator[None]:
+    """Keep what a script and its child processes print out of the command's report."""
+    sys.stdout.flush()
+    original = os.dup(STDOUT)
+    os.dup2(STDERR, STDOUT)
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    finally:
+        sys.stdout.flush()
+        os.dup2(original, STDOUT)
+        os.close(original)

@@ -1,0 +1,101 @@
+"""What the text of a ``--task`` file shows without running it. It decides how the file is run, and confirms nothing."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+CALLS = ("train", "evaluate", "dev", "SolventLM")
+UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
+"""The functions whose results are in another order in another process, or on another file system."""
+REPEATING = (ast.For, ast.While, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp, ast.Lambda, ast.ClassDef)
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+
+class Syntax:
+    """The syntax tree of a file; an empty one if that is no Python, as an archive or a compiled folder."""
+
+    def __init__(self, path: Path) -> None:
+        tree = ast.Module([], [])
+        if path.suffix not in (".pt2", ".onnx"):
+            with suppress(SyntaxError, ValueError, OSError):  # reading it as a task file reports that
+                tree = ast.parse(path.read_bytes())
+        self._parents = {child: node for node in ast.walk(tree) for child in ast.iter_child_nodes(node)}
+
+    @property
+    def is_script(self) -> bool:
+        """Whether it is Python, but no task file: it has no ``build``, or importing it calls Solvent."""
+        has_build = any(_binds_build(node) and not self._find_function(node) for node in self._parents)
+        calls = self._list_calls("train", "evaluate", "SolventLM")
+        return bool(self._parents) and (not has_build or any(map(self._runs_on_import, calls)))
+
+    @property
+    def uses_solvent(self) -> bool:
+        """Whether it has one of the `CALLS`."""
+        return bool(self._list_calls(*CALLS))
+
+    @property
+    def trains(self) -> bool:
+        """Whether it has a call of `solvent.train`."""
+        return bool(self._list_calls("train"))
+
+    @property
+    def trains_once(self) -> bool:
+        """Whether it has one call of `solvent.train`, which nothing repeats."""
+        calls = self._list_calls("train")
+        return len(calls) == 1 and self._runs_once(calls[0])
+
+    def describe_unordered(self) -> str:
+        """Say where the file reads a set or a directory without sorting it; empty if it does not."""
+        for node in self._parents:
+            is_unordered = isinstance(node, ast.SetComp) or _name_called(node) in UNORDERED
+            if is_unordered and not {"sorted", "len"} & set(map(_name_called, self._list_ancestors(node))):
+                assert isinstance(node, ast.expr)
+                return f"Line {node.lineno} of your file has a set or a list of files, whose order is not fixed"
+        return ""
+
+    def _list_calls(self, *functions: str) -> list[ast.Call]:
+        modules = {"solvent"}
+        names = set()
+        for node in self._parents:
+            if isinstance(node, ast.Import):
+                modules |= {alias.asname for alias in node.names if alias.name == "solvent" and alias.asname}
+            elif isinstance(node, ast.ImportFrom) and (node.module or "").partition(".")[0] == "solvent":
+                names |= {alias.asname or alias.name for alias in node.names if alias.name in functions}
+        names |= {f"{module}.{function}" for module in modules for function in functions}
+        return [node for node in self._parents if isinstance(node, ast.Call) and ast.unparse(node.func) in names]
+
+    def _list_ancestors(self, node: ast.AST) -> Iterator[ast.AST]:
+        while node in self._parents:
+            node = self._parents[node]
+            yield node
+
+    def _find_function(self, node: ast.AST) -> str:
+        return next((outer.name for outer in self._list_ancestors(node) if isinstance(outer, FUNCTIONS)), "")
+
+    def _runs_on_import(self, node: ast.AST) -> bool:
+        conditions = (ast.unparse(outer.test) for outer in self._list_ancestors(node) if isinstance(outer, ast.If))
+        return not self._find_function(node) and not any("__name__" in condition for condition in conditions)
+
+    def _runs_once(self, node: ast.AST, callees: tuple[str, ...] = ()) -> bool:
+        function = self._find_function(node)
+        if function in callees or any(isinstance(outer, REPEATING) for outer in self._list_ancestors(node)):
+            return False
+        if not function:
+            return True
+        uses = [self._parents[use] for use in self._parents if isinstance(use, ast.Name) and use.id == function]
+        return len(uses) == 1 and _name_called(uses[0]) == function and self._runs_once(uses[0], (*callees, function))
+
+
+def _name_called(node: ast.AST) -> str:
+    return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
+
+
+def _binds_build(node: ast.AST) -> bool:
+    if isinstance(node, ast.alias):
+        return (node.asname or node.name) in ("build", "*")
+    if isinstance(node, ast.Name):
+        return node.id == "build"
+    return isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name == "build"

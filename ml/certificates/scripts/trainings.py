@@ -1,0 +1,217 @@
+"""Matching a script's calls of `solvent.train` with the trainings in a folder's lineage, the oldest first.
+
+The call that matches the last training gets the folder's weights. A folder has no others, so the result of any earlier
+call is computed on this machine: the script goes on with what it would have got.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+from weakref import WeakSet
+
+from torch import nn
+
+from solvent.certificates import Verified
+from solvent.certificates.evidence import show_hash
+from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.standings import has_training
+from solvent.formats.half_precision import find_halves
+from solvent.interception import TrainArguments
+from solvent.ml.certificates.differences import SCRIPT, Comparison
+from solvent.ml.certificates.folder_tensors import map_model, map_published
+from solvent.ml.certificates.inputs import compare_training, read_base
+from solvent.ml.certificates.parts import cut_inputs_of, list_parts, list_steps
+from solvent.ml.certificates.reader_inputs import Options
+from solvent.ml.certificates.scripts.call import ScriptCall, get_model
+from solvent.ml.exact.executor import Executor
+from solvent.ml.progress import stage
+from solvent.ml.submitter.engine.pay_once import derive_order_seed
+from solvent.ml.submitter.inputs.cut_parts import read_inputs
+from solvent.ml.submitter.train_call.user_objects import digest_weights
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.job import JobInputs, run_segment
+from solvent.ml.training.local import OPERATIONS_PER_SECOND, local_job, programs
+from solvent.ml.training.proof import state_layout
+from solvent.ml.training.replay import StepRunner, replay
+from solvent.ml.training.tensors import Tensors
+from solvent.runtime import codec
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
+from solvent.runtime.vm.gas import step_time
+
+UNASKED_OPERATIONS = 60 * OPERATIONS_PER_SECOND
+"""The most work for a script's earlier calls without ``--replay all``: about a minute on one core."""
+
+
+class CannotContinue(SolventError):
+    """A script cannot get the result of a call. That says nothing against the folder."""
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """The comparison of a script's call ``number``, from 1, with a training.
+
+    ``parts`` and ``calls`` also count the trainings that it continues, which earlier calls have matched.
+    """
+
+    number: int
+    call: ScriptCall
+    comparison: Comparison
+    parts: Sequence[SettledTask]
+    calls: int = 1
+
+
+@dataclass(frozen=True)
+class _Result:
+    """The certified state that a call has left in the script's objects, with their digests."""
+
+    attempt: Attempt
+    state: Tensors
+    weights: str
+    optimizer: str
+
+
+def list_trainings(certified: Certified) -> list[list[SettledTask]]:
+    """Return the parts of each training that led to a model, the oldest first. Each begins a schedule."""
+    tasks = list_parts(certified)
+    while base := tasks[0].spec.base:
+        tasks = list_parts(replace(certified, lineage={base: certified.lineage[base], **certified.lineage})) + tasks
+    trainings = [[tasks[0]]]
+    for task in tasks[1:]:
+        lineage = {task.id: task, **certified.lineage}
+        is_continued = len(list_parts(replace(certified, lineage=lineage))) > 1
+        if is_continued and (task.origins or task.spec.first_step):
+            trainings[-1].append(task)
+        else:
+            trainings.append([task])
+    return trainings
+
+
+class TrainingMatcher:
+    """Answers a script's calls of `solvent.train`. Mutable.
+
+    :ivar final: The call that stands for the folder's last training, once there was one.
+    :ivar closest: The best of the calls that did not agree with a training.
+    :ivar first: The bundle that agrees with the oldest of several trainings.
+    :ivar loaded: The `digest_weights` of the model that got the folder's weights.
+    :ivar bundles: What each call compiled to.
+    """
+
+    def __init__(self, verified: Verified, options: Options, scratch: Path, trains_once: bool) -> None:
+        self.final: Attempt | None = None
+        self.closest: Attempt | None = None
+        self.first: Bundle | None = None
+        self.loaded = ""
+        self.bundles: list[Bundle] = []
+        self._verified = verified
+        self._options = options
+        self._scratch = scratch
+        self._trains_once = trains_once
+        self._trainings = list_trainings(verified.certified) if has_training(verified.certified) else []
+        self._result: _Result | None = None
+        self._trained = WeakSet[nn.Module]()
+        self._operations = 0
+
+    def answer(self, arguments: TrainArguments) -> Any:
+        """Return what `solvent.train` does. Raises `SolventError`."""
+        model = get_model(arguments)
+        earlier = self._result if self._result and self._result.weights == digest_weights(model) else None
+        call = ScriptCall(arguments, is_trained=earlier is not None or model in self._trained)
+        self._trained.add(model)
+        folder = self._scratch / f"call-{len(self.bundles) + 1}"
+        if self.final or not self._trainings:
+            self.bundles.append(call.compile(folder, inherits=False))
+            return self._train_uncertified(call, self.bundles[-1])
+
+        if self._trains_once:
+            parts = list_parts(self._verified.certified)
+        else:
+            parts = self._trainings[earlier.attempt.calls if earlier else 0]
+        if parts[0].origins:
+            raise CannotContinue("the folder's training ran in shards, so pass its task file")
+        inherits = bool(parts[0].spec.base)
+        self.bundles.append(call.compile(folder, inherits))
+        attempt = self._compare(call, parts, earlier)
+        comparison = attempt.comparison
+        updates = bisect_right(comparison.bundle.update_ends, list_steps(parts)[-1].stop)
+        if self._trains_once or (comparison.agrees and parts is self._trainings[-1]):
+            self.final = attempt
+            if call.load_weights(map_model(self._verified) | map_published(self._verified)):
+                self.loaded = digest_weights(model)
+        elif comparison.agrees:
+            self.first = self.first or comparison.bundle
+            state = self._replay(comparison, parts)
+            call.load_state(comparison.bundle, state, updates)
+            self._result = _Result(attempt, state, digest_weights(model), call.digest_optimizer())
+        else:
+            self.closest = max(self.closest or attempt, attempt, key=lambda one: (one.calls, one.comparison.closeness))
+            return self._train_uncertified(call, call.compile(folder / "own", False) if inherits else self.bundles[-1])
+        return call.finish(updates)
+
+    def _compare(self, call: ScriptCall, parts: Sequence[SettledTask], earlier: _Result | None) -> Attempt:
+        spec = parts[0].spec
+        bundle = self.bundles[-1]
+        if program := self._verified.certified.programs.get(spec.program):
+            bundle = bundle.with_halves(find_halves(state_layout(check_bytes(program))))
+        comparison = Comparison(bundle.with_program(spec.program), SCRIPT)
+        if earlier is None:
+            compare_training(comparison, self._verified, parts, read_base(comparison, spec, self._options.base_file))
+            return Attempt(len(self.bundles), call, comparison, parts)
+
+        before = earlier.attempt
+        comparison.remarks += before.comparison.remarks
+        comparison.findings.warnings += before.comparison.findings.warnings
+        compare_training(comparison, self._verified, parts, earlier.state)
+        continues_optimizer = call.advances and call.digest_optimizer() == earlier.optimizer
+        has_same_optimizer = not call.carried if spec.init_program else continues_optimizer
+        if not has_same_optimizer:
+            comparison.doubt(f"Task {show_hash(parts[0].id)} started with another optimizer state than the script's.")
+        return Attempt(len(self.bundles), call, comparison, [*before.parts, *parts], before.calls + 1)
+
+    def _spend(self, bundle: Bundle) -> None:
+        self._operations += step_time(check_bytes(bundle.record.train)) * bundle.record.steps
+        if self._operations > UNASKED_OPERATIONS and self._options.replay != "all":
+            raise CannotContinue(
+                f"the folder lacks the result of its call {len(self.bundles)} of solvent.train. With --replay all, "
+                "this machine computes it"
+            )
+
+    @stage("training for an earlier call")
+    def _replay(self, comparison: Comparison, parts: Sequence[SettledTask]) -> Tensors:
+        """Return the final state of a training that agrees with a call."""
+        self._spend(comparison.bundle)
+        state = comparison.start
+        assert state is not None
+        assert comparison.samples is not None
+        whole = replace(read_inputs(comparison.bundle), fields=comparison.samples)
+        for part, steps in zip(parts, list_steps(parts), strict=True):
+            inputs = cut_inputs_of(part.spec, parts[0].spec, whole, steps) if part.origins else whole
+            for segment in part.segments:
+                job = segment_job(part.spec, [b""] * segment_count(part.spec), segment)
+                program = self._verified.certified.programs.get(job.program)
+                if program is None or inputs is None:
+                    raise CannotContinue(f"the certificate lacks the programs of task {show_hash(part.id)}")
+                state = replay(StepRunner(check_bytes(program), job, inputs, self._options.threads), job, state)
+        if compute_state_root(state) != parts[-1].task.final_root:
+            raise CannotContinue(f"an exact replay does not give the result of task {show_hash(parts[-1].id)}")
+        return state
+
+    @stage("training for another call")
+    def _train_uncertified(self, call: ScriptCall, bundle: Bundle) -> Any:
+        """Answer a call that is not in the folder's lineage, such as a teacher's or another one of a sweep."""
+        self._spend(bundle)
+        train, init = programs(bundle)
+        seed = call.derive_seed(bundle)
+        job, inputs = local_job(bundle, train, seed)
+        order_seed = derive_order_seed(job.scalar_names, seed, bundle.start_root)
+        job = codec.replace(job, data=codec.replace(job.data, order_seed=order_seed))
+        state = Executor(init).run_step(bundle.start, job, 0, {}, inputs.scalars(0)).state
+        state = run_segment(Executor(train, self._options.threads), JobInputs(job, inputs.arrays, inputs.table), state)
+        call.load_state(bundle, state, len(bundle.update_ends))
+        return call.finish(len(bundle.update_ends))

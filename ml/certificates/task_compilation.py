@@ -1,0 +1,210 @@
+"""Compiling a task file in the way in which the certified training was submitted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace as replace_fields
+from functools import partial
+from pathlib import Path
+
+from solvent.certificates import Verified
+from solvent.certificates.claims import TRAINING
+from solvent.certificates.evidence import quote, require
+from solvent.certificates.findings import Findings
+from solvent.certificates.records import Certified, SettledTask
+from solvent.formats.half_precision import find_halves
+from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.certificates.differences import (
+    TASK_FILE,
+    Comparison,
+    find_environment,
+    find_threads,
+)
+from solvent.ml.certificates.folder_tensors import map_model
+from solvent.ml.certificates.parts import is_cut, list_parts
+from solvent.ml.certificates.program_comparison import has_scalars, has_sizes, is_same_training
+from solvent.ml.certificates.sample_comparison import compare_samples
+from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
+from solvent.ml.certificates.start_comparison import compare_start, lacks_halves
+from solvent.ml.submitter.errors import CaptureFailed
+from solvent.ml.submitter.inputs.start_state import with_init
+from solvent.ml.submitter.tasks.task_files import capture, open_task
+from solvent.ml.training.bundle import RECORD_FILE, Bundle
+from solvent.ml.training.precision.half_programs import Formats
+from solvent.ml.training.tensors import layout_of
+from solvent.runtime.pallets.tasks import TaskSpec
+
+AS_WRITTEN = "as-written"
+AS_SCRIPT = "script"
+RESIZED = "resized"
+"""The scratch folder of a task file that was compiled with the certified steps and batch size."""
+AS_RELEASED = "The task file was compiled as in release 0.5.0, since it gives another task today, or is refused."
+
+
+def _list_uncut_parts(certified: Certified) -> list[SettledTask]:
+    """Return the parts that name the whole training's samples and scalars."""
+    return [part for part in list_parts(certified) if not is_cut(certified, part)]
+
+
+def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
+    """Open a compiled folder, or compile a task file: as it is, or else with the certified steps and batch size.
+
+    If that is not the certified task, the file is also compiled as release 0.5.0 did, and the closer result is taken.
+
+    :raises CaptureFailed: The file does not compile.
+    """
+    if source.is_dir():
+        return _open_as_certified(verified, source, scratch)
+    last = _list_uncut_parts(verified.certified)[-1]
+    today: Bundle | None = None
+    today_verified = replace_fields(verified, findings=Findings())
+    try:
+        today = _open_as_certified(today_verified, source, scratch)
+    except CaptureFailed as error:
+        refusal = error
+    # A merge has no training step to compare with. `_confirm_shards` tries both compilers.
+    is_found = today is not None and (bool(last.origins) or all(_list_matches(today, last.spec)))
+    if not is_found and find_environment(verified) is None:  # release 0.5.0 recorded none
+        earlier_verified = replace_fields(verified, findings=Findings())
+        with suppress(CaptureFailed), compiling_as_0_5() as faults:
+            earlier = _open_as_certified(earlier_verified, source, scratch / "0.5.0")
+            if today is None or _list_matches(earlier, last.spec) > _list_matches(today, last.spec):
+                verified.findings.extend(earlier_verified.findings)
+                warn_of_release(verified.findings, faults)
+                return earlier
+    if today is None:
+        raise refusal
+    verified.findings.extend(today_verified.findings)
+    return today
+
+
+def _list_matches(bundle: Bundle, spec: TaskSpec) -> tuple[bool, bool, bool]:
+    """Return whether a bundle has a task's samples, its whole training, and its step scalars."""
+    return bundle.record.data_root == spec.data.root, is_same_training(bundle, spec), has_scalars(bundle, spec)
+
+
+def warn_of_release(findings: Findings, faults: list[str]) -> None:
+    warning = " ".join([AS_RELEASED, *faults])
+    if warning not in findings.warnings:
+        findings.warnings.append(warning)
+
+
+def compile_twice(verified: Verified, file: Path, scratch: Path) -> list[Bundle]:
+    """Return what two runs of a file give as a script, where no seed is fixed for it; none if it does not compile."""
+    first = scratch / AS_SCRIPT / AS_WRITTEN
+    compile_file = _bind_compiler(verified, file, as_script=True)
+    try:
+        return [
+            Bundle.open(first) if (first / RECORD_FILE).exists() else compile_file(first),
+            compile_file(scratch / "twice"),
+        ]
+    except CaptureFailed:
+        return []
+
+
+def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> Callable[..., Bundle]:
+    return partial(capture, file, as_script=as_script, for_verification=True, threads=find_threads(verified))
+
+
+def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundle:
+    last = _list_uncut_parts(verified.certified)[-1]
+    omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
+    halves = find_halves({**layout_of(map_model(verified)), **omitted})
+    if source.is_dir():
+        return open_task(source, scratch).with_halves(halves).with_program(last.spec.program)
+    if last.origins:
+        bundle = _bind_compiler(verified, source)(scratch).with_halves(halves)
+        return _take_drawn_scalars(verified, bundle, source, scratch)
+    bundle = _compile_closest(_bind_compiler(verified, source), scratch, last.spec, halves)
+    comparison = _compare_inputs(verified, bundle)
+    # A script keeps what it drew, its casts to half precision round, and its batches follow from its own seed.
+    if not comparison.agrees:
+        with suppress(CaptureFailed):
+            compile_file = _bind_compiler(verified, source, as_script=True)
+            as_script = _compile_closest(compile_file, scratch / AS_SCRIPT, last.spec, halves)
+            if _compare_inputs(verified, as_script).closeness > comparison.closeness:
+                bundle = as_script
+    return _take_drawn_scalars(verified, bundle, source, scratch)
+
+
+def _compare_inputs(verified: Verified, bundle: Bundle) -> Comparison:
+    comparison = Comparison(bundle, TASK_FILE)
+    first = list_parts(verified.certified)[0].spec
+    compare_samples(comparison, verified.folder, first)
+    if not first.base or lacks_halves(bundle):
+        compare_start(comparison, verified, first)
+    return comparison
+
+
+def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch: Path) -> Bundle:
+    """Give a bundle the certified values of the one-element weights that its file draws anew in each compilation."""
+    certified = verified.certified
+    first = next(task for task in certified.lineage.values() if not task.spec.base and not task.origins)
+    init = certified.programs.get(first.spec.init_program)
+    if init is None or list_parts(certified)[0].spec.base:  # a start from another training draws nothing
+        return bundle
+    certified_scalars = read_scalars(init)
+    own = read_scalars(bundle.record.init)
+    differing = sorted(name for name in own.keys() & certified_scalars.keys() if own[name] != certified_scalars[name])
+    if not differing:
+        return bundle
+    try:
+        again = read_scalars(_bind_compiler(verified, file)(scratch / "again").record.init)
+    except CaptureFailed:
+        return bundle
+    drawn = {name: certified_scalars[name] for name in differing if again.get(name, own[name]) != own[name]}
+    for name, scalar in drawn.items():
+        _confirm_scalar(verified.findings, name, read_value(scalar), bundle.scalar_bounds.get(name))
+    return with_init(bundle, with_scalars(bundle.record.init, drawn))
+
+
+def _confirm_scalar(findings: Findings, name: str, value: float, bounds: tuple[float, float] | None) -> None:
+    """Accept an initial value that the task file can draw. The submitter chose it, as it chose the other weights' seed.
+
+    :raises InvalidCertificate: The value is outside the ``bounds`` of the file's distribution.
+    """
+    subject = f"initial value {value:.4g} of {quote(name)}"
+    if bounds is None:
+        findings.doubt(
+            TRAINING,
+            f"Cannot confirm the {subject}. The task file gives another each time, and it is not a plain random draw "
+            "of a trained weight. Set it, or seed PyTorch, in the file that is trained.",
+        )
+        return
+    low, high = bounds
+    require(low <= value <= high, f"the task file cannot draw the {subject}: it draws from {low:.4g} to {high:.4g}")
+    findings.assumed.append(
+        f"The submitter drew the {subject} at random. The task file draws another each time, from {low:.4g} to "
+        f"{high:.4g}."
+    )
+
+
+def _compile_closest(compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec, halves: Formats) -> Bundle:
+    bundles = []
+    for compiled in _compile_variants(compile_file, scratch, spec):
+        bundle = compiled.with_halves(halves).with_program(spec.program)
+        if is_same_training(bundle, spec):
+            return bundle
+        bundles.append(bundle)
+    # None is the certified task. The one with its sizes shows best what differs.
+    return next((bundle for bundle in bundles if has_sizes(bundle, spec)), bundles[0])
+
+
+def _compile_variants(compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec) -> Iterator[Bundle]:
+    """Compile a file in the ways in which it may have been submitted. Raises `CaptureFailed` if none works."""
+    certified_sizes = (spec.scalar_rows, spec.data.batch_size)
+    try:
+        bundle = compile_file(scratch / AS_WRITTEN)
+    except CaptureFailed:
+        yield compile_file(scratch / RESIZED, *certified_sizes)
+        return
+    yield bundle
+    # A trainer refuses a batch size, and counts optimizer updates, each of which may take several steps.
+    updates = max(1, spec.scalar_rows * len(bundle.update_ends) // bundle.record.steps)
+    needs_batch_size = bundle.record.batch_size != spec.data.batch_size
+    sizes = certified_sizes if needs_batch_size else (updates, None)
+    try:
+        yield compile_file(scratch / RESIZED, *sizes)
+    except CaptureFailed:
+        return

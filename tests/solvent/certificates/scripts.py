@@ -1,0 +1,41 @@
+"""Running a publisher's script against a market in this process, and verifying its folder as a stranger."""
+
+from __future__ import annotations
+
+import runpy
+import sys
+from contextlib import nullcontext
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from tests.solvent.certificates.verifying import verify
+from tests.support.notebook import Notebook
+
+SCRIPT = Path("train.py")
+
+
+def publish(notebook: Notebook, text: str, *arguments: str) -> None:
+    """Run a script in the working directory, with the market in place of a development chain."""
+    SCRIPT.write_text(text)
+    connection = nullcontext((notebook.me.seed, notebook.client))
+    train, evaluate = (import_module(f"solvent.ml.submitter.{name}") for name in ("train", "evaluate"))
+    with (
+        mock.patch("solvent.development.dev", nullcontext),
+        mock.patch.object(train, "_connected", return_value=connection),
+        mock.patch.object(evaluate, "_connected", return_value=connection),
+        mock.patch.object(sys, "argv", [str(SCRIPT), *arguments]),
+    ):
+        runpy.run_path(str(SCRIPT), run_name="__main__")
+
+
+def check(notebook: Notebook, text: str, *options: str, folder: str = "model") -> dict[str, Any]:
+    """Verify a folder with this script, in another home."""
+    SCRIPT.write_text(text)
+    notebook.move_to("reader")
+    return verify(notebook.site, Path(folder), "--threads", 1, "--task", SCRIPT, *options)
+
+
+def describe_claim(document: dict[str, Any], subject: str = "training") -> str:
+    return next(f"{claim['standing']}: {claim['how']}" for claim in document["claims"] if claim["subject"] == subject)

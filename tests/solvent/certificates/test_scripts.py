@@ -1,0 +1,203 @@
+"""``solvent verify --task`` with the unmodified script of a plain model."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from solvent.ml.certificates.scripts import trainings
+from solvent.ml.submitter.tasks import task_files
+from solvent.ml.training.environment import Environment
+from tests.solvent.certificates.scripts import check, describe_claim, publish
+from tests.solvent.certificates.verifying import capture_here, list_standings
+from tests.support.notebook import Notebook
+
+pytestmark = pytest.mark.extended
+START = """
+import os, sys, torch, solvent
+from solvent import train
+from torch import nn
+
+torch.manual_seed(1)
+x = torch.randn(32, 4)
+y = (x.sum(1) > 0).long()
+model = nn.Sequential(nn.Linear(4, 80), nn.Tanh(), nn.Linear(80, 2))
+loss, optimizer = nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters(), lr=0.1)
+TERMS = {"steps": 3, "budget": 50, "compare": False}
+"""
+SCORED = f"""{START}
+nn.init.normal_(model[0].weight)
+test = (x[:8] + 1, y[:8])
+print("this is not JSON")
+# change
+with solvent.dev():
+    train(model, loss, optimizer, (x, y), batch_size=8, certify="model", include_data=True, **TERMS)
+    # between
+    solvent.evaluate(model, test, budget=50, certify="model", include_data=True)
+open("ended", "w").close()
+"""
+
+
+@pytest.fixture(scope="module")
+def market(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Notebook]:
+    root = tmp_path_factory.mktemp("scripts")
+    with pytest.MonkeyPatch.context() as patches, closing(Notebook(root, patches)) as notebook:
+        patches.chdir(root)
+        patches.setattr(task_files, "run_capture", capture_here)
+        publish(notebook, SCORED)
+        yield notebook
+
+
+@pytest.fixture
+def notebook(market: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Notebook:
+    monkeypatch.chdir(tmp_path)
+    market.move_to(tmp_path.name)
+    return market
+
+
+@pytest.fixture
+def scored(notebook: Notebook) -> Notebook:
+    shutil.copytree(notebook.folder / "model", "model")
+    return notebook
+
+
+def state_environment(threads: int, **versions: str) -> None:
+    for path in Path("model").rglob("environment-*"):
+        path.write_bytes(Environment(threads, versions).encode())
+
+
+def test_a_script_confirms_its_training_and_score_and_is_then_stopped(scored: Notebook) -> None:
+    state_environment(threads=2)
+    change = "assert (sys.argv[1:], torch.get_num_threads()) == (['--lr', '1'], 2); os.chdir('..')"
+    document = check(scored, SCORED.replace("# change", change), "--replay", "all", "--", "--lr", "1")
+    assert document["ok"], document
+    assert list(list_standings(document).values()) == ["chain", "checked", "checked", "checked"]
+    assert not Path("../ended").exists()
+
+
+@pytest.mark.thorough(except_cases=["rounded data", "label", "unseeded data"])
+@pytest.mark.parametrize(
+    ("change", "verdict", "words"),
+    [
+        pytest.param("x *= 1 + 2e-7", "verified", "the data up to rounding", id="rounded data"),
+        ("test[0].mul_(1 + 2e-7)", "verified", "its rows are yours up to rounding"),
+        ("model[0].weight.data *= 1 + 2e-7", "verified", "1 initial tensor up to rounding"),
+        ("assert solvent.evaluate(model, test).metrics['loss'] > 0", "verified", "you recomputed"),
+        ("def build(width): pass", "verified", "the script, up to line"),
+        ("x += 1 / 255", "unconfirmed", "only slightly"),
+        ("x, y = x.flip(0), y.flip(0)", "unconfirmed", "another order"),
+        ("model[0].weight.data[0] += 1", "unconfirmed", "differ in `model.0.weight`"),
+        pytest.param("import random; x += 2 + random.random()", "unconfirmed", "without a seed", id="unseeded data"),
+        ("classes = list(set('ab')); y = 1 - y", "unconfirmed", "order is not fixed"),
+        ("test = (x[8:16], y[8:16])", "unconfirmed", "No call of the script gave"),
+        ("sys.exit(0)", "unconfirmed", "calls neither"),
+        ("sys.exit(2)", "unconfirmed", "go after --"),
+        ("import no_such_library", "unconfirmed", "no_such_library"),
+        ("solvent.Client(os.environ['SOLVENT_URL']).genesis_hash()", "unconfirmed", "asks for a node"),
+        ("train(model, loss, optimizer, (x, 1 - y), **TERMS)", "unconfirmed", "Cannot confirm"),
+        pytest.param("y[20] = 1 - y[20]", "failed", "the data is not", id="label"),
+        ("optimizer.param_groups[0]['lr'] = 0.2", "failed", "other learning rates"),
+    ],
+)
+def test_only_a_difference_without_an_innocent_cause_fails(
+    scored: Notebook, change: str, verdict: str, words: str
+) -> None:
+    document = check(scored, SCORED.replace("# change", change), "--replay", "all")
+    assert document["verdict"] == verdict, document
+    assert words in str(document["claims"])
+    assert (list_standings(document)["computation"] == "checked") == (verdict != "failed")
+
+
+@pytest.mark.thorough
+def test_other_libraries_excuse_other_inputs_but_no_other_label(scored: Notebook) -> None:
+    state_environment(threads=1, torch="1.0")
+    document = check(scored, SCORED.replace("# change", "x += 3"))
+    assert document["verdict"] == "unconfirmed"
+    assert "torch 1.0 (you have" in document["error"]
+    assert check(scored, SCORED.replace("# change", "y[20] = 1 - y[20]"))["verdict"] == "failed"
+
+
+@pytest.mark.thorough(except_cases=["model.safetensors"])
+@pytest.mark.parametrize("name", ["model.safetensors", "config.json", "README.md"])
+def test_a_script_that_writes_into_the_folder_confirms_nothing(scored: Notebook, name: str) -> None:
+    document = check(scored, SCORED.replace("# between", f"torch.save(model.state_dict(), 'model/{name}')"))
+    assert document["verdict"] == "unconfirmed"
+    assert f"changed while --task ran, in `{name}`" in document["error"]
+    assert "checked" not in list_standings(document).values()
+
+
+@pytest.mark.thorough
+def test_a_score_of_weights_that_the_script_has_changed_is_not_the_folders(scored: Notebook) -> None:
+    document = check(scored, SCORED.replace("# between", "model[2].bias.data += 1"))
+    assert "No call of the script gave" in document["error"]
+
+
+@pytest.mark.thorough(except_cases=["True"])
+@pytest.mark.parametrize("advance", [True, False])
+def test_a_loop_of_calls_is_followed_from_its_first_task(notebook: Notebook, advance: bool) -> None:
+    text = f"""{START}
+loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(x, y), 8, shuffle=True)
+for epoch in range(2):
+    train(model, loss, optimizer, loader, advance={advance}, certify="model" if epoch else None, **TERMS)
+    optimizer.param_groups[0]["lr"] /= 2
+"""
+    publish(notebook, text)
+    document = check(notebook, text)
+    assert describe_claim(document).startswith("checked"), document
+    assert "trained further" in check(notebook, text.replace("range(2)", "range(1)"))["error"]
+    assert not check(notebook, text + "    model[2].bias.data += 1")["ok"]
+    if advance:
+        assert not check(notebook, text + "    optimizer.state[model[2].bias]['exp_avg'] += 1")["ok"]
+
+
+@pytest.mark.thorough
+def test_a_teacher_that_the_folder_lacks_is_trained_here(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = f"""{START}
+train(model, loss, optimizer, (x, y), batch_size=8, **TERMS)
+student = nn.Linear(4, 2)
+targets = model(x).detach()
+train(student, nn.MSELoss(), torch.optim.SGD(student.parameters(), lr=0.1), (x, targets), certify="model", **TERMS)
+"""
+    publish(notebook, text)
+    document = check(notebook, text)
+    assert "up to its call 2" in describe_claim(document), document
+    monkeypatch.setattr(trainings, "UNASKED_OPERATIONS", 0)
+    document = check(notebook, text)
+    assert document["verdict"] == "unconfirmed"
+    assert "With --replay all" in str(document["unconfirmed"])
+
+
+@pytest.mark.thorough
+def test_a_script_that_only_scores_confirms_the_weights(notebook: Notebook) -> None:
+    text = f"{START}solvent.evaluate(model, (x, y), budget=50, certify='model')"
+    publish(notebook, text)
+    assert list(list_standings(check(notebook, text)).values()) == ["checked", "publisher", "checked"]
+    assert check(notebook, text.replace("seed(1)", "seed(2)"))["verdict"] == "unconfirmed"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("main", "giver"), [("pass", "task file"), ("torch.manual_seed(7)", "script")])
+def test_a_task_file_with_augmentation_agrees_with_its_main_block(notebook: Notebook, main: str, giver: str) -> None:
+    text = f"""{START}
+class Flipped(torch.utils.data.TensorDataset):
+    def __getitem__(self, index):
+        row, label = super().__getitem__(index)
+        return row.flip(0) if torch.rand(()) < 0.5 else row, label
+
+DATA, STEPS = torch.utils.data.DataLoader(Flipped(x, y), 8, shuffle=True), 3
+
+def build():
+    return model, loss, optimizer
+
+if __name__ == "__main__":
+    {main}
+    train(*build(), DATA, certify="model", **TERMS)
+"""
+    publish(notebook, text)
+    document = check(notebook, text)
+    assert document["ok"], document
+    assert giver in describe_claim(document)
