@@ -7,6 +7,7 @@ only with evidence that a constructor made it. One that is missed here is still 
 from __future__ import annotations
 
 import math
+import re
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -15,9 +16,12 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.init.distributions import Normal
 from solvent.ml.capture.init.lazy_weights import is_unknown
+from solvent.ml.capture.model_folder.saving import MODULE_COPY
 
 LOADED = "_is_hf_initialized"
 """The attribute with which Transformers marks each parameter that it has read from a checkpoint."""
+SAVED_COPY = re.compile(r"\.modules_to_save\.[^.]+\.")
+"""A part of the names in the copy that PEFT trains in place of a module, such as a head."""
 DEFAULT_DEVIATION = 0.02
 """That of a new layer of Transformers, unless the configuration has another."""
 MAX_DEVIATIONS = 7
@@ -34,12 +38,20 @@ def list_fresh_tensors(model: nn.Module) -> list[str]:
         return []
     found = [*_find_new_layers(model, bases), *_find_untrained_adapters(model), *_find_computed_buffers(model)]
     fresh = {id(tensor) for tensor in found}
-    return sorted(name for name, tensor in tensors.items() if id(tensor) in fresh)
+
+    def is_fresh(name: str) -> bool:
+        tensor = tensors[name]
+        if not SAVED_COPY.search(name):
+            return id(tensor) in fresh
+        original = tensors.get(SAVED_COPY.sub(MODULE_COPY, name))  # a copy has no history of its own
+        return original is not None and id(original) in fresh and tensor.float().equal(original.float())
+
+    return sorted(filter(is_fresh, tensors))
 
 
 def _find_new_layers(model: nn.Module, bases: list[Any]) -> Iterator[Tensor]:
     """Yield the parameters of the layers that are as Transformers or PyTorch initialized them."""
-    if not any(hasattr(parameter, LOADED) for parameter in model.parameters()):  # a copy has lost its history
+    if not all(map(_is_as_loaded, bases)):
         return
     configured = [getattr(getattr(base, "config", None), "initializer_range", None) for base in bases]
     deviations = {DEFAULT_DEVIATION, *(value for value in configured if isinstance(value, float))}
@@ -53,6 +65,12 @@ def _find_new_layers(model: nn.Module, bases: list[Any]) -> Iterator[Tensor]:
         is_from_pytorch = all(_may_be_drawn(parameter, _default_deviation(weight)) for parameter in parameters.values())
         if is_from_transformers or is_from_pytorch:
             yield from parameters.values()
+
+
+def _is_as_loaded(base: nn.Module) -> bool:
+    """Return whether a base is no copy, which loses its history, and has had no checkpoint or update since."""
+    loaded = [parameter for parameter in base.parameters() if hasattr(parameter, LOADED)]
+    return any(parameter._version == 0 for parameter in loaded)
 
 
 def _is_written_once(parameter: Tensor) -> bool:

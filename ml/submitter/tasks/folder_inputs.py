@@ -229,10 +229,14 @@ class _Update:
             warn(f"The folder has no inputs of {count(self.private_tasks, 'private task')}: those are never written.")
         if self.gone:
             lacking = " and the ".join(dict.fromkeys(self.gone.values()))
-            warn(
+            warning = (
                 f"A replay needs inputs that the folder lacks, and that are not on this machine: the {lacking}. Write "
                 "the folder where the task was submitted, or give its readers the script."
             )
+            if self.include_data:
+                warn(warning)
+            else:  # the call asked only for the model, and its program may treat Python's warnings as errors
+                print_line(f"Warning: {warning}")
 
     def _measure(self, paths: Collection[str]) -> int:
         return sum(measure_size(self.folder / path) for path in paths)

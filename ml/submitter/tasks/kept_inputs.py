@@ -29,10 +29,9 @@ class KeptStart(NamedTuple):
     leaves: dict[str, Leaf]
 
     def list_fresh(self) -> set[str]:
-        """Return the tensors that hold nothing learned. A copy of one counts too, such as PEFT's of a new head."""
+        """Return the tensors that hold nothing learned."""
         names = self.bundle.fresh_tensors
-        roots = {leaf.root for name, leaf in self.leaves.items() if split_name(name, *leaf[:2])[0] in names}
-        return {name for name, leaf in self.leaves.items() if leaf.root in roots}
+        return {name for name, leaf in self.leaves.items() if split_name(name, leaf.dtype, leaf.shape)[0] in names}
 
     def read(self, names: Collection[str]) -> Tensors:
         """Memory-map those of these tensors that the cache of weights still has."""

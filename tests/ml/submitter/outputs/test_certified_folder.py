@@ -105,7 +105,7 @@ def test_the_last_line_says_how_to_get_a_folder_and_the_repeated_call_writes_it_
 def test_an_unusable_folder_is_refused_before_anything_is_paid(notebook: Notebook, tmp_path: Path) -> None:
     train(notebook, *build(), certify=tmp_path / "taken")
     for path in ("file", f"project/{CARD_FILE}", "base/model.safetensors", "damaged/certificate.json"):
-        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text("mine")
     before = read_files(tmp_path / "taken")
     reasons: dict[Any, str] = {
@@ -156,7 +156,7 @@ def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_f
     for failing_step in count():
         attempt = tmp_path / f"attempt-{failing_step}"
         for path, data in before.items():
-            (attempt / path).parent.mkdir(exist_ok=True)
+            (attempt / path).parent.mkdir(parents=True, exist_ok=True)
             (attempt / path).write_bytes(data)
         with monkeypatch.context() as patch:
             fail_at_step(patch, failing_step)
@@ -181,7 +181,7 @@ def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_f
     (warning,) = json.loads(replaced.stdout)["warnings"]
     assert read_files(Path(warning.rpartition(" ")[2])) == {"README.md": b"edited", "1_Pooling/config.json": b"{}"}
     names = [".gitattributes", "LICENSE", "README.md", "certificate.json", "model.safetensors", "scalars.bin"]
-    assert sorted(path.name for path in folder.iterdir()) == names
+    assert sorted(path.name for path in folder.iterdir()) == sorted([*names, "reproduce"])
     assert_certifies(notebook, folder, model)
 
     before = read_files(folder)

@@ -21,9 +21,12 @@ from solvent.certificates.evidence import NotChecked
 from solvent.certificates.folder import LFS_POINTER
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
+from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.run import Run
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.saved_models.input_files import list_input_files, read_samples
+from solvent.ml.workloads.shards import Shards
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.tasks import TaskSpec
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
@@ -137,6 +140,20 @@ def test_a_folder_has_the_inputs_of_its_ancestors_and_none_of_the_model_that_it_
 
     rewrite(first_id, "--force")
     assert (list_input_files(FOLDER, "data"), list_start(first)) == (set(), [])
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("plan", [Shards(2, 2, "mean"), Shards(2, 7, "momentum")], ids=["cut", "dealt"])
+def test_every_shard_gets_its_rows_although_its_copy_of_them_was_deleted(notebook: Notebook, plan: Shards) -> None:
+    torch.manual_seed(0)
+    model = nn.Linear(128, 2)
+    optimizer = torch.optim.Adam(model.parameters())
+    settings: dict[str, Any] = {"steps": 8, "batch_size": 4, "validation": TEST_ROWS, "compare": False}
+    config = from_objects(model, nn.CrossEntropyLoss(), optimizer, ROWS, **settings)
+    run = Run.create(notebook.me.seed, notebook.client, config, plan, notebook.terms["request"])
+    run.start(50 * 10**9)
+    run.certify(FOLDER, include_data=True)
+    assert all(read_samples(FOLDER, spec) for spec in notebook.tasks.values())
 
 
 def test_nothing_of_a_private_task_is_written(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
