@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import json
 import math
+import re
 from collections import Counter
 from typing import Any
 
@@ -15,10 +16,12 @@ from solvent.certificates import Verified
 from solvent.certificates.findings import show_some
 from solvent.certificates.redirects import MODULES_FILE
 from solvent.certificates.weights import read_model_leaves
+from solvent.formats.four_bit import BY_SCALES_NAME, find_codes
 from solvent.formats.half_precision import split_name
 from solvent.formats.model_format import ADAPTER_FILE, MODEL_CONFIG
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.init.lazy_weights import SUFFIXES
+from solvent.ml.capture.model_folder.saving import ADAPTER_PREFIX
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.submitter.tasks.results import MODEL, Trained
@@ -26,6 +29,8 @@ from solvent.runtime.errors import SolventError
 
 HEADS = ("classifier.weight", "classifier.out_proj.weight", "score.weight")
 """How the name of a classifier's last matrix ends in Transformers."""
+TIED_HEAD = "lm_head"
+"""The layer that may share the embedding's weight, and then has no tensor in a state."""
 HALF_DTYPES = {suffix: dtype for dtype, suffix in SUFFIXES.items()}
 
 
@@ -71,7 +76,7 @@ def find_dtype(verified: Verified) -> torch.dtype:
         _, half_format = split_name(name, leaf.dtype, leaf.shape)
         if half_format:
             sizes[HALF_DTYPES[half_format]] += math.prod(leaf.shape[:-1])
-        elif leaf.dtype == "f32":
+        elif leaf.dtype == "f32" and name.rpartition(".")[2] not in BY_SCALES_NAME:
             sizes[torch.float32] += math.prod(leaf.shape)
     return sizes.most_common(1)[0][0]
 
@@ -105,6 +110,7 @@ def _load_adapter(verified: Verified, dtype: torch.dtype) -> nn.Module:
     import peft
 
     options: dict[str, Any] = {"dtype": dtype, "trust_remote_code": False}  # a stranger names the base
+    options |= _find_quantizing_options(verified)
     heads = [tensor for name, tensor in _map_saved(verified).items() if name.endswith(HEADS)]
     if heads:  # the base model's configuration does not have their number
         options["num_labels"] = len(heads[0])
@@ -118,6 +124,32 @@ def _load_adapter(verified: Verified, dtype: torch.dtype) -> nn.Module:
     loader = loaders.get(task_type, peft.AutoPeftModel)
     model: nn.Module = loader.from_pretrained(str(verified.folder.absolute()), **options)
     return model
+
+
+def _find_quantizing_options(verified: Verified) -> dict[str, Any]:
+    """Return the options that load an adapter's base in 4 bits, if it was certified so. No configuration has them."""
+    import transformers
+
+    omitted = verified.weights.omitted
+    codes = find_codes(omitted)
+    if not codes:
+        return {}
+    quantization = min(codes.values())
+    unquantized = {TIED_HEAD, *map(_name_base_layer, omitted)} - set(map(_name_base_layer, codes))
+    settings = transformers.BitsAndBytesConfig(
+        load_in_4bit=True,
+        bnb_4bit_quant_type=quantization.quant_type,
+        bnb_4bit_use_double_quant=quantization.is_double,
+        # Transformers reads these as patterns, and a stranger chose the names.
+        llm_int8_skip_modules=sorted(f"{re.escape(layer)}$" for layer in unquantized),
+    )
+    return {"quantization_config": settings, "device_map": "cpu"}
+
+
+def _name_base_layer(state_name: str) -> str:
+    """Return the name that a tensor's layer had before PEFT wrapped it."""
+    layer = state_name.split(ADAPTER_PREFIX, 1)[-1].rpartition(".")[0]
+    return layer.removesuffix(".base_layer").replace(".original_module", "")
 
 
 def _map_saved(verified: Verified) -> dict[str, Any]:

@@ -63,8 +63,8 @@ def describe_foreign(score: Score, names: list[str]) -> str:
     advice = "Use the base model that was evaluated."
     if quantization := describe_quantization(names):
         advice = (
-            f"The evaluated base was in {quantization}. Spot checks and `from_folder` do not quantize, so run "
-            "`solvent verify --task` with a file that loads that base, and without --spot-check."
+            f"The evaluated base was in {quantization}. Quantizing the same base can give other values with another "
+            "dtype, device or thread count."
         )
     return (
         f"Tensors that the folder leaves out had other values in {name_score(score)} than in your model: "

@@ -14,6 +14,7 @@ from solvent.certificates.texts import Tokens
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.evaluation.reference import find_best
 from solvent.ml.capture.host.threads import using_idle_cores
+from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
 from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.generation.prompts import MODEL_DETAILS, Prompt, get_model_settings, get_off_value
 from solvent.ml.progress import stage
@@ -49,7 +50,8 @@ def draft_answers(model: Any, beginnings: Mapping[Prompt, Tokens], batch_size: i
 @contextmanager
 def _as_drafted(model: nn.Module) -> Iterator[None]:
     """Widen a model to float32 once. The lazy weights of `as_evaluated` would be widened again for every token."""
-    with ExitStack() as stack, keeping_modes(model), using_idle_cores():
+    # Left to itself, bitsandbytes would repack 4-bit weights in eval() mode on some CPUs.
+    with exposing_scales(model), ExitStack() as stack, keeping_modes(model), using_idle_cores():
         model.eval()
         for tensor in list_tensors(model).values():
             if tensor.is_floating_point() and tensor.dtype != torch.float32:

@@ -16,6 +16,7 @@ import transformers
 import trl
 from bitsandbytes.nn.parametrize import replace_parameter_4bit
 from datasets import Dataset
+from lm_eval.api.instance import Instance
 from peft import (
     LoraConfig,
     PeftModel,
@@ -37,7 +38,8 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.lowering.dequantizing import LEVELS
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization
-from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.harness import SolventLM
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -399,7 +401,7 @@ def test_a_trained_model_is_evaluated_from_its_task(notebook: Notebook) -> None:
 
 
 @pytest.mark.thorough
-def test_a_spot_check_says_that_it_does_not_quantize_the_base(notebook: Notebook) -> None:
+def test_a_spot_check_quantizes_the_base(notebook: Notebook) -> None:
     save_base()
     rows = {"input_ids": TOKENS, "labels": TOKENS}
     Dataset.from_list(ROWS).save_to_disk("rows")
@@ -407,11 +409,36 @@ def test_a_spot_check_says_that_it_does_not_quantize_the_base(notebook: Notebook
     request = notebook.terms["request"]
     solvent.evaluate(adapt(load_base()), rows, budget=50, account=notebook.me, request=request, certify=folder)
     document = verify(notebook.site, folder, "--data", "rows", "--spot-check", "20")
-    assert not document["ok"]
-    assert "do not quantize" in document["error"]
+    assert document["ok"], document["error"]
 
     Path("task.py").write_text(f"from {__name__} import adapt, load_base\ndef build(): return adapt(load_base())")
     document = verify(notebook.site, folder, "--data", "rows", "--task", "task.py")
+    assert document["ok"], document["error"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_the_harness_reads_an_adapters_texts_from_its_folder(dtype: torch.dtype, notebook: Notebook) -> None:
+    is_half = dtype == torch.bfloat16
+    save_base(dtype, tie_word_embeddings=is_half)
+    model = adapt(load_base(dtype, use_double_quant=is_half, quant_type="nf4" if is_half else "fp4"))
+    requests = [Instance("generate_until", {}, (f"w{word}", {"until": [], "max_gen_toks": 3}), 0) for word in range(4)]
+    terms: dict[str, Any] = {"budget": 50, "account": notebook.me, "request": notebook.terms["request"]}
+    texts = SolventLM(model, tokenizer=tiny.build_tokenizer(), certify="model", **terms).generate_until(requests)
+    assert SolventLM.from_folder("model", notebook.site.genesis).generate_until(requests) == texts
+
+
+@pytest.mark.thorough
+def test_a_whole_model_is_certified_only_dequantized(notebook: Notebook) -> None:
+    save_base()
+    model = load_base()
+    rows = {"input_ids": TOKENS, "labels": TOKENS}
+    terms: dict[str, Any] = {"budget": 50, "account": notebook.me, "request": notebook.terms["request"]}
+    with pytest.raises(InvalidRequest, match="cannot hold a whole 4-bit model"):
+        solvent.evaluate(model, rows, certify="model", **terms)
+    assert not notebook.tasks
+    solvent.evaluate(model.dequantize(), rows, certify="model", **terms)
+    document = verify(notebook.site, Path("model"))
     assert document["ok"], document["error"]
 
 

@@ -14,7 +14,9 @@ from solvent.certificates.scores import MAX_EVALUATIONS, TEXTS_DATASET
 from solvent.certificates.texts import Text
 from solvent.certificates.weights import Leaf
 from solvent.client import Client
+from solvent.formats.four_bit import find_codes
 from solvent.formats.half_precision import find_halves
+from solvent.formats.model_format import MODEL_CONFIG
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import patiently
@@ -40,9 +42,10 @@ class ScoreFolder:
     def fit(self, client: Client, bundles: Sequence[Bundle], request: Request) -> list[Bundle]:
         """Return the bundles with the same half-precision weights as the folder's model has.
 
-        :raises InvalidRequest: if the folder does not verify, or has other weights.
+        :raises InvalidRequest: if the folder does not verify, has other weights, or could not hold the model.
         """
         if EarlierResult.read(self.path) is None:
+            _require_loadable(bundles[0])
             return list(bundles)
         try:
             certified = verify_folder(self.path, client.genesis_hash(), accept_unconfirmed=True).certified
@@ -109,3 +112,12 @@ class ScoreFolder:
         """Print how to check the folder."""
         command = f"solvent verify {quote(str(self.path))} --genesis 0x{client.genesis_hash().hex()}"
         print_line(f"Wrote the score and its certificate. Anybody can check them: {command}")
+
+
+def _require_loadable(bundle: Bundle) -> None:
+    """Transformers saves 4-bit scales in another form than a state has, so no certificate could cover its file."""
+    if find_codes(bundle.start_layout) and MODEL_CONFIG in bundle.model_format.unfixed:
+        raise InvalidRequest(
+            "`certify`: a folder cannot hold a whole 4-bit model, only an adapter on it. Nothing was paid; evaluate "
+            "model.dequantize(), or leave out `certify`"
+        )
