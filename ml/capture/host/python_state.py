@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 from torch import Tensor, nn
+from torch.jit import ScriptModule
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.host.garbage import pausing_collection
@@ -246,7 +247,8 @@ def _places_of(name: str, value: Any, is_entered: IsEntered) -> Iterator[Place]:
             yield Place(value, value.__name__ + ".{}")
     elif isinstance(value, nn.Module):
         yield Place(vars(value), "{} of " + type(value).__name__, without=OF_TORCH)
-        yield Place(value._buffers, "{} of " + type(value).__name__)
+        if not isinstance(value, ScriptModule):  # whose buffers are not in a dictionary
+            yield Place(value._buffers, "{} of " + type(value).__name__)
     elif isinstance(value, LRScheduler | SimpleNamespace | Namespace) or (
         is_entered(type(value).__module__) and hasattr(value, "__dict__") and not isinstance(value, Tensor | ModuleType)
     ):
