@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING, WEIGHTS, examining
 from solvent.certificates.standings import is_fine_tuned
+from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replaying import replay_folder
 from solvent.ml.certificates.segments import CannotReplay, Work
@@ -43,7 +44,7 @@ def _confirm_base(verified: Verified, finder: TensorFinder) -> None:
     """Compare a ``--base`` that neither a replay nor a task file reads."""
     if finder.is_base_a_start():
         return
-    first = next(task for task in verified.certified.lineage.values() if not task.spec.base and not task.origins)
+    first = list_first_tasks(verified.certified)[0]
     try:
         start = finder.find(finder.list_start(first))
     except CannotReplay as error:

@@ -17,6 +17,11 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
+def list_first_tasks(certified: Certified) -> list[SettledTask]:
+    """Return the tasks of a lineage that start from no other one."""
+    return [task for task in certified.lineage.values() if not task.spec.base and not task.origins]
+
+
 def list_parts(certified: Certified) -> list[SettledTask]:
     """Return the certified task and those before it that ran the same program and schedule, in training order.
 

@@ -46,6 +46,11 @@ def trace_start(leaves: Leaves, suppliers: Mapping[Leaf, str], init: CheckedProg
             yield Supplied(name, kind.bytes, suppliers[leaves[sources[name]]])
         elif name in model:
             yield Supplied(name, kind.bytes, PUBLISHER)
+    # An upload that only the init program reads may end up anywhere, such as in the optimizer's state.
+    counted = model | set(sources.values())
+    for name, _, kind in init.start_state:
+        if name not in counted and suppliers[leaves[name]] == PUBLISHER:
+            yield Supplied(name, kind.bytes, PUBLISHER)
 
 
 def report_start(findings: Findings, tensors: Sequence[Supplied]) -> None:

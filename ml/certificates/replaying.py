@@ -6,7 +6,7 @@ publisher's Python. Whatever keeps one replay from running is a doubt about its 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cached_property, partial
 from itertools import count as count_from
@@ -14,10 +14,12 @@ from itertools import count as count_from
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, examining
 from solvent.certificates.evidence import count, quote
+from solvent.certificates.records import SettledTask
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
 from solvent.certificates.standings import has_training
 from solvent.certificates.weights import read_model_leaves
+from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.provenance import Supplied, report_start, trace_start
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replay_inputs import InputFinder
@@ -37,6 +39,7 @@ from solvent.ml.progress import Listener, reporting, stage
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def replay_folder(
@@ -77,6 +80,7 @@ class _FolderReplay:
         self._inputs = InputFinder(verified, options.data, outcome)
         self._tensors = TensorFinder(verified, options, outcome)
         self._backend = open_backend(threads=options.threads)
+        self._has_training_inputs = False
         self._training: Retraining | None = None
         self._scores: list[tuple[Score, TaskReplay]] = []
         self.work = Work()
@@ -90,6 +94,7 @@ class _FolderReplay:
                 training = plan_training(
                     self._verified.certified, self._limit, base.root if base else None, self._inputs
                 )
+                self._has_training_inputs = True
                 self.work += measure_work(training.replays, self._backend, training.kept_states)
                 self._training = training
         elif not self._has_score and not self._list_open_scores():
@@ -109,6 +114,9 @@ class _FolderReplay:
             with _explaining(self._doubt_training):
                 self._run_training(self._training, on_step)
                 trained = self._training.segments
+        elif self._is_trained and not self._has_training_inputs:
+            with suppress(CannotReplay):  # a folder without rows still shows whose its first weights are
+                self._find_starts(list_first_tasks(self._verified.certified))
         scored = []
         for score, replay in self._scores:
             with _explaining(partial(self._doubt_score, score)):
@@ -125,19 +133,26 @@ class _FolderReplay:
         return sum(scored)
 
     def _run_training(self, training: Retraining, on_step: Callable[[], object]) -> None:
-        starts = {}
-        supplied: list[Supplied] = []
-        for replay in training.first_replays:
-            leaves = self._tensors.list_start(replay.task)
-            starts[replay.task.id] = self._tensors.find(leaves)
-            init = replay.get_program(0) if 0 in replay.segments else None
-            supplied += trace_start(leaves, self._tensors.suppliers, init)
-        self._tensors.doubt_unrelated_base()
-        report_start(self._findings, list(dict.fromkeys(supplied)))
+        starts = self._find_starts(training.first_tasks)
         with examining(COMPUTATION):
             end = retrain(training, starts, self._backend, on_step)
         report_training(self._verified, training)
         self._tensors.add_computed(self._verified.weights.omitted, end)
+
+    def _find_starts(self, tasks: Iterable[SettledTask]) -> dict[bytes, Tensors]:
+        """Return the start of each task, and report whose tensors it has."""
+        starts = {}
+        supplied: list[Supplied] = []
+        for task in tasks:
+            leaves = self._tensors.list_start(task)
+            starts[task.id] = self._tensors.find(leaves)
+            init = self._verified.certified.programs.get(task.spec.init_program)
+            if task.spec.init_program and init is None:
+                raise CannotReplay("the certificate lacks the init program")
+            supplied += trace_start(leaves, self._tensors.suppliers, check_bytes(init) if init else None)
+        self._tensors.doubt_unrelated_base()
+        report_start(self._findings, list(dict.fromkeys(supplied)))
+        return starts
 
     @cached_property
     def _model(self) -> Tensors:
@@ -157,7 +172,7 @@ class _FolderReplay:
     def _initialize(self, wanted: Leaves) -> None:
         """Run the first init program, which may contain small frozen tensors that no file has. It needs no rows."""
         certified = self._verified.certified
-        task = next(task for task in certified.lineage.values() if not task.spec.base and not task.origins)
+        task = list_first_tasks(certified)[0]
         with suppress(CannotReplay):
             require_replayable(certified, task, task.segments)
             inputs = Inputs({}, self._inputs.find_scalars(task))

@@ -42,9 +42,9 @@ class Retraining:
         return sum(len(replay.segments) for replay in self.replays)
 
     @property
-    def first_replays(self) -> list[TaskReplay]:
-        """The replays that must be given their start."""
-        return [replay for replay in self.replays if not self.bases[replay.task.id]]
+    def first_tasks(self) -> list[SettledTask]:
+        """The tasks that must be given their start."""
+        return [replay.task for replay in self.replays if not self.bases[replay.task.id]]
 
     @property
     def kept_states(self) -> int:

@@ -3,16 +3,29 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from solvent.ml.training.saved_models.input_files import name_samples
 from tests.finetuning.claims import verdicts
-from tests.finetuning.claims.cases import CYCLE, SEEDS_PER_WORLD, WORLDS, Case, Options, choose_strongest
+from tests.finetuning.claims.cases import (
+    CYCLE,
+    INPUT_EDITS,
+    SEEDS_PER_WORLD,
+    START_EDITS,
+    WORLDS,
+    Case,
+    Options,
+    choose_strongest,
+)
 from tests.finetuning.claims.machine import Output
 from tests.finetuning.claims.verdicts import Rule, judge
 from tests.finetuning.claims.worlds import Lab, open_lab
+from tests.solvent.certificates.verifying import verify
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 
@@ -63,6 +76,35 @@ def test_a_lie_that_was_once_verified_is_not(lab: Lab, lie: str) -> None:
     judgement = judge(lab, ONCE_VERIFIED[lie])
     assert judgement.faults == []
     assert judgement.output.code != 0
+
+
+@pytest.mark.thorough(except_cases=["training label", "scored label"])
+@pytest.mark.parametrize("edit", INPUT_EDITS)
+def test_a_replay_refutes_other_inputs_than_the_certified_ones(lab: Lab, edit: str) -> None:
+    judgement = judge(lab, Case("adapter" if edit in START_EDITS else "both", edit=edit, options=Options(replay="all")))
+    assert (judgement.faults, judgement.output.code) == ([], 1)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("deed", "code", "standing"), [("one false row", 1, "false"), ("copied labels", 0, "publisher")]
+)
+def test_a_replay_of_a_score_exposes_its_workers_but_not_its_program(
+    lab: Lab, deed: str, code: int, standing: str
+) -> None:
+    judgement = judge(lab, Case("both", deed, removed="rows", options=Options(replay="all")))
+    assert (judgement.faults, judgement.output.code) == ([], code)
+    assert judgement.output.standings[lab.world("both", deed).scores[0].path] == standing
+
+
+@pytest.mark.thorough
+def test_a_score_replays_without_the_training_rows(lab: Lab, tmp_path: Path) -> None:
+    world = lab.world("adapter", "honest")
+    folder = shutil.copytree(world.folder, tmp_path / "model")
+    (folder / name_samples(world.specs[world.certified_task])).unlink()
+    document = verify(world.site, folder, "--replay", "all")
+    assert [claim["subject"] for claim in document["claims"] if claim["unconfirmed"]] == ["computation"]
+    assert "you replayed it bit for bit" in document["claims"][-1]["how"]
 
 
 # -- The generator itself ---------------------------------------------------------------------------------------------

@@ -68,6 +68,11 @@ CYCLE = len(WORLDS) * SEEDS_PER_WORLD
 SIDE_CHAIN = "side chain"
 FORGED_RECORDS = ("audits", "audits and hash", "board", "stake", "checkpoints", "submitter", "solver", "pool")
 """What a former validator changes in a block of its own. It can also hide a private task's ``readers``."""
+TRAINING_INPUT_EDITS = ("training label", "order of rows", "learning rates")
+START_EDITS = ("first weight", "first weight and its root")
+INPUT_EDITS = (*TRAINING_INPUT_EDITS, *START_EDITS, "scored label")
+"""Lies in the files that only a replay reads."""
+UNANCHORED = "none"
 REMOVED_PROOFS = ("programs", "pool", "audits")
 """Removing one of these writes the statements again, which would undo an edit."""
 
@@ -80,7 +85,9 @@ class Options:
         builds only the ``architecture``, the training file ``compiled`` by the reader, or the folder ``submitted``.
     :ivar data: The name of some rows in `scripts`; with ``replay``, the ``training`` samples.
     :ivar node: For ``--url``: a ``recent`` one, one that has ``pruned`` the tasks, or an ``archive`` node after that.
+        With `UNANCHORED`, the reader does not pass ``--genesis`` either.
     :ivar allow: Any of the ``card``, the last ``score`` and the uncovered ``files``.
+    :ivar base: Whether the published script's base model is passed as ``--base``.
     """
 
     task: str = ""
@@ -89,6 +96,11 @@ class Options:
     data: str = ""
     node: str = ""
     allow: tuple[str, ...] = ()
+    base: bool = False
+
+    @property
+    def is_self_replay(self) -> bool:
+        return self.replay == "all" and not self.task and not self.data
 
 
 @dataclass(frozen=True)
@@ -117,7 +129,10 @@ class Case:
 
     @classmethod
     def draw(cls, seed: int) -> Case:
-        """Return a seed's case. The first of a world has the strongest options, and an unedited folder."""
+        """Return a seed's case. The first of a world has the strongest options, and an unedited folder.
+
+        The last replays the folder alone.
+        """
         block, place = divmod(seed, SEEDS_PER_WORLD)
         name, deed = WORLDS[block % len(WORLDS)]
         if place == 0 and WORLDS.index((name, deed)) == block:
@@ -125,6 +140,13 @@ class Case:
 
         random = Random(seed)
         kind = KINDS[name]
+        if place == SEEDS_PER_WORLD - 1:
+            edit = random.choice(["", *list_input_edits(kind)]) if deed == HONEST else ""
+            removed = "" if edit else random.choice(["", "inputs", "rows"])
+            has_base = kind.family != PLAIN and random.random() < 0.7
+            options = Options(replay="all", node=random.choice(["", "", UNANCHORED]), base=has_base)
+            return cls(name, deed, edit, removed=removed, options=options, reads_text=True, seed=seed)
+
         edit = forged = removed = ""
         if random.random() < (0.7 if deed == HONEST else 0.1):
             if random.random() < 0.5:
@@ -158,6 +180,17 @@ def choose_strongest(name: str, deed: str) -> Options:
         node="recent",
         allow=tuple(what for what, is_needed in allowed.items() if is_needed),
     )
+
+
+def list_input_edits(kind: Kind) -> list[str]:
+    """Return the edits of the inputs that such a folder publishes. A private task has none."""
+    edits: list[str] = []
+    if kind.is_trained and not kind.has_private_training:
+        edits += TRAINING_INPUT_EDITS
+        edits += START_EDITS if kind.family != PLAIN else ()
+    if kind.is_scored and not kind.has_private_score:
+        edits.append("scored label")
+    return edits
 
 
 def _list_edits(kind: Kind) -> list[str]:

@@ -23,6 +23,8 @@ from solvent.certificates.evidence import Entries, Evidence, Finalized
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import build_claims, split_statement
 from solvent.certificates.verifying import hash_file
+from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.saved_models import input_files
 from solvent.node.keystore import development_signer
 from solvent.runtime import merkle
 from solvent.runtime.block import Seal, header_hash, seal_message
@@ -85,8 +87,35 @@ def edit_folder(world: World, folder: Path, edit: str) -> None:
         case "own card":
             (folder / CARD).write_text(OWN_CARD)
         case _:
-            raise ValueError(edit)
+            _edit_inputs(world, folder, edit)
     rewrite_digests(folder)
+
+
+def _edit_inputs(world: World, folder: Path, edit: str) -> None:
+    """Publish other inputs than a task had, in well-formed files."""
+    spec = world.specs[world.scores[0].task if edit == "scored label" else world.trainings[0]]
+    match edit:
+        case "training label" | "scored label":
+            samples = {name: rows.copy() for name, rows in input_files.read_samples(folder, spec).items()}
+            labels = next(rows for rows in samples.values() if rows.ndim == 1)
+            labels[-1] = 1 - labels[-1]
+            input_files.write_samples(folder, spec, samples)
+        case "order of rows":
+            samples = input_files.read_samples(folder, spec)
+            input_files.write_samples(folder, spec, {name: rows[::-1] for name, rows in samples.items()})
+        case "learning rates":
+            table = np.frombuffer(input_files.read_scalars(folder, spec), "<f4")
+            input_files.write_scalars(folder, spec, (table / 2).tobytes())
+        case "first weight" | "first weight and its root":
+            leaves = input_files.read_start_leaves(folder, spec)
+            tensors = input_files.read_start_tensors(folder, spec, leaves)
+            name = next(iter(tensors))
+            tensors[name] = tensors[name] + 1
+            if edit == "first weight and its root":
+                leaves[name] = leaves[name]._replace(root=hash_tensors(tensors)[name])
+            input_files.write_start(folder, spec, leaves, tensors)
+        case _:
+            raise ValueError(edit)
 
 
 def _edit_json(path: Path, change: Callable[[Any], object]) -> None:
@@ -181,6 +210,7 @@ def remove_evidence(world: World, folder: Path, removed: str) -> None:
     if removed == "evaluations":
         shutil.rmtree(folder / "evaluations")
     patterns = {"scalars": "scalars.bin", "tokenizer": "tokenizer.json", "results": "evaluations/*.bin"}
+    patterns |= {"inputs": f"{input_files.FOLDER}/*", "rows": f"{input_files.FOLDER}/data-*"}
     for path in folder.glob(patterns[removed]) if removed in patterns else ():
         path.unlink()
     reductions: dict[str, Callable[[Evidence], Evidence]] = {

@@ -114,7 +114,7 @@ class Truth:
         claims = {
             "weights": self.has_settled and (standing == "chain" or self.has_files_weights),
             "configuration": self.is_configuration_true,
-            "training": self.is_training_true,
+            "training": self.is_training_true and self.case.options.task in FILES,
             "computation": self.is_computation_true,
             "README.md": False,
             "test rows": bool(self.case.options.task or self.asked_rows),
@@ -137,6 +137,10 @@ class Truth:
         if options.replay:
             segments = math.inf if options.replay == "all" else int(options.replay)
             promises["the replayed segments are right"] = self.world.sound_segments >= segments
+        if options.is_self_replay:
+            promises["the scores' programs give their results"] = not any(
+                score.scoring.false_rows for score in self.asked_scores
+            )
 
         compared = [score for score in self.asked_scores if score.scoring.rows == self.asked_rows]
         if options.task in FILES:

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from solvent.bench.market.harness.accounts import account
 from solvent.runtime.crypto import to_ss58
 from tests.finetuning.claims import edits, scripts
-from tests.finetuning.claims.cases import PLAIN, SIDE_CHAIN, Case
+from tests.finetuning.claims.cases import INPUT_EDITS, PLAIN, SIDE_CHAIN, UNANCHORED, Case
 from tests.finetuning.claims.machine import URL, Output, run_verify
 from tests.finetuning.claims.sentences import judge_sentence
 from tests.finetuning.claims.truth import COMPILED, Truth
@@ -89,10 +89,12 @@ def judge(lab: Lab, case: Case, has_claims: bool = True) -> Judgement:
 
 def _verify(truth: Truth, folder: Path, *more: str) -> Output:
     world, case = truth.world, truth.case
-    node = world.node(case.options.node) if case.options.node else None
+    node = world.node(case.options.node) if case.options.node not in ("", UNANCHORED) else None
     if case.forged == SIDE_CHAIN:
         node = world.lab.unrelated_node
     trusted = ["--url", URL] if node else ["--genesis", world.site.genesis.hex()]
+    if case.options.node == UNANCHORED:
+        trusted = []
     allowed = [word for name in _list_allowed(world, case) for word in ("--allow", name)]
     arguments = [folder, *trusted, *allowed, *_list_inputs(truth), "--threads", 1, *more]
     seed_generators(str(case.seed))
@@ -123,6 +125,8 @@ def _list_inputs(truth: Truth) -> Iterator[object]:
         yield from ("--spot-check", scripts.ROWS if options.spot_check == "all" else options.spot_check)
     if options.replay:
         yield from ("--replay", options.replay)
+    if options.base:
+        yield from ("--base", scripts.BASE)
     if options.data == "training":
         compiled = world.lab.compile(truth.script).folder
         yield from ("--data", compiled / "data.safetensors")
@@ -151,6 +155,25 @@ def _judge_output(truth: Truth, output: Output, has_claims: bool) -> Iterator[Fa
             yield Fault(Rule.UNREAD_SENTENCE if is_true is None else Rule.UNTRUE_SENTENCE, sentence)
     if has_claims:
         yield from _judge_claims(truth, output)
+    if has_claims and truth.case.options.is_self_replay:
+        yield from _judge_self_replay(truth, output)
+
+
+def _judge_self_replay(truth: Truth, output: Output) -> Iterator[Fault]:
+    case, kind = truth.case, truth.world.kind
+    standings = output.standings
+    if case.edit in INPUT_EDITS and output.code != FAILED:
+        yield Fault(Rule.FORGERY_PASSES, case.edit)
+    for subject, standing in standings.items():
+        if standing == "checked" and subject != "computation":
+            yield Fault(Rule.UNTRUE_STANDING, f"a replay alone has checked {subject}")
+        if standing in ("chain", "workers") and case.options.node == UNANCHORED:
+            yield Fault(Rule.UNTRUE_STANDING, f"{subject} is {standing}, on a chain that nobody named")
+    if case.options.node == UNANCHORED and output.code == VERIFIED:
+        yield Fault(Rule.UNTRUE_VERDICT, "exit code 0 on a chain that nobody named")
+    has_inputs = not truth.removed and not kind.has_private_training and "score" not in case.options.allow
+    if case.is_honest and has_inputs and standings.get("computation") != "checked":
+        yield Fault(Rule.HONEST_UNCHECKED, output.document.get("error", "the computation was not replayed"))
 
 
 def _judge_verified(truth: Truth, output: Output) -> Iterator[Fault]:

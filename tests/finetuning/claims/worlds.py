@@ -221,7 +221,8 @@ class World:
         with nullcontext() if false_step is None else _cheating(lambda inputs: _halve_rate(inputs, false_step)):
             if self.kind.is_continued:
                 start = Start(continues=self._run(self.actual, replace(start, until=STEPS // 2)).name)
-            self._run(self.actual, start).certify(self.folder, self._notebook.client)
+            trained = self._run(self.actual, start)
+            trained.certify(self.folder, self._notebook.client, include_data=not self.kind.has_private_training)
 
     def _run(self, script: Script, start: Start) -> Any:
         bundle = self.lab.compile(script)
@@ -245,6 +246,7 @@ class World:
 
         folder = self.home / "other" if scoring.is_borrowed else self.folder
         terms = {"budget": 50, "request": _request(self.kind.has_private_score), "certify": folder}
+        terms["include_data"] = not self.kind.has_private_score
         with ExitStack() as stack:
             stack.enter_context(_skipping_trial_load(script))
             if scoring.copies_labels:

@@ -1,0 +1,266 @@
+"""``solvent verify --replay`` with nothing but a folder and the reader's base model."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import pytest
+from click.testing import CliRunner, Result
+
+from solvent.bench.market.harness import tasks as harness
+from solvent.certificates import verify_folder, verifying
+from solvent.certificates.claims import TRAINING, Check, Standing
+from solvent.certificates.findings import Findings
+from solvent.cli.verify import command
+from solvent.ml.certificates import segments
+from solvent.ml.certificates.provenance import Supplied, report_start
+from solvent.ml.certificates.reader_inputs import Options
+from solvent.ml.certificates.replaying import replay_folder
+from solvent.ml.certificates.shown_rows import Vocabulary, show_row
+from solvent.ml.certificates.start_tensors import BASE, PUBLISHER, HashedState
+from solvent.ml.exact.executor import ExecutorError
+from solvent.ml.training.proof import build_copy_program
+from solvent.ml.training.replay import StepRunner
+from solvent.ml.training.saved_models import input_files
+from solvent.ml.training.tensor_files import write_tensors
+from solvent.ml.training.tensors import layout_of
+from solvent.runtime import known_answers
+from tests.solvent.certificates.chains import PLAN, Site
+from tests.solvent.certificates.conftest import Settled
+from tests.solvent.certificates.verifying import list_standings, verify
+
+WEIGHTS = {"w": np.eye(32, dtype="f4")}
+HUB_NAME = "owner/base"
+
+
+def publish(site: Site, task_id: bytes, folder: Path, has_start: bool = False) -> None:
+    tiny, start = site.tasks[task_id]
+    input_files.write_samples(folder, tiny.spec, dict(tiny.inputs.fields))
+    input_files.write_scalars(folder, tiny.spec, tiny.scalars_blob)
+    input_files.write_start(folder, tiny.spec, HashedState(start).leaves, start if has_start else {})
+
+
+@pytest.fixture(scope="module")
+def tuned(dev: Settled, tmp_path_factory: pytest.TempPathFactory) -> Settled:
+    """A folder with its rows, whose card names the base that it lacks."""
+    with mock.patch.object(harness, "RESUME", build_copy_program(layout_of(WEIGHTS))):
+        task_id = dev.site.settle(PLAN._replace(salt=3010), WEIGHTS)
+    folder = dev.site.certify(task_id, tmp_path_factory.mktemp("tuned") / "model")
+    publish(dev.site, task_id, folder)
+    (folder / "README.md").write_text(f"---\nbase_model: {HUB_NAME}\n---\n")
+    return Settled(dev.site, task_id, folder)
+
+
+@pytest.fixture
+def whole(tuned: Settled, tmp_path: Path) -> Settled:
+    """A copy that has its base too."""
+    folder = tuned.copy(tmp_path / "model")
+    publish(tuned.site, tuned.task, folder, has_start=True)
+    return tuned._replace(original=folder)
+
+
+@pytest.fixture(autouse=True)
+def hub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> mock.Mock:
+    """Give the reader an empty hub cache. Return the download function of a hub that is down."""
+    library = mock.Mock(**{"snapshot_download.side_effect": OSError("the hub is down")})
+    monkeypatch.setenv("HF_HUB_CACHE", str(tmp_path / "hub"))
+    monkeypatch.setitem(sys.modules, "huggingface_hub", library)
+    return library.snapshot_download
+
+
+def save_base(folder: Path, factor: int = 1) -> Path:
+    write_tensors(folder / "model-1.safetensors", {"head": np.ones(3, "f4")})
+    write_tensors(folder / "model-2.safetensors", {"renamed": factor * WEIGHTS["w"]})
+    return folder
+
+
+def replay(settled: Settled, *options: object) -> dict[str, Any]:
+    return verify(settled.site, settled.original, "--replay", "all", *options)
+
+
+def run(settled: Settled, *options: str) -> Result:
+    return CliRunner().invoke(command, [str(settled.original), *options], catch_exceptions=False)
+
+
+def read_training(document: dict[str, Any]) -> str:
+    return next(claim["how"] for claim in document["claims"] if claim["subject"] == "training")
+
+
+@pytest.mark.extended
+def test_a_replay_needs_no_pytorch_compiler_submitter_process_or_socket(whole: Settled, tmp_path: Path) -> None:
+    blocked = ["torch", "huggingface_hub", "libp2p", "plyvel", "solvent.ml.capture", "solvent.ml.submitter"]
+    script = (
+        f"import os, socket, subprocess, sys; sys.modules.update(dict.fromkeys({blocked})); "
+        "socket.socket.connect = subprocess.Popen.__init__ = os.fork = None; from solvent.cli.main import main; main()"
+    )
+    arguments = ["verify", str(whole.original), "--genesis", whole.site.genesis.hex(), "--replay", "all", "--verbose"]
+    done = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "you replayed all 5 segments" in done.stdout
+    assert done.stdout.count("- training: `x`") == 3
+
+
+@pytest.mark.parametrize("source", ["file", "folder", "name", "cache"])
+def test_the_base_is_found_without_a_download(tuned: Settled, source: str, hub: mock.Mock, tmp_path: Path) -> None:
+    snapshot = save_base(tmp_path / "hub/models--owner--base/snapshots/commit")
+    base = {"file": snapshot / "model-2.safetensors", "folder": snapshot, "name": HUB_NAME}.get(source)
+    document = replay(tuned, *(["--base", base] if base else []))
+    assert document["ok"], document["error"]
+    assert list_standings(document) == {"weights": "chain", "training": "publisher", "computation": "checked"}
+    assert "100 % of the start's 4.1 kB is from your base" in read_training(document)
+    hub.assert_not_called()
+
+
+def test_only_a_base_that_the_reader_names_is_downloaded(tuned: Settled, hub: mock.Mock, tmp_path: Path) -> None:
+    assert "which the folder calls `owner/base`, as --base" in replay(tuned)["unconfirmed"][0]
+    assert run(tuned, "--replay", "all", "--base", "mistyped/model.safetensors").exit_code == 2
+    hub.assert_not_called()
+    assert "the hub is down" in replay(tuned, "--base", HUB_NAME)["unconfirmed"][0]
+    hub.side_effect = [str(save_base(tmp_path / "download"))]
+    assert replay(tuned, "--base", HUB_NAME)["ok"]
+
+
+def test_the_folders_own_files_are_never_the_readers_base(whole: Settled) -> None:
+    start = next(whole.original.rglob("start-*.safetensors"))
+    for options in ((), ("--base", whole.original), ("--base", start)):
+        document = replay(whole, *options)
+        assert document["ok"]
+        assert read_training(document).endswith("a base of yours; 1 tensor (4.1 kB) came from the publisher: `w`")
+
+
+def test_a_base_that_the_init_program_rewrites_is_the_publishers(dev: Settled, tmp_path: Path) -> None:
+    task_id = dev.site.settle(PLAN._replace(salt=3012), WEIGHTS)  # its init program multiplies them by a constant
+    scaled = Settled(dev.site, task_id, dev.site.certify(task_id, tmp_path / "model"))
+    publish(dev.site, task_id, scaled.original)
+    assert read_training(replay(scaled, "--base", save_base(tmp_path / "base"))).endswith("from the publisher: `w`")
+
+
+def test_a_folder_without_rows_still_shows_whose_start_it_has(whole: Settled, tmp_path: Path) -> None:
+    next(whole.original.rglob("data-*")).unlink()
+    document = replay(whole, "--base", save_base(tmp_path / "base"))
+    assert "--include-data" in document["unconfirmed"][0]
+    assert "100 %" in read_training(document)
+
+
+@pytest.mark.parametrize("mistake", ["other base", "empty base", "broken base", "other data"])
+def test_a_readers_wrong_input_is_a_doubt_and_the_replay_still_runs(
+    whole: Settled, mistake: str, tmp_path: Path
+) -> None:
+    (tmp_path / "empty").mkdir()
+    options = {
+        "other base": ("--base", save_base(tmp_path / "base", 2)),
+        "empty base": ("--base", tmp_path / "empty"),
+        "broken base": ("--base", __file__),
+        "other data": ("--data", tmp_path / "base/model-1.safetensors"),
+    }[mistake]
+    document = replay(whole, *options)
+    assert (document["verdict"], list_standings(document)["computation"]) == ("unconfirmed", "checked")
+    assert options[0] in document["unconfirmed"][0]
+
+
+@pytest.mark.parametrize("pattern", ["data-*", "start-*.safetensors", "start-*.json"])
+def test_an_input_that_git_lfs_has_not_downloaded_is_a_doubt(whole: Settled, pattern: str) -> None:
+    pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{64 * '0'}\nsize 4096\n"
+    next(whole.original.rglob(pattern)).write_text(pointer)
+    assert "LFS" in replay(whole)["unconfirmed"][0]
+
+
+def test_without_a_trusted_chain_nothing_is_the_word_of_a_chain_or_of_workers(whole: Settled) -> None:
+    for limit, computation in (("all", "checked"), ("2", "publisher")):
+        result = run(whole, "--replay", limit, "--json")
+        document = json.loads(result.stdout)
+        assert result.exit_code == 3
+        assert list_standings(document) == {"weights": "publisher", "training": "publisher", "computation": computation}
+        assert [sentence[:11] for sentence in document["established"]] == ["A replay of"]
+        assert "are certified" not in result.stdout + run(whole, "--replay", limit).stdout
+
+
+def test_the_work_is_stated_and_all_cores_are_used(whole: Settled) -> None:
+    with mock.patch("solvent.cli.verify.count_cores", return_value=3):
+        assert "of memory, on 3 threads." in run(whole, "--replay", "all").stderr
+        assert "on 2 threads." in run(whole, "--replay", "all", "--threads", "2").stderr
+    assert run(whole, "--genesis", whole.site.genesis.hex()).stdout.endswith(
+        f"{whole.site.genesis.hex()} --replay all\n"
+    )
+
+
+def test_callbacks_get_the_work_and_then_the_progress_without_a_thread(whole: Settled) -> None:
+    verified = verify_folder(whole.original, whole.site.genesis)
+    events: list[Any] = []
+    with mock.patch("threading.Thread", side_effect=AssertionError):
+        assert replay_folder(verified, Options(replay="all"), on_plan=events.append, on_progress=events.append) == 5
+    work, *progress = (event for event in events if getattr(event, "stage", "replaying") == "replaying")
+    assert (work.segments, work.steps) == (5, 9)
+    assert (progress[0].done, progress[-1].done, progress[-1].total) == (0, 9, 9)
+
+
+def test_a_replay_that_exceeds_the_memory_does_not_start(whole: Settled) -> None:
+    with (
+        mock.patch.object(segments, "available_memory", return_value=999),
+        mock.patch.object(StepRunner, "load") as load,
+    ):
+        assert "but only 999 B is available" in replay(whole)["unconfirmed"][0]
+    load.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    "fault", [MemoryError(), OSError("no space"), ExecutorError("short"), [{"w": n * WEIGHTS["w"]} for n in (2, 3)]]
+)
+def test_a_machine_that_fails_or_miscomputes_accuses_nobody(whole: Settled, fault: Any) -> None:
+    with mock.patch.object(StepRunner, "state", side_effect=fault):
+        document = replay(whole)
+    assert document["unconfirmed"][0].startswith("Cannot replay")
+    assert list_standings(document)["computation"] == "workers"
+
+
+def test_a_machine_that_cannot_check_the_certificate_accuses_nobody(whole: Settled) -> None:
+    with mock.patch.object(known_answers, "is_valid", return_value=True):
+        assert replay(whole)["verdict"] == "unchecked"
+    with mock.patch.object(verifying, "verify_weights", side_effect=MemoryError):
+        assert replay(whole)["verdict"] == "unchecked"
+
+
+@pytest.mark.extended
+def test_a_replay_runs_through_an_earlier_training_if_that_has_its_inputs(dev: Settled, tmp_path: Path) -> None:
+    task_id = dev.site.settle(PLAN._replace(salt=3011, segments=2, base=dev.task))
+    later = Settled(dev.site, task_id, dev.site.certify(task_id, tmp_path / "model"))
+    publish(dev.site, task_id, later.original)
+    assert "To leave out that earlier training" in replay(later)["unconfirmed"][0]
+    publish(dev.site, dev.task, later.original)
+    document = replay(later)
+    assert (document["replayed"], list_standings(document)["computation"]) == (5 + 2, "checked")
+
+
+def test_a_large_base_does_not_hide_the_publishers_tensors() -> None:
+    findings = Findings(checks=[Check(TRAINING, Standing.PUBLISHER, "not compared")])
+    adapter = [Supplied(f"model.layers.{layer}.lora_A.default.weight", 8, PUBLISHER) for layer in range(30)]
+    report_start(findings, [Supplied("model.base", 10**9, BASE), Supplied("model.head\x1b", 4, PUBLISHER), *adapter])
+    assert findings.claims[0].how == (
+        "not compared; 99.9 % of the start's 1.0 GB is from your base; 31 tensors (244 B) came from the publisher: "
+        r"30 of `*.lora_A.default.weight`, `head\x1b`"
+    )
+
+
+@pytest.mark.parametrize(
+    ("tokenizer", "text"),
+    [
+        ({"model": {"type": "WordPiece", "vocab": {"a": 0, "caf": 1, "##é": 2}}}, "'a café'"),
+        ({"model": {"vocab": {"a": 0, "Ġcaf": 1, "Ã©": 2}}, "decoder": {"type": "ByteLevel"}}, "'a café'"),
+        ({"model": {"vocab": [["a▁caf", 0], ["<0xC3>", 0], ["<0xA9>", 0]]}}, "'a café'"),
+        ({"model": {"vocab": {"\x1b[2J": 0, "\n\u202e": 1}}}, r"'\x1b[2J\n\u202e<2>'"),
+    ],
+)
+def test_a_row_is_shown_as_text_without_padding_or_control_characters(tokenizer: dict[str, Any], text: str) -> None:
+    row = {"attention_mask": np.array([1, 1, 1, 0]), "input_ids": np.array([0, 1, 2, 0]), "labels": np.array(1)}
+    assert show_row(row, Vocabulary.parse(json.dumps(tokenizer).encode())) == f"`input_ids` {text}, `labels` 1"
+
+
+@pytest.mark.parametrize("text", [b"", b"[]", b'{"model": {"vocab": [1]}}', b'{"model": {"vocab": {"a": []}}}'])
+def test_a_malformed_tokenizer_has_no_vocabulary(text: bytes) -> None:
+    assert Vocabulary.parse(text) is None
