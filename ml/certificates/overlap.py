@@ -21,33 +21,53 @@ def warn_of_overlap(findings: Findings, config: EvaluationConfig, file: Evaluati
     if not file.trains:
         return
     try:
-        overlap = count_overlap(config, file.read_training_rows())
+        training = file.read_training_rows(seed=0)
+        overlap = count_overlap(config, training)
+        is_random = _digest_training(config, training) != _digest_training(config, file.read_training_rows(seed=1))
     except SolventError as error:
         cause = str(error).partition("\n")[0].rstrip(".:")
         findings.warnings.append(f"Cannot tell whether the rows of {owner} were also training rows: {cause}.")
         return
-    if overlap:
+    if is_random:
+        found = f" At least {overlap:,} were, and so are not held out." if overlap else ""
+        findings.warnings.append(
+            f"Cannot tell whether the rows of {owner} were also training rows: those differ each time they are read, "
+            f"as with a random augmentation.{found}"
+        )
+    elif overlap:
         findings.warnings.append(
             f"Of the {count(len(config.rows), 'row')} of {owner}, {overlap:,} are also among the task file's training "
             "rows, and so are not held out."
         )
     else:
-        findings.established.append(f"No row of {owner} has the inputs of a training row of the task file.")
+        findings.established.append(
+            f"No row of {owner} has the inputs of a training row of the task file, value for value. One that was "
+            "preprocessed in another way would not be recognized."
+        )
 
 
 def count_overlap(config: EvaluationConfig, training: Rows) -> int:
     """Return how many test rows have the inputs of a training row, whatever their targets. Raises `CannotEvaluate`."""
+    trained = _digest_training(config, training)
+    return sum(digest in trained for digest in _digest_rows(config.rows, list(_name_inputs(config).values())))
+
+
+def _name_inputs(config: EvaluationConfig) -> dict[str, str]:
+    """Return the model's name for each field of the rows that it reads."""
+    return {own: name for own, name in config.field_names.items() if name and name != config.target}
+
+
+def _digest_training(config: EvaluationConfig, training: Rows) -> set[bytes]:
     own_fields = list(config.field_names)
     training_fields = list(training.data.fields)
-    inputs = {own: name for own, name in config.field_names.items() if name and name != config.target}
+    inputs = _name_inputs(config)
     if inputs.keys() <= set(training_fields):
         names = list(inputs)
     elif len(own_fields) == len(training_fields):  # a file of arrays may have other names
         names = [training_fields[own_fields.index(own)] for own in inputs]
     else:
         raise CannotEvaluate(f"the training rows have the fields {', '.join(training_fields)}")
-    trained = set(_digest_rows(training, names))
-    return sum(digest in trained for digest in _digest_rows(config.rows, list(inputs.values())))
+    return set(_digest_rows(training, names))
 
 
 def _digest_rows(rows: Rows, names: Sequence[str]) -> Iterator[bytes]:

@@ -18,7 +18,7 @@ from solvent.certificates.records import SettledTask
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
 from solvent.certificates.standings import has_training
-from solvent.certificates.weights import read_model_leaves
+from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.provenance import Supplied, report_start, trace_start
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
@@ -157,8 +157,7 @@ class _FolderReplay:
     @cached_property
     def _model(self) -> Tensors:
         """The tensors that the scores are of, with those that the folder leaves out."""
-        verified = self._verified
-        leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
+        leaves = read_leaves(self._verified)
         try:
             model = self._tensors.find(leaves)
         except CannotReplay:

@@ -16,7 +16,8 @@ from solvent.certificates import NotChecked, Verified
 from solvent.certificates.claims import WEIGHTS
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.records import SettledTask
-from solvent.certificates.weights import MODEL_PREFIX, Leaf, read_model_leaves
+from solvent.certificates.weights import MODEL_PREFIX, Leaf
+from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.reader_base import download, list_cached, list_named_bases, list_weights
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.segments import CannotReplay
@@ -219,7 +220,7 @@ class TensorFinder:
     @cached_property
     def _saved(self) -> set[Leaf]:
         """The leaves of the tensors in the folder's weights."""
-        model = read_model_leaves(self._weights_files[0], self._verified.certified)
+        model = read_leaves(self._verified)
         return {leaf for name, leaf in model.items() if name not in self._verified.weights.omitted}
 
     @property

@@ -106,11 +106,13 @@ def read_rows(
     return _load_test(partial(load_data, source, beside), target, training)
 
 
-def read_training_rows(source: Any, model: nn.Module, beside: Path, target: str | None) -> Rows:
+def read_training_rows(
+    source: Any, model: nn.Module, beside: Path, target: str | None, seed: int = READING_SEED
+) -> Rows:
     """Read the training set of a source as `read_rows` reads its test set. Raises `SolventError`."""
     train, _ = split_source(source)
     if _is_read_by_row(train):
-        return _read_padded(train, model)
+        return _read_padded(train, model, seed)
     return Rows(load_data(source, beside, target)[0])
 
 
@@ -187,9 +189,9 @@ def _is_read_by_row(rows: Any) -> bool:
     return is_samples or isinstance(rows, DataLoader | TorchDataset)
 
 
-def _read_padded(source: Any, model: nn.Module) -> Rows:
+def _read_padded(source: Any, model: nn.Module, seed: int = READING_SEED) -> Rows:
     """Read the numeric fields of every row. A loader's sampler runs only once, since it may pick at random."""
-    with seeded(READING_SEED):
+    with seeded(seed):
         if not isinstance(source, DataLoader):
             return _pad([_drop_text(sample) for sample in _iterate(source)], model)
         if source.batch_sampler is None:

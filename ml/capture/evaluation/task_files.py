@@ -63,12 +63,12 @@ class EvaluationFile:
                 self.model if model is None else model, data or self.data, **{**self.settings, **source, **overrides}
             )
 
-    def read_training_rows(self) -> Rows:
-        """Return the rows that the file trains on. Raises `SolventError`."""
+    def read_training_rows(self, seed: int) -> Rows:
+        """Return the rows that the file trains on, as a ``seed`` augments them. Raises `SolventError`."""
         with _running(self.path):
             # The loader for evaluation may be a cached one, of the `eval_dataset`.
             source = self.trainer.get_test_dataloader(self.trainer.train_dataset) if self.trainer else self.source
-            return read_training_rows(source, self.model, self.path.parent, self.settings.get("target"))
+            return read_training_rows(source, self.model, self.path.parent, self.settings.get("target"), seed)
 
     def _read_names(self) -> ColumnNames | None:
         if self.source is None:
