@@ -30,6 +30,7 @@ from solvent.runtime.pallets import proofs, workers
 from tests.finetuning import long_loop
 from tests.finetuning.long_loop import ROWS, Classifier, build_trainer
 from tests.solvent.certificates.chains import prune_settled, shorten_retention
+from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
@@ -94,7 +95,8 @@ def replay_elsewhere(notebook: Notebook, source: object) -> dict[str, Any]:
     report: dict[str, Any] = json.loads(CliRunner().invoke(command, ["model", *options], catch_exceptions=False).stdout)
     assert report["verdict"] == "verified", report
     standings = {claim["subject"]: claim["standing"] for claim in report["claims"]}
-    assert standings["training"] == standings["computation"] == "checked"
+    assert standings["computation"] == "checked"
+    assert standings["training"] == ("checked" if Path(str(source)).is_file() else "publisher")
     return report
 
 
@@ -117,6 +119,15 @@ def test_a_loop_without_stops_logs_after_each_part_and_is_found_again_by_its_nam
     with pytest.raises(InvalidRequest, match="belongs to another training"):
         solvent.train(build_trainer(learning_rate=0.2), name="long", **notebook.terms)
     assert list_steps(notebook) == FOUR_PARTS
+
+
+@pytest.mark.thorough
+def test_a_run_in_parts_replays_from_its_folder_alone(notebook: Notebook) -> None:
+    solvent.train(build_trainer(), certify="model", include_data=True, **notebook.terms)
+    assert list_steps(notebook) == FOUR_PARTS
+    notebook.move_to("reader")
+    report = verify(notebook.site, Path("model"), "--replay", "all")
+    assert (report["verdict"], list_standings(report)["computation"]) == ("verified", "checked")
 
 
 def test_checkpoints_arrive_along_the_way_and_resume_their_run(notebook: Notebook) -> None:

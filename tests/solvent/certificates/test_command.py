@@ -64,8 +64,9 @@ def test_the_first_screen_has_each_claim_and_the_command_that_checks_more(dev: S
     checked = (
         CliRunner().invoke(command, [*arguments, "--task", str(tmp_path / "model-task"), "--replay", "all"]).stdout
     )
-    assert checked.count("you checked it") == 2
-    assert not any(words in checked for words in ("To check more", "own verifier"))
+    assert checked.count("you checked it") == 1, "a compiled folder only repeats the certificate"
+    assert "own verifier" not in checked
+    assert f"To check more: solvent verify {' '.join(arguments)} --task FILE\n" in checked
 
 
 def test_what_cannot_be_checked_does_not_exit_like_a_forgery(dev: Settled) -> None:
@@ -158,7 +159,7 @@ def test_a_replay_exposes_a_false_segment_that_the_chain_settled(tmp_path: Path)
     assert verify(site, folder, "--task", tmp_path / "model-task", "--replay", 3)["ok"]
     refused = verify(site, folder, "--task", tmp_path / "model-task", "--replay", "all")
     assert "the replay differs after segment 3" in refused["error"]
-    assert list_standings(refused) == {"weights": "chain", "training": "checked", "computation": "false"}
+    assert list_standings(refused) == {"weights": "chain", "training": "publisher", "computation": "false"}
 
 
 @pytest.mark.extended

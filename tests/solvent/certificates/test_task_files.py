@@ -19,7 +19,7 @@ from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.certificates.task_compilation import open_source
 from solvent.ml.submitter.tasks import task_files
 from solvent.runtime import codec
-from tests.solvent.certificates.verifying import capture_here, verify
+from tests.solvent.certificates.verifying import capture_here, list_standings, verify
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended
@@ -56,12 +56,19 @@ def sharded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sharded]:
         run.start(50 * 10**9)
         run.result()
         run.certify(root / "model")
+        run.certify(root / "with-data", include_data=True)
         yield Sharded(notebook, file, root / "model")
 
 
 def test_the_task_file_confirms_every_shard_and_merge(sharded: Sharded) -> None:
     document = verify(sharded.notebook.site, sharded.folder, "--task", sharded.file, "--replay", "all")
     assert document["ok"], document["error"]
+
+
+def test_shards_and_merges_replay_from_their_folder_alone(sharded: Sharded) -> None:
+    document = verify(sharded.notebook.site, sharded.folder.with_name("with-data"), "--replay", "all")
+    assert document["ok"], document["error"]
+    assert list_standings(document)["computation"] == "checked"
 
 
 def continue_another(task: SettledTask) -> SettledTask:
