@@ -102,7 +102,7 @@ def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Sett
     write_tensors(task / START_FILE, {"w": 2 * WEIGHTS["w"]})
     assert "base model is not the one" in verify(site, folder, "--task", task)["error"]
     other_base = verify(site, folder, "--replay", 1, "--data", task / DATA_FILE, "--base", task / START_FILE)
-    assert (other_base["verdict"], "neither --base nor the folder has" in other_base["error"]) == ("unconfirmed", True)
+    assert (other_base["verdict"], "a base model is not enough" in other_base["error"]) == ("unconfirmed", True)
     write_tensors(task / DATA_FILE, {"x": site.tasks[name][0].inputs.fields["x"][::-1]})
     assert "the data is not what the task was trained on" in verify(site, folder, "--task", task)["error"]
 
