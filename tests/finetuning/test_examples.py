@@ -1,8 +1,11 @@
-"""The standard scripts in examples/: with their one changed line, they end where PyTorch does."""
+"""The standard scripts in examples/: with their one changed line, they end where PyTorch does, and replay anywhere."""
 
 from __future__ import annotations
 
+import json
+import os
 import runpy
+import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import closing
@@ -13,9 +16,14 @@ from typing import Any
 import datasets
 import pytest
 import transformers
+from huggingface_hub import constants
 
 import solvent
+from solvent.ml.submitter.tasks.kept_inputs import find_start, list_bundles
+from solvent.ml.training.saved_models.input_files import read_start_tensors
 from tests.finetuning import tiny, tiny_vision
+from tests.solvent.certificates.verifying import list_standings
+from tests.support.hub import REPOSITORY, cache_commit
 from tests.support.notebook import Notebook
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "finetuning"
@@ -32,12 +40,41 @@ SCRIPTS = {
 }
 NOISE = 0.1
 """The share of PyTorch's progress by which two trainings may differ: dropout, masks and precision are not the same."""
+WITHOUT_LIBRARIES = """
+import sys
+sys.modules.update(dict.fromkeys(["torch", "transformers", "peft", "tokenizers", "bitsandbytes"]))
+from solvent.cli.root import solvent
+solvent()
+"""
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings")]
 
 
 def as_it_was(trainer: Any, *others: Any, budget: float) -> None:
     trainer.fit(*others) if others else trainer.train()
+
+
+def assert_replays_for_a_stranger(folder: Path, genesis: bytes, base: Path) -> None:
+    """Replay a folder in an empty home, without PyTorch, on the kernels that every CPU of this kind has."""
+    home = folder.with_name("stranger")
+    home.mkdir()
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("XDG_", "HF_"))}
+    environment |= {"HOME": str(home), "HF_HUB_OFFLINE": "1", "SOLVENT_INSTRUCTION_SET": "baseline"}
+    arguments = ["verify", str(folder), "--genesis", f"0x{genesis.hex()}", "--replay", "all", "--json"]
+    if base.exists():
+        arguments += ["--base", str(base)]
+    command = [sys.executable, "-c", WITHOUT_LIBRARIES, *arguments]
+    result = subprocess.run(command, cwd=home, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr + result.stdout
+    standings = list_standings(json.loads(result.stdout))
+    assert (standings["computation"], standings["training"]) == ("checked", "publisher")
+
+
+def assert_has_only_fresh_tensors(folder: Path, notebook: Notebook) -> None:
+    task_id, spec = next(iter(notebook.tasks.items()))
+    start = find_start(list_bundles(task_id, None), spec)
+    assert start is not None
+    assert read_start_tensors(folder, spec, start.leaves).keys() <= start.list_fresh()
 
 
 @pytest.mark.thorough(except_cases=["sft"])
@@ -49,11 +86,14 @@ def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monk
         build().save_pretrained(tmp_path / "base")
         if kind != "images":
             tiny.build_tokenizer().save_pretrained(tmp_path / "base")
-        arguments = [str(tmp_path / "base"), str(tiny.write_data(kind, 105, tmp_path))]
+        arguments = [REPOSITORY, str(tiny.write_data(kind, 105, tmp_path))]
     if script == "vision_language":
         for part in tiny_vision.build_smolvlm("Idefics3"):
             part.save_pretrained(tmp_path / "base")
-        arguments = [str(tmp_path / "base"), str(tiny_vision.write_questions(105, tmp_path / "photos"))]
+        arguments = [REPOSITORY, str(tiny_vision.write_questions(105, tmp_path / "photos"))]
+    cache_commit(tmp_path / "hub", {path.name: path.read_bytes() for path in tmp_path.glob("base/*")})
+    monkeypatch.setattr(constants, "HF_HUB_CACHE", str(tmp_path / "hub"))
+    monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "argv", [script, *arguments])
     monkeypatch.setattr(datasets.config, "HF_DATASETS_CACHE", tmp_path / "cache")
@@ -66,11 +106,14 @@ def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monk
         return float(found["held_out"])
 
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
-        ours = held_out(partial(solvent.train, account=notebook.me, request=notebook.terms["request"]))
-        assert notebook.tasks
+        folder = tmp_path / "result"
+        terms: dict[str, Any] = {"account": notebook.me, "request": notebook.terms["request"]}
+        ours = held_out(partial(solvent.train, certify=folder, include_data=True, **terms))
+        assert_replays_for_a_stranger(folder, notebook.site.genesis, tmp_path / "base")
+        if script not in ("qlora", "lightning_module"):  # the hub has neither one's weights
+            assert_has_only_fresh_tensors(folder, notebook)
         if script == "embeddings":
-            notebook.me.task(list(notebook.tasks)[-1]).result().certify(tmp_path / "result", notebook.site.client)
-            loaded, texts = type(found["model"])(str(tmp_path / "result")), ["w1 w2", "w3"]
+            loaded, texts = type(found["model"])(str(folder)), ["w1 w2", "w3"]
             assert loaded.encode(texts) == pytest.approx(found["model"].encode(texts), abs=1e-6)
     theirs, untrained = held_out(as_it_was), held_out(lambda *_, **__: None)
     print(f"{script}: untrained {untrained:.4f}, PyTorch {theirs:.4f}, Solvent {ours:.4f}")

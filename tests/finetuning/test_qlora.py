@@ -380,9 +380,9 @@ def test_a_certified_adapter_verifies_and_loads_onto_the_quantized_base(
     assert document["ok"], document
     assert list_standings(document)["training"] == "checked"
     (task_id,) = notebook.tasks
-    compiled = task_files.tasks_folder() / task_id.hex()
-    inputs = ("--data", compiled / "data.safetensors", "--base", compiled / "start.safetensors")
-    assert verify(notebook.site, folder, "--replay", "all", *inputs)["ok"]
+    notebook.me.task(task_id).result().certify(folder, notebook.client, include_data=True)
+    notebook.move_to("elsewhere")
+    assert verify(notebook.site, folder, "--replay", "all")["ok"]
 
     file.write_text(file.read_text().replace('"nf4"', '"fp4"'))
     assert "base model is not the one" in verify(notebook.site, folder, "--task", file)["error"]

@@ -37,13 +37,7 @@ class Hub:
 
     def publish(self, files: Mapping[str, bytes], commit: str = COMMIT) -> None:
         """Make a commit the main branch, as it is after a download."""
-        folder = self.cache / f"models--{REPOSITORY.replace('/', '--')}"
-        for name, data in {
-            "refs/main": commit.encode(),
-            **{f"snapshots/{commit}/{x}": files[x] for x in files},
-        }.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(data)
+        cache_commit(self.cache, files, commit)
         self.files |= {f"/{REPOSITORY}/resolve/{commit}/{name}": data for name, data in files.items()}
 
     def url(self, name: str, commit: str = COMMIT) -> str:
@@ -52,6 +46,17 @@ class Hub:
     def count(self, name: str) -> int:
         """Return how often a file was requested."""
         return sum(path.endswith(f"/{name}") for path, _ in self.site.seen)
+
+
+def cache_commit(cache: Path, files: Mapping[str, bytes], commit: str = COMMIT) -> None:
+    """Put a commit into the hub's local cache, as its main branch."""
+    folder = cache / f"models--{REPOSITORY.replace('/', '--')}"
+    for name, data in {
+        "refs/main": commit.encode(),
+        **{f"snapshots/{commit}/{x}": files[x] for x in files},
+    }.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
 
 
 @contextmanager
