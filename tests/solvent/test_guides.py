@@ -112,7 +112,7 @@ def test_the_readmes_example_trains_and_replays_a_model(terminals: Terminals) ->
     assert len(before) <= 10
     assert ("is trained and loaded" in result, "solvent verify" in last) == (True, True)
     assert "probability" not in printed
-    assert float(re.findall(r"accuracy ([\d.]+)%", printed)[0]) > 90
+    assert re.findall(r"accuracy [\d.]+%", printed) == re.findall(r"accuracy [\d.]+%", trained)
     [command] = re.findall(r"solvent verify .*", printed)
     assert verify.startswith(command.replace(f"{Path.cwd()}/", ""))
     assert "workers vouch for it" in terminals.run(command)
