@@ -204,8 +204,9 @@ class _FolderReplay:
     def _doubt_score(self, score: Score, cause: str) -> None:
         reason = f"Cannot replay {name_score(score)}: {cause}."
         # A reader who brings the inputs asks for what they describe, and the folder need not have the rest.
-        has_other_aim = self._has_score or (self._is_trained and (self._options.source or self._options.data))
-        if not has_other_aim:
+        has_other_task = self._has_score or (self._is_trained and self._options.source is not None)
+        has_other_data = self._options.data is not None and not self._inputs.is_data_of(score.task)
+        if not has_other_task and not has_other_data:
             self._findings.doubt(score.path, f"{reason} To leave it out, pass --allow {score.path}.")
         elif not any(doubt.subject == score.path for doubt in self._findings.doubts):
             self._findings.warnings.append(reason)

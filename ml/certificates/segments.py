@@ -22,8 +22,8 @@ from solvent.runtime.pallets.tasks.spec import segment_count, segment_job, segme
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 
-STATE_COPIES = 2
-"""The states that a replay holds besides the executor's: a segment's start and its end."""
+STATE_COPIES = 3
+"""The states that a replay holds besides the executor's: the first one, and a segment's start and end."""
 
 
 class CannotReplay(SolventError):
