@@ -7,6 +7,7 @@ script does not even agree with itself.
 
 from __future__ import annotations
 
+import platform
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -61,6 +62,11 @@ class Comparison:
     samples: Tensors | None = None
     start: Tensors | None = None
     has_program: bool = False
+
+    @property
+    def file(self) -> str:
+        """What the details call the source. A compiled folder stands for its task file."""
+        return SCRIPT if self.source == SCRIPT else TASK_FILE
 
     @property
     def agrees(self) -> bool:
@@ -122,10 +128,10 @@ def describe_other_libraries(verified: Verified) -> str:
     environment = find_environment(verified)
     stated = environment.versions if environment else {}
     others = []
-    for package in sorted(stated.keys() & LIBRARIES.values()):
+    for package in sorted(stated.keys() & {*LIBRARIES.values(), "solvent", "python"}):
         with suppress(metadata.PackageNotFoundError):
-            own = _drop_build(metadata.version(package))
-            if own != _drop_build(stated[package]):
+            own = platform.python_version() if package == "python" else metadata.version(package)
+            if _drop_build(own) != _drop_build(stated[package]):
                 others.append(f"{package} {stated[package]} (you have {own})")
     return f"The publisher names other releases: {', '.join(others)}" if others else ""
 

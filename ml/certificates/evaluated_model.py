@@ -35,7 +35,7 @@ def confirm_weights(verified: Verified, file: EvaluationFile, source: str = TASK
     if not differing:
         remark = ", up to rounding" if rounded else ""
         findings.record(WEIGHTS, Standing.CHECKED, f"the {source}'s model has the same{remark}")
-        findings.established.append(f"The task file's model has the certified weights{remark}.")
+        findings.established.append(f"The {source}'s model has the certified weights{remark}.")
     elif source == TASK_FILE and names == tensors.keys() and _are_placeholders(verified, file, differing):
         findings.warnings.append("The task file's model is untrained, so the folder's weights were put into it.")
     else:
@@ -110,7 +110,7 @@ def _compare_with_training(verified: Verified, saved: SavedModel) -> bool:
     try:
         is_same = confirm_format(replace(verified, weights=weights), saved)
     except InvalidCertificate as error:
-        findings.doubt(CONFIGURATION, f"The task file's model is not the folder's: {error}.")
+        findings.doubt(CONFIGURATION, f"Your model is not the folder's: {error}.")
         return False
     if is_same and undescribed:
         findings.record(CONFIGURATION, Standing.PUBLISHER, "the task file has the same model, but no tokenizer")

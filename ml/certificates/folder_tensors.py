@@ -25,7 +25,7 @@ def read_leaves(verified: Verified) -> dict[str, Leaf]:
 
 def map_published(verified: Verified) -> Tensors:
     """Map those tensors that a folder's weights leave out, but its inputs have, such as rotary frequencies."""
-    published = {}
+    published: Tensors = {}
     for task in verified.certified.lineage.values():
         if leaves := input_files.read_start_leaves(verified.folder, task.spec):
             start = input_files.read_start_tensors(verified.folder, task.spec, leaves)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import CONFIGURATION, Standing
-from solvent.certificates.evidence import quote, require
+from solvent.certificates.evidence import NotChecked, quote, require
 from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
@@ -54,7 +54,7 @@ LOCATIONS = {"base_model_name_or_path", "name_or_path", "_name_or_path", "revisi
 CHOSEN_SETTINGS = {"hidden_act", "lora_alpha", "r"}
 """Settings whose values come from the script or its base, in every release of the libraries."""
 UNALTERED_MODEL = (
-    "The task file does not patch a library's code, nor a model's private attributes. The check that a model loads as "
+    "Your file does not patch a library's code, nor a model's private attributes. The check that a model loads as "
     "it was built compares layers, settings and tensors, and a tokenizer's output for a few texts."
 )
 
@@ -86,6 +86,8 @@ def confirm_format(verified: Verified, bundle: Bundle | SavedModel, excuses: Exc
             _compare_stamps(verified, bundle),
             _compare_unfixed(verified, expected),
         ]
+    except NotChecked:
+        raise
     except InvalidCertificate as error:
         if is_format_outdated(verified.certified, fixed):
             excuses = Excuses(circumstance="The folder has an earlier task's configuration, as its certificate says")
@@ -174,12 +176,12 @@ def _compare_names(fixed: ModelFormat, expected: ModelFormat) -> str:
     if fixed == PLAIN or (expected.module_files and not fixed.saved):
         if is_same_file and not expected.saved:
             return ""
-        return "The certificate does not save the tensors under the names that the task file's model loads."
-    require(is_same_file, f"the task saves {fixed.weights_file}, but the task file saves {expected.weights_file}")
+        return "The certificate does not save the tensors under the names that your file's model loads."
+    require(is_same_file, f"the task saves {fixed.weights_file}, but your file saves {expected.weights_file}")
     renamed = {name for name, _ in fixed.saved.items() ^ expected.saved.items()}
     left_out = set(fixed.transient) ^ set(expected.transient)
     differing = sorted(renamed | left_out)
-    require(not differing, f"the task file saves other tensors, or under other names: {show_some(differing)}")
+    require(not differing, f"your file saves other tensors, or under other names: {show_some(differing)}")
     return ""
 
 
@@ -188,7 +190,7 @@ def _compare_configuration(verified: Verified, bundle: Bundle | SavedModel) -> s
     expected = _name_configuration(bundle.model_format)
     if fixed := _name_configuration(verified.weights.model_format):
         differing = sorted(fixed ^ expected)
-        require(not differing, f"only one of the task and the task file has {show_some(differing)}")
+        require(not differing, f"only one of the task and your file has {show_some(differing)}")
     texts = _read_configuration(bundle)
     absent = []
     doubt = ""
@@ -197,7 +199,7 @@ def _compare_configuration(verified: Verified, bundle: Bundle | SavedModel) -> s
             doubt = _compare_settings(name, read_file(verified.folder, name), texts[name]) or doubt
         else:
             absent.append(name)
-    return f"The task file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else doubt
+    return f"Your file's model has a configuration that the folder lacks: {show_some(absent)}." if absent else doubt
 
 
 def _name_configuration(model_format: ModelFormat) -> set[str]:
@@ -219,22 +221,22 @@ def _compare_companions(verified: Verified, bundle: Bundle | SavedModel) -> str:
         if expected and NO_TOKENIZER not in verified.findings.warnings:
             verified.findings.warnings.append(NO_TOKENIZER)
         if MODULES_FILE in expected and not os.path.lexists(verified.folder / MODULES_FILE):
-            return f"The task file's model has a {quote(MODULES_FILE)}, without which a loader guesses the pooling."
+            return f"Your file's model has a {quote(MODULES_FILE)}, without which a loader guesses the pooling."
         return ""
     if not expected:
-        return f"The task file has no tokenizer or processor, so it cannot confirm {show_some(sorted(fixed))}."
+        return f"Your file has no tokenizer or processor, so it cannot confirm {show_some(sorted(fixed))}."
     differing = sorted(fixed.keys() ^ expected.keys())
-    require(not differing, f"only one of the task and the task file has {show_some(differing)}")
+    require(not differing, f"only one of the task and your file has {show_some(differing)}")
     unread = []
     doubt = ""
     for name in sorted(name for name in fixed if fixed[name] != expected[name]):
-        require(is_configuration(name), f"{quote(name)} is not the task file's: it has another tokenizer or processor")
+        require(is_configuration(name), f"{quote(name)} is not your file's: it has another tokenizer or processor")
         if name in verified.missing or not (bundle.folder / COMPANIONS / name).is_file():
             unread.append(name)
         else:
             own = read_file(bundle.folder / COMPANIONS, name)
             doubt = _compare_settings(name, read_file(verified.folder, name), own) or doubt
-    return f"The task file gives other digests for files that are missing: {show_some(unread)}." if unread else doubt
+    return f"Your file gives other digests for files that are missing: {show_some(unread)}." if unread else doubt
 
 
 def _compare_stamps(verified: Verified, bundle: Bundle | SavedModel) -> str:
@@ -254,7 +256,7 @@ def _compare_stamps(verified: Verified, bundle: Bundle | SavedModel) -> str:
     if parse_json(read_file(verified.folder, name), name) == json.loads(texts[name]):
         return ""
     return (
-        f"{quote(name)} names another version of its library than the task file gives, and that changes how this "
+        f"{quote(name)} names another version of its library than your file gives, and that changes how this "
         "model is loaded. Compare again with that version."
     )
 
@@ -264,17 +266,17 @@ def _compare_unfixed(verified: Verified, expected: ModelFormat) -> str:
     fixed = verified.weights.model_format
     absent = sorted({*expected.unfixed} - {*fixed.unfixed, *fixed.files, *fixed.companions, *verified.uncovered})
     if ALTERED_MODEL in absent:
-        return "The task file changes its model in a way that is not saved, so the folder loads as another model."
-    return f"The task file's model needs files that the task did not fix: {show_some(absent)}." if absent else ""
+        return "Your file changes its model in a way that is not saved, so the folder loads as another model."
+    return f"Your file's model needs files that the task did not fix: {show_some(absent)}." if absent else ""
 
 
 def _compare_settings(name: str, certified_text: bytes, expected_text: bytes) -> str:
     certified = _drop_idle(name, parse_json(certified_text, name))
-    expected = _drop_idle(name, parse_json(expected_text, f"the task file's {name}"))
+    expected = _drop_idle(name, parse_json(expected_text, f"your file's {name}"))
     # Text is compared, because order and type count: PEFT takes the first pattern that matches, and 1 is not true.
     if json.dumps(certified) == json.dumps(expected):
         return ""
-    cause = f"{quote(name)} is not the task file's configuration"
+    cause = f"{quote(name)} is not your file's configuration"
     require(isinstance(certified, dict) and isinstance(expected, dict), cause)
     differing = {key for key, _ in _list_settings(certified) ^ _list_settings(expected)}
     require(bool(differing), cause)

@@ -27,7 +27,7 @@ from solvent.ml.certificates.formats import (
     record_same_format,
 )
 from solvent.ml.certificates.parts import list_parts, list_steps
-from solvent.ml.certificates.program_comparison import compare_program
+from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
 from solvent.ml.certificates.start_comparison import (
@@ -41,6 +41,8 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.pallets.tasks import TaskSpec
+
+CHOSEN_SEED = "The submitter did not pick the task's seed for its result. A task file does not fix that seed."
 
 
 def confirm_inputs(
@@ -66,6 +68,8 @@ def confirm_inputs(
                 f"{bundle.record.batch_size:,}, in place of its own."
             )
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base))
+    if depends_on_seed(bundle):
+        comparison.findings.assumed.append(CHOSEN_SEED)
     record_training(verified, comparison, parts, excuses, f"the {comparison.source} gives")
     return shards
 
@@ -131,9 +135,8 @@ def record_training(
             outcome = "compiles to the certified program and learning rates."
         else:
             outcome = "has the certified training step and learning rates. That leaves open what is not confirmed."
-        findings.established.append(
-            f"With {bundle.record.steps:,} steps in batches of {bundle.record.batch_size:,}, the task file {outcome}"
-        )
+        sizes = f"{bundle.record.steps:,} steps in batches of {bundle.record.batch_size:,}"
+        findings.established.append(f"With {sizes}, the {comparison.file} {outcome}")
     if has_format:
         record_same_format(verified, comparison.source, comparison.has_program and not comparison.contradictions)
     if findings.get_claim(TRAINING).unconfirmed:

@@ -14,29 +14,40 @@ from solvent.ml.certificates.differences import (
 )
 from solvent.ml.certificates.parts import cut_inputs_of, list_steps
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
-from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, scalars_differ
+from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, scalars_differ, uses_randomness
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.training.updates import WEIGHT, choose_order
+from solvent.ml.training.updates import RECORDED, WEIGHT, choose_order
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def has_sizes(bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a bundle has a task's number of steps and batch size."""
     return (bundle.record.steps, bundle.record.batch_size) == (spec.scalar_rows, spec.data.batch_size)
 
 
 def has_scalars(bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a bundle has a task's step scalars."""
     return (tensor_root(bundle.scalars), bundle.record.scalar_names) == (spec.scalars_root, spec.scalar_names)
 
 
 def is_same_training(bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a bundle has a task's training step, sizes, order and step scalars."""
     is_same_step = hash_program(bundle.record.train) == spec.program
     # The submitter chooses the seed of a shuffle, but recorded batches have only one order.
     is_same_order = choose_order(bundle.record.scalar_names, spec.data.order_seed) == spec.data.order_seed
     return is_same_step and is_same_order and has_sizes(bundle, spec) and has_scalars(bundle, spec)
+
+
+def depends_on_seed(bundle: Bundle) -> bool:
+    """Return whether a task's seed decides its first weights, its dropout or the order of its samples."""
+    record = bundle.record
+    programs = [check_bytes(program) for program in (record.train, record.init) if program]
+    return RECORDED not in record.scalar_names or any(map(uses_randomness, programs))
 
 
 @dataclass(frozen=True)

@@ -42,7 +42,7 @@ def compare_samples(comparison: Comparison, folder: Path, spec: TaskSpec) -> Non
     cause = f"{OTHER_DATA}: yours has the root {show_hash(root)}"
     if root == data.root:
         comparison.samples = own
-        comparison.findings.established.append("The task file's training data has the certified root.")
+        comparison.findings.established.append(f"The {comparison.file}'s training data has the certified root.")
     elif (published := read_samples(folder, spec)) is not None:
         _compare_values(comparison, own, published)
     elif describe_local_layers(data.fields):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from operator import attrgetter
+from pathlib import Path
 
 import numpy as np
 
@@ -12,6 +14,7 @@ from solvent.certificates import Verified
 from solvent.certificates.evidence import count
 from solvent.certificates.findings import show_some
 from solvent.certificates.records import Certified
+from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import MODEL_PREFIX, Leaf
 from solvent.formats.half_precision import find_halves, split_name
 from solvent.ml.capture.init.warm_start import find_common, inherit
@@ -20,6 +23,7 @@ from solvent.ml.certificates.differences import (
 )
 from solvent.ml.certificates.folder_tensors import map_model, read_leaves
 from solvent.ml.certificates.formats import is_same_init
+from solvent.ml.certificates.reader_base import list_cached, list_weights
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.sample_comparison import OTHER_CPU
 from solvent.ml.exact.executor import Executor
@@ -27,7 +31,8 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.saved_models import input_files
-from solvent.ml.training.tensors import Tensors, layout_of, widen_tensor
+from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of, widen_tensor
+from solvent.ml.training.weights.base_files import TensorIdentity, find_tensors
 from solvent.ml.training.weights.start_weights import find_drawn, find_taken, find_untouched
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
@@ -61,7 +66,7 @@ def compare_uploaded(comparison: Comparison, verified: Verified, spec: TaskSpec)
     if bundle.start_root == spec.start:
         comparison.start = bundle.start
         if spec.start != EMPTY_STATE_ROOT:
-            comparison.findings.established.append("The task file's base model has the certified root.")
+            comparison.findings.established.append(f"The {comparison.file}'s base model has the certified root.")
     else:
         _compare_tensors(comparison, verified, spec)
 
@@ -110,17 +115,34 @@ def _compare_tensors(comparison: Comparison, verified: Verified, spec: TaskSpec)
     # A script may compute some of a pretrained model's matrices, as in quantizing or merging, but not all of them.
     if bundle.repository is not None and matrices - published.keys() <= differing:
         foreign |= matrices - published.keys()
+    foreign = foreign or _find_loaded(bundle, differing)
     if foreign:
         names = sorted(foreign)
         comparison.contradict(f"{OTHER_BASE}: it differs in {show_some(names)}", partial(_read_roots, names))
+    elif unknown := sorted((differing & frozen) - published.keys()):
+        comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}, or it rounds otherwise in {show_some(unknown)}. {OTHER_CPU}.")
     elif draws := _list_uploaded_draws(verified.certified, spec, bundle):
         names = sorted({*draws, *differing})
         comparison.doubt(f"{UNCONFIRMED}: the submitter uploaded other values of {show_some(names)}. {UNSEEDED}.")
     elif differing and differing <= distances.keys():
         comparison.doubt(f"{UNCONFIRMED}: yours differ in {show_some(sorted(differing))}. {UNSEEDED}.")
     else:
-        where = f", in {show_some(sorted(differing))}" if differing else ""
-        comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}{where}. {OTHER_CPU}.")
+        where = f" in {show_some(sorted(differing))}" if differing else ""
+        comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}, or it is drawn or rounded otherwise{where}. {OTHER_CPU}.")
+
+
+def _find_loaded(bundle: Bundle, names: set[str]) -> set[str]:
+    """Return those of a bundle's start tensors that its base model's files have. No CPU rounds these."""
+    place = read_base_name(bundle.model_format.files.get(ADAPTER_CONFIG, ""))
+    files = list_weights(Path(place)) if place else []
+    files += list_cached(bundle.repository) if bundle.repository else []
+    layout = bundle.start_layout
+    wanted = [TensorIdentity.of(name, *layout[name], bundle.start_roots[name]) for name in names]
+    roots: set[bytes] = set()
+    for file in files:
+        with suppress(ArtifactError, OSError):
+            roots.update(root for root, _ in find_tensors(file, wanted))
+    return {name for name in names if bundle.start_roots[name] in roots}
 
 
 def _read_shape(name: str, leaf: Leaf) -> tuple[int, ...]:

@@ -95,7 +95,7 @@ def check_task(verified: Verified, options: Options, scratch: Path) -> TaskOutco
     except FolderChanged as error:  # whatever was found since may be about other files
         verified.findings.doubt(WEIGHTS, str(error))
         return TaskOutcome()
-    vars(verified.findings).update(vars(reading.findings))
+    verified.findings.adopt(reading.findings)
     if reading.error is not None:
         raise reading.error
     return reading.outcome
@@ -127,7 +127,7 @@ def _check_task_file(verified: Verified, options: Options, scratch: Path) -> Tas
     source = options.source
     shards = {}
     if described.training is not None and source is not None:
-        excuses = Excuses(circumstance=Syntax(source).describe_unordered())
+        excuses = Excuses(circumstance=Syntax(source).describe_variation())
         if source.is_file():
             excuses = excuses._replace(rebuild=partial(compile_twice, verified, source, scratch))
         shards = confirm_inputs(verified, described.training, source, options.base_file, excuses)

@@ -85,6 +85,7 @@ def _list_matches(bundle: Bundle, spec: TaskSpec) -> tuple[bool, bool, bool]:
 
 
 def warn_of_release(findings: Findings, faults: list[str]) -> None:
+    """Warn once that a file was compiled as in release 0.5.0, with these ``faults``."""
     warning = " ".join([AS_RELEASED, *faults])
     if warning not in findings.warnings:
         findings.warnings.append(warning)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from itertools import groupby
 
 from solvent.amounts import show_amount
@@ -132,6 +132,11 @@ class Findings:
         """Remove assumptions that a check has made unnecessary."""
         dropped = set(assumptions)
         self.assumed = [sentence for sentence in self.assumed if sentence not in dropped]
+
+    def adopt(self, continued: Findings) -> None:
+        """Replace these findings with a copy of them to which further checks have added."""
+        for entry in fields(self):
+            setattr(self, entry.name, getattr(continued, entry.name))
 
     def extend(self, more: Findings) -> None:
         """Add other findings, without repeating an assumption or a warning."""

@@ -407,7 +407,8 @@ def test_a_dishonest_configuration_fails_against_the_innocent_task_file(
     folder = certify(gallery.notebook, TASKS[kind].replace("    return", f"    {lie}\n    return"), tmp_path / "model")
     assert STATED_FORMAT in verify(gallery.notebook.site, folder)["assumed"]
     document = verify(gallery.notebook.site, folder, "--task", innocent, "--replay", "all")
-    assert document["verdict"] == "failed"
+    # The same base may be in another place.
+    assert document["verdict"] == ("unconfirmed" if key == "base_model_name_or_path" else "failed")
     assert f"differs in `{key}`" in document["error"]
 
 

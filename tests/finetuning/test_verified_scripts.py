@@ -6,9 +6,12 @@ import shutil
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 import pytest
+from safetensors.torch import load_file, save_file
+from transformers.models.llama.modeling_llama import LlamaRotaryEmbedding
 
 from solvent.ml import harness
 from tests.finetuning import tiny
@@ -60,11 +63,17 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
 
 def test_an_adapter_and_its_score_are_confirmed_although_a_rotary_frequency_rounds(notebook: Notebook) -> None:
     publish(notebook, LORA + SCORE, "llama")
-    text = LORA.replace("# base", "model.model.rotary_emb.inv_freq[1] *= 1 + 2e-7") + SCORE
-    document = check(notebook, text, "--replay", "all", "--", "llama")
-    assert document["ok"], document
+    compute = LlamaRotaryEmbedding.compute_default_rope_parameters
+
+    def compute_on_another_cpu(*arguments: Any, **options: Any) -> Any:
+        frequencies, scaling = compute(*arguments, **options)
+        return frequencies * (1 + 2e-7), scaling
+
+    with mock.patch.object(LlamaRotaryEmbedding, compute.__name__, staticmethod(compute_on_another_cpu)):
+        document = check(notebook, LORA + SCORE, "--replay", "all", "--", "llama")
+    assert document["ok"], document["error"]
     assert list(list_standings(document).values()) == ["chain", *["checked"] * 4]
-    assert "1 initial tensor up to rounding" in describe_claim(document)
+    assert "up to rounding" in describe_claim(document)
 
 
 @pytest.mark.thorough
@@ -82,6 +91,10 @@ def test_another_seed_path_or_release_is_no_forgery_but_another_base_is(notebook
         assert words in document["error"]
     other_base = LORA.replace("# base", "for weight in model.parameters(): weight.data = 2 * weight.data")
     assert check(notebook, other_base, "--", "llama")["verdict"] == "failed"
+    weights = {name: tensor.clone() for name, tensor in load_file("llama/model.safetensors").items()}
+    weights["model.layers.0.mlp.up_proj.weight"][0] += 1
+    save_file(weights, "llama/model.safetensors")
+    assert check(notebook, LORA, "--", "llama")["verdict"] == "failed"
 
 
 @pytest.mark.thorough

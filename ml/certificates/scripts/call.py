@@ -53,6 +53,7 @@ class ScriptCall:
         self.advances = arguments.advance or loop is not None
         trains_further = self.advances and is_trained
         self._user_seed = find_user_seed(arguments.request, loop.own_seed if loop else None)
+        self.is_seeded = self._user_seed is not None
         # Without a seed, `RecordingSeed` would take that of one of the reader's own runs.
         first_seed = torch.initial_seed() if self._user_seed is None else self._user_seed
         start_weights = digest_weights(self.model) if trains_further else FIRST_CALL

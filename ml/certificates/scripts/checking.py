@@ -61,9 +61,9 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
     if attempt is not None:
         rebuild = partial(_run_again, verified, options, scratch / "again", trainings.bundles[: attempt.number])
         excuses = Excuses(circumstance=_find_circumstance(verified, run, attempt, failure), rebuild=rebuild)
-        giver = f"the script, up to line {run.line}, gives"
+        giver = f"the script, up to line {run.lines[attempt.number - 1]}, gives"
         if attempt.number > 1:
-            giver = f"the script, up to its call {attempt.number} in line {run.line}, gives"
+            giver = f"the script, up to its call {attempt.number} in line {run.lines[attempt.number - 1]}, gives"
         record_training(verified, attempt.comparison, attempt.parts, excuses, giver)
         if run.training is None and run.scores.has_score:
             findings.warnings.append("The scored rows were not compared with the script's training rows.")
@@ -102,7 +102,7 @@ def _find_circumstance(verified: Verified, run: _Run, attempt: Attempt, failure:
         return "The folder does not say which libraries made it, and earlier releases seeded scripts in another way"
     if loop is not None and not attempt.comparison.agrees and loop.find_checkpoint():
         return "The script may have resumed from a checkpoint"
-    return run.syntax.describe_unordered()
+    return run.syntax.describe_variation()
 
 
 def _run_again(verified: Verified, options: Options, scratch: Path, bundles: Sequence[Bundle]) -> list[Bundle]:
@@ -115,8 +115,8 @@ def _run_again(verified: Verified, options: Options, scratch: Path, bundles: Seq
 class _Run(StandIn):
     """One run of a script. Mutable.
 
-    :ivar line: The script's line of the call that stands for the folder's training.
-    :ivar training: That call's model and rows, unless the script has trained before.
+    :ivar lines: The script's line of each call of `solvent.train`.
+    :ivar training: The model and rows of the folder's training, unless the script has trained before.
     :ivar is_over: Whether the script was stopped.
     """
 
@@ -132,7 +132,7 @@ class _Run(StandIn):
         self.syntax = Syntax(self._path)
         self.trainings = TrainingMatcher(verified, options, scratch, self.syntax.trains_once)
         self.scores = ScoreMatcher(verified, options, self._path)
-        self.line = 0
+        self.lines: list[int] = []
         self.training: EvaluationFile | None = None
         self.is_over = False
 
@@ -147,13 +147,13 @@ class _Run(StandIn):
         return "" if self.is_over else failure
 
     def train(self, arguments: TrainArguments) -> Any:
+        lines = [frame.lineno or 0 for frame in extract_stack() if frame.filename == str(self._path)]
+        self.lines.append(lines[-1] if lines else 0)
         with self._answering(get_model(arguments)):
             result = self.trainings.answer(arguments)
             self.columns = read_column_names(self.trainings.bundles[-1].folder)
             final = self.trainings.final
             if final is not None and final.call.arguments is arguments:
-                lines = [frame.lineno or 0 for frame in extract_stack() if frame.filename == str(self._path)]
-                self.line = lines[-1] if lines else 0
                 self.training = _describe_rows(self._path, final) if final.number == 1 else None
         return result
 

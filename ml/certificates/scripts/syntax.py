@@ -10,6 +10,8 @@ from pathlib import Path
 CALLS = ("train", "evaluate", "dev", "SolventLM")
 UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 """The functions whose results are in another order in another process, or on another file system."""
+OF_THE_MACHINE = ("cpu_count", "device_count", "is_bf16_supported", "get_device_capability")
+"""The functions by which scripts choose their loader's workers, their batch size or their precision."""
 REPEATING = (ast.For, ast.While, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp, ast.Lambda, ast.ClassDef)
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -47,9 +49,11 @@ class Syntax:
         calls = self._list_calls("train")
         return len(calls) == 1 and self._runs_once(calls[0])
 
-    def describe_unordered(self) -> str:
-        """Say where the file reads a set or a directory without sorting it; empty if it does not."""
+    def describe_variation(self) -> str:
+        """Say where the file reads a set, a directory or the machine's hardware; empty if it does not."""
         for node in self._parents:
+            if isinstance(node, ast.Call) and _name_called(node) in OF_THE_MACHINE:
+                return f"Line {node.lineno} of your file depends on the machine"
             is_unordered = isinstance(node, ast.SetComp) or _name_called(node) in UNORDERED
             if is_unordered and not {"sorted", "len"} & set(map(_name_called, self._list_ancestors(node))):
                 assert isinstance(node, ast.expr)

@@ -21,10 +21,11 @@ from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import has_training
 from solvent.formats.half_precision import find_halves
 from solvent.interception import TrainArguments
-from solvent.ml.certificates.differences import SCRIPT, Comparison
+from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model, map_published
 from solvent.ml.certificates.inputs import compare_training, read_base
 from solvent.ml.certificates.parts import cut_inputs_of, list_parts, list_steps
+from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
 from solvent.ml.exact.executor import Executor
@@ -41,12 +42,14 @@ from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.gas import step_time
 
 UNASKED_OPERATIONS = 60 * OPERATIONS_PER_SECOND
 """The most work for a script's earlier calls without ``--replay all``: about a minute on one core."""
+OTHER_SEED = "but the submitter chose the task's seed"
 
 
 class CannotContinue(SolventError):
@@ -91,6 +94,18 @@ def list_trainings(certified: Certified) -> list[list[SettledTask]]:
         else:
             trainings.append([task])
     return trainings
+
+
+def _count_operations(bundle: Bundle) -> int:
+    return step_time(check_bytes(bundle.record.train)) * bundle.record.steps
+
+
+def _has_seed(call: ScriptCall, bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a task draws what a call's own would. Otherwise it may be the best of many seeds."""
+    if not depends_on_seed(bundle):
+        return True
+    has_order = spec.data.order_seed == derive_order_seed(spec.scalar_names, spec.seed, spec.start)
+    return call.is_seeded and has_order and spec.seed == call.derive_seed(bundle)
 
 
 class TrainingMatcher:
@@ -139,6 +154,11 @@ class TrainingMatcher:
         self.bundles.append(call.compile(folder, inherits))
         attempt = self._compare(call, parts, earlier)
         comparison = attempt.comparison
+        if comparison.agrees and not _has_seed(call, comparison.bundle, parts[0].spec):
+            comparison.remarks.append(OTHER_SEED)
+            if self._may_be_in_ensemble(attempt):
+                self.closest = attempt
+                return self._train_uncertified(call, self.bundles[-1])
         updates = bisect_right(comparison.bundle.update_ends, list_steps(parts)[-1].stop)
         if self._trains_once or (comparison.agrees and parts is self._trainings[-1]):
             self.final = attempt
@@ -153,6 +173,12 @@ class TrainingMatcher:
             self.closest = max(self.closest or attempt, attempt, key=lambda one: (one.calls, one.comparison.closeness))
             return self._train_uncertified(call, call.compile(folder / "own", False) if inherits else self.bundles[-1])
         return call.finish(updates)
+
+    def _may_be_in_ensemble(self, attempt: Attempt) -> bool:
+        """Return whether a later call may have the folder's seed too, and this machine may train up to there."""
+        is_derived = attempt.call.is_seeded and find_environment(self._verified) is not None
+        is_one_of_several = not self._trains_once and len(self._trainings) == 1
+        return is_derived and is_one_of_several and self._can_afford(attempt.comparison.bundle)
 
     def _compare(self, call: ScriptCall, parts: Sequence[SettledTask], earlier: _Result | None) -> Attempt:
         spec = parts[0].spec
@@ -174,13 +200,16 @@ class TrainingMatcher:
             comparison.doubt(f"Task {show_hash(parts[0].id)} started with another optimizer state than the script's.")
         return Attempt(len(self.bundles), call, comparison, [*before.parts, *parts], before.calls + 1)
 
+    def _can_afford(self, bundle: Bundle) -> bool:
+        return self._options.replay == "all" or self._operations + _count_operations(bundle) <= UNASKED_OPERATIONS
+
     def _spend(self, bundle: Bundle) -> None:
-        self._operations += step_time(check_bytes(bundle.record.train)) * bundle.record.steps
-        if self._operations > UNASKED_OPERATIONS and self._options.replay != "all":
+        if not self._can_afford(bundle):
             raise CannotContinue(
                 f"the folder lacks the result of its call {len(self.bundles)} of solvent.train. With --replay all, "
                 "this machine computes it"
             )
+        self._operations += _count_operations(bundle)
 
     @stage("training for an earlier call")
     def _replay(self, comparison: Comparison, parts: Sequence[SettledTask]) -> Tensors:

@@ -79,7 +79,7 @@ def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     old_losses = _run(old, spec, start, min(FIRST_STEPS, steps)).losses
     new_losses = _run(new, spec, start, min(FIRST_STEPS, steps)).losses
     if not np.allclose(old_losses, new_losses, rtol=LOSS_TOLERANCE, atol=1e-6, equal_nan=True):
-        if _uses_randomness(old_program) or _uses_randomness(new_program):
+        if uses_randomness(old_program) or uses_randomness(new_program):
             return Verdict.UNKNOWN
         return Verdict.DIFFERENT
 
@@ -145,7 +145,7 @@ def _read_scalar_columns(bundle: Bundle) -> dict[str, np.ndarray]:
     return dict(zip(names, table.T, strict=True))
 
 
-def _uses_randomness(train: CheckedProgram) -> bool:
+def uses_randomness(train: CheckedProgram) -> bool:
     """Return whether a step uses random numbers, which another compiler may draw in another order."""
     keys = {value for value, source in enumerate(train.program.inputs) if source.kind == "key"}
     return any(keys.intersection(node.inputs) for node in train.program.nodes)

@@ -76,6 +76,7 @@ def test_a_script_confirms_its_training_and_score_and_is_then_stopped(scored: No
     document = check(scored, SCORED.replace("# change", change), "--replay", "all", "--", "--lr", "1")
     assert document["ok"], document
     assert list(list_standings(document).values()) == ["chain", "checked", "checked", "checked"]
+    assert trainings.OTHER_SEED not in describe_claim(document)
     assert not Path("../ended").exists()
 
 
@@ -148,6 +149,7 @@ for epoch in range(2):
     publish(notebook, text)
     document = check(notebook, text)
     assert describe_claim(document).startswith("checked"), document
+    assert trainings.OTHER_SEED not in describe_claim(document)
     assert "trained further" in check(notebook, text.replace("range(2)", "range(1)"))["error"]
     assert not check(notebook, text + "    model[2].bias.data += 1")["ok"]
     if advance:
@@ -201,3 +203,26 @@ if __name__ == "__main__":
     document = check(notebook, text)
     assert document["ok"], document
     assert giver in describe_claim(document)
+
+
+@pytest.mark.thorough
+def test_the_row_names_the_call_that_has_the_tasks_seed_or_says_that_none_has(notebook: Notebook) -> None:
+    text = f"""{START}
+for seed in (1, 2):
+    torch.manual_seed(seed)
+    model = nn.Linear(4, 2)
+    train(model, loss, torch.optim.SGD(model.parameters(), lr=0.1), (x, y), certify=str(seed), **TERMS)
+"""
+    publish(notebook, text)
+    assert describe_claim(check(notebook, text, folder="2")).endswith("call 2 in line 16, gives its program and data")
+    assert trainings.OTHER_SEED in describe_claim(check(notebook, text.replace("(1, 2)", "[1]"), folder="2"))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("pattern", ["data-*", "environment-*"])
+def test_an_input_that_git_did_not_download_is_no_forgery(scored: Notebook, pattern: str) -> None:
+    for path in Path("model").rglob(pattern):
+        path.write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{64 * 'a'}\nsize 1\n")
+    document = check(scored, SCORED.replace("# change", "x *= 1 + 2e-7"))
+    assert document["verdict"] == "unconfirmed"
+    assert "lfs" in document["error"].lower()
