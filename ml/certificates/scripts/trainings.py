@@ -22,7 +22,7 @@ from solvent.certificates.standings import has_training
 from solvent.formats.half_precision import find_halves
 from solvent.interception import TrainArguments
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
-from solvent.ml.certificates.folder_tensors import map_model, map_published
+from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, read_base
 from solvent.ml.certificates.parts import cut_inputs_of, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import depends_on_seed
@@ -162,7 +162,7 @@ class TrainingMatcher:
         updates = bisect_right(comparison.bundle.update_ends, list_steps(parts)[-1].stop)
         if self._trains_once or (comparison.agrees and parts is self._trainings[-1]):
             self.final = attempt
-            if call.load_weights(map_model(self._verified) | map_published(self._verified)):
+            if call.load_weights(map_model(self._verified)):
                 self.loaded = digest_weights(model)
         elif comparison.agrees:
             self.first = self.first or comparison.bundle
