@@ -376,6 +376,8 @@ def test_a_certified_adapter_verifies_and_loads_onto_the_quantized_base(
     document = verify(notebook.site, folder)
     assert document["ok"], document
     assert any("in NF4 with double quantization" in sentence for sentence in document["assumed"])
+    assert "without its 4-bit base" in document["claims"][0]["how"]
+    assert any("hold for a base in 4 bits" in warning for warning in document["warnings"])
     document = verify(notebook.site, folder, "--task", file, "--replay", "all")
     assert document["ok"], document
     assert list_standings(document)["training"] == "checked"
