@@ -40,6 +40,7 @@ from tests.finetuning.trainers_in_parts import (
     make,
 )
 from tests.support.notebook import Notebook
+from tests.support.seeds import start_unseeded
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 THREE_AN_EPOCH: dict[str, Any] = {"per_device_train_batch_size": 3, "max_steps": -1, "num_train_epochs": 2} | EVERY_TWO
@@ -150,7 +151,7 @@ def test_lightning_continues_an_interrupted_run_although_it_would_shuffle_differ
 
     with pytest.raises(ZeroDivisionError):
         solvent.train(build_lightning(tmp_path / "ours", 2, Interrupter()), Lit(), Data(shuffle=True), **notebook.terms)
-    torch.manual_seed(12345)  # another process
+    start_unseeded(12345)  # another process
     resumed = build_lightning(tmp_path / "ours", 2)
     solvent.train(resumed, Lit(), Data(shuffle=True), ckpt_path="last", weights_only=True, **notebook.terms)
     repeated = build_lightning(tmp_path / "repeated", 2)

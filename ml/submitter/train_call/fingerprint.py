@@ -46,6 +46,8 @@ TRACER = (
     "ml/capture/user_step/operation_digest.py",
 )
 """The sources that decide what `digest_operations` sees of the user's code."""
+RANKED_VALUES = 16
+"""So many values of a tensor tell two draws apart by their order."""
 
 FIRST_CALL = ""
 """The `Fingerprint.origin` of a training that continues no other."""
@@ -128,28 +130,33 @@ def take_fingerprint(
             settings = _describe_settings(objects, training)
             has_frozen = not all(parameter.requires_grad for parameter in model.parameters())
             fresh = locate_fresh(training.model)
+            draws = _digest_draws(training, fresh, initial)
         if "FEATURES" in settings:  # the samples are made by weights that stay local
             settings["features"] = bundle.record.data_root.hex()
-        start = digest_start(weights or digest_weight_roots(model), initial)
         return Fingerprint(
             settings=_digest([account.hex(), describe_terms(request), settings]),
             operations=operations,
-            weights=start,
+            weights=digest_start(weights or digest_weight_roots(model), initial),
             tracer=digest_sources(*TRACER),
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
             fresh=" ".join(sorted(fresh)) if has_frozen else "",
             is_after_0_5=not is_compiling_as_0_5(),
             is_after_0_6=not is_compiling_as_0_5(),
-            draws=_digest_draws(fresh, start, initial),
+            draws=draws,
         )
 
 
-def _digest_draws(fresh: Mapping[str, int], start: str, initial: Any) -> str:
-    """Return a digest of where in PyTorch's stream the ``fresh`` weights were drawn. Their values depend on the CPU."""
+def _digest_draws(training: Training, fresh: Mapping[str, int], initial: Any) -> str:
+    """Return a digest of the weights that a task would draw again, but not of their values: those depend on the CPU.
+
+    ``fresh`` ones count by their position in PyTorch's stream, and those in ``initial`` by their signs and order.
+    """
     if fresh:
         return _digest([torch.initial_seed(), *sorted(fresh.values())])
-    return start if initial else ""
+    names = sorted(training.tensors.keys() & dict(initial or {}).keys())
+    samples = [training.tensors[name].detach().flatten()[:RANKED_VALUES] for name in names]
+    return _digest([[values > 0, values.argsort(stable=True)] for values in samples]) if samples else ""
 
 
 def digest_start_bytes(objects: UserObjects, initial: Any) -> str:

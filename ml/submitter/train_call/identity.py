@@ -22,6 +22,7 @@ from solvent.ml.submitter.train_call.fingerprint import (
     digest_compiled,
     read_fingerprint,
 )
+from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
 from solvent.ml.submitter.train_call.seeds import NOTHING_DRAWN
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights
@@ -140,9 +141,10 @@ class TrainingIdentity:
             return False
         if ours.stream == NOTHING_DRAWN:
             return True
-        was_interrupted = not note.model
-        may_be_same_position = not theirs.is_after_0_6 or theirs.stream == ours.stream
-        return was_interrupted and may_be_same_position
+        if not theirs.is_after_0_6:  # its position is unknown, so only an interrupted call is resumed
+            return not note.model
+        # The models of an ensemble have one position too, if the script builds them all before it trains any.
+        return theirs.stream == ours.stream and not was_loaded_by_this_process(task_id)
 
     def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
         """Return whether the model has the initial or final weights of an earlier task of this training.

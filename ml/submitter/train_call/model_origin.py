@@ -37,6 +37,7 @@ _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
 _LOADED = WeakKeyDictionary[nn.Module, bytes]()
 """The task whose result a model got last. A seeded script has the same result under every name and account."""
+_EVER_LOADED = set[bytes]()
 
 
 @dataclass(frozen=True)
@@ -120,11 +121,17 @@ def remember_result(
     ``known`` is as in `digest_weight_roots`.
     """
     _LOADED[model] = task_id
+    _EVER_LOADED.add(task_id)
     note = read_note(task_id)
     if note is not None:
         write_note(task_id, replace(note, model=digest_weight_roots(model, known)))
     if optimizer:
         remember_optimizer_state(task_id, optimizer)
+
+
+def was_loaded_by_this_process(task_id: bytes) -> bool:
+    """Return whether this process has called `remember_result` for a task."""
+    return task_id in _EVER_LOADED
 
 
 def remember_optimizer_state(task_id: bytes, digest: str) -> None:

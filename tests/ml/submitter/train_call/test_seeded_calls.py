@@ -19,7 +19,7 @@ import solvent
 from solvent.ml.samples.global_generators import list_generator_texts
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call import call
+from solvent.ml.submitter.train_call import call, model_origin
 from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
@@ -142,11 +142,27 @@ def test_an_unseeded_script_is_told_whose_model_it_gets(notebook: Notebook, caps
 
 
 @pytest.mark.thorough
-def test_a_script_that_seeds_after_building_its_model_does_not_pay_at_each_restart(notebook: Notebook) -> None:
+def test_weights_that_initial_replaces_count_by_their_draw_and_not_by_their_rounding(notebook: Notebook) -> None:
+    def train_member(index: int, rounding: float = 1.0, **keywords: Any) -> str:
+        torch.manual_seed(0)
+        model = [build_uploaded(), build_uploaded()][index]
+        model[1].weight.data.mul_(rounding)
+        return train(notebook, model, initial={"1.weight": (-1.0, 1.0), "1.bias": (-1.0, 1.0)}, **keywords)
+
+    assert train_member(0) == train_member(0, rounding=1 + 2**-22, name="another CPU") != train_member(1)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("draws", [0, 5])
+def test_a_script_that_seeds_after_building_its_model_does_not_pay_at_each_restart(
+    notebook: Notebook, draws: int
+) -> None:
     def script(process: int, **keywords: Any) -> str:
         start_unseeded(process)
+        model_origin._EVER_LOADED.clear()
         model = build()
         torch.manual_seed(0)
+        torch.rand(draws)
         return train(notebook, model, **keywords)
 
     first = script(1)
