@@ -22,7 +22,7 @@ from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.modes import keeping_modes
-from solvent.ml.capture.user_step.objective import Objective, find_logits, find_objective
+from solvent.ml.capture.user_step.objective import TARGETS, Objective, find_logits, find_objective
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
@@ -40,6 +40,7 @@ from solvent.user_warnings import warn_user
 
 SCORED_AT_ONCE = 250
 """The batch size with which metrics are evaluated."""
+NO_TARGET = "`metrics` were not evaluated, because the held-out samples have no target: name that field `labels`"
 ROOTS_PREFIX = "roots:"
 """How a result of `digest_weight_roots` begins, which tells it from one of `digest_weights`."""
 
@@ -135,13 +136,16 @@ class UserObjects:
             return {}
         outputs: list[Tensor] = []
         with self._evaluating() as (objective, test):
+            target = _find_target(objective, test)
+            if target is None:
+                warn_user(NO_TARGET)
+                return {}
             for batch in self._split(test.select(objective.evidence), SCORED_AT_ONCE):
                 output = objective.output(self.trainer.model, batch)
                 logits = find_logits(output)
                 outputs.append((output if logits is None else logits).cpu())
 
-        target_fields = [name for name in test.fields if name in objective.fields - objective.evidence]
-        targets = torch.from_numpy(test.fields[target_fields[0]])
+        targets = torch.from_numpy(test.fields[target].copy())  # recorded samples are read-only
         if targets.dtype == torch.int32:  # PyTorch's losses take class indices as int64
             targets = targets.long()
         with on_cpu(metrics):
@@ -189,6 +193,13 @@ class QuietObjects(UserObjects):
 
     def compile(self, folder: Path) -> Bundle:
         return self.compile_quietly(folder)
+
+
+def _find_target(objective: Objective, data: Dataset) -> str | None:
+    """Return the field that predictions are compared with. A model with its own loss may take it as an input."""
+    beside_inputs = [name for name in data.fields if name in objective.fields - objective.evidence]
+    named_as_target = [name for name in data.fields if name in TARGETS]
+    return next(iter(beside_inputs + named_as_target), None)
 
 
 def warn_of_difference(message: str) -> None:

@@ -278,3 +278,25 @@ def test_a_layer_that_merges_in_eval_is_loaded_certified_and_scored(
     terms["request"] = replace(terms["request"], start=Start(fine_tunes=next(iter(notebook.tasks))))
     with pytest.raises(SolventError, match=r"eval\(\) changes the tensor weight"):
         solvent.evaluate(model, (X, Y), **terms)
+
+
+class WithOwnLoss(nn.Linear):
+    def forward(self, x: torch.Tensor, answers: torch.Tensor) -> Any:  # type: ignore[override]
+        logits = super().forward(x)
+        return logits, nn.functional.cross_entropy(logits, answers)
+
+
+@pytest.mark.extended
+def test_metrics_get_the_target_that_a_model_takes_for_its_own_loss(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    model = WithOwnLoss(6, 2)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    options = {"steps": 2, "metrics": {"entropy": nn.functional.cross_entropy}, "compare": False, **notebook.terms}
+    loader = DataLoader(TensorDataset(X, Y), 8)
+    solvent.train(model, None, optimizer, loader, validation=loader, **options)
+    assert f"entropy {model(X, Y)[1].item():.4g}." in capsys.readouterr().out
+
+    without_target = {"x": X, "answers": Y}
+    with pytest.warns(UserWarning, match="`metrics` were not evaluated"):
+        solvent.train(model, None, optimizer, without_target, validation=without_target, **options)
