@@ -111,7 +111,10 @@ def explain_error(error: BaseException) -> str:
         return f"it cannot be traced: {NEEDS_VALUES}"
     summary = f"{type(error).__name__}: {reason}".removesuffix(": ")
     *_, (frame, _) = walk_tb(error.__traceback__)
-    return f"this line raised {summary}" if is_users(get_module(frame)) else f"it cannot be traced: {summary}"
+    if is_users(get_module(frame)):
+        return f"this line raised {summary}"
+    # Within a library, a bug such as a wrong layer size looks the same as a limit of the tracer.
+    return f"tracing it raised {summary.removesuffix('.')}. Check that it runs in plain PyTorch"
 
 
 def explain_matching(error: BaseException) -> str | None:

@@ -158,7 +158,7 @@ def test_a_shape_mismatch_is_reported_in_one_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     message = capture_error(tmp_path, monkeypatch, (DATA + BUILD).replace("nn.Linear(6, 4)", "nn.Linear(5, 4)"))
-    assert "layer 0 (Linear): it cannot be traced" in message
+    assert "layer 0 (Linear): tracing it raised RuntimeError" in message
     assert "\n" not in message
     assert capfd.readouterr().err == ""
 

@@ -185,7 +185,7 @@ def test_small_buffers_start_as_they_are() -> None:
 def test_an_error_in_the_users_code_is_reported_with_its_line() -> None:
     model = nn.Sequential(nn.Linear(11, 3))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
-    with pytest.raises(UnsupportedOperator, match=r"layer 0 \(Linear\): it cannot be traced"):
+    with pytest.raises(UnsupportedOperator, match=r"layer 0 \(Linear\): tracing it raised .* runs in plain PyTorch"):
         capture_task(model, nn.CrossEntropyLoss(), optimizer, FIELDS, batch_size=4, steps=1)
 
 
