@@ -42,7 +42,7 @@ BUFFERED = (
     "which the model writes to; drop_last=True leaves them out."
 )
 DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
-GAP = "Where it was measured, that changes an update's gradient by up to {}."
+GAP = "In trials at your weights or perturbed ones, that changes an update's gradient by up to {}."
 
 
 class PaddingEffects:

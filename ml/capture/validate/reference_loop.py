@@ -119,7 +119,7 @@ def compare_recording(
             return Compared(0, NOT_RUN.format(error.__cause__))
         if trainer_loop:
             raise
-        return Compared(0, NOT_RUN.format("a plain call of model and loss fails without Solvent's conversions"))
+        return Compared(0, NOT_RUN.format("Solvent found no plain call of model and loss for these batches"))
 
 
 def _compare_later_updates(
@@ -157,7 +157,7 @@ def _count_updates(captured: CapturedTask, training: Trainable, arranged: Arrang
 def _find_obstacle(captured: CapturedTask, arranged: Arrangement, updates: int) -> str:
     """Return why the user's loop is not run for so many updates; empty if it can be."""
     if not updates:
-        return "its first update differs from the task's"
+        return "its first update may differ from the task's"
     train = check_program(captured.train)
     steps = arranged.steps.steps_of(updates - 1).stop
     operations = step_time(train) * steps

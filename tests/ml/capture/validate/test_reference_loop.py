@@ -345,3 +345,20 @@ def test_only_drift_of_the_same_tensor_and_step_explains_a_distance_beyond_the_f
     needed = comparison.FLOOR / comparison.MARGIN
     assert find(1.01 * needed) is None
     assert find(0.99 * needed).what.startswith("after step 2, b is off")
+
+
+def test_a_label_before_the_input_is_not_said_to_fail_in_pytorch(tmp_path: Path) -> None:
+    rows = [{"label": row % 2, "input": torch.full((3,), row / 8)} for row in range(8)]
+    bundle = compiled(tmp_path, nn.Linear(3, 2), DataLoader(rows, 4), nn.CrossEntropyLoss())  # type: ignore[arg-type]
+    assert "because Solvent found no plain call of model and loss" in bundle.comparison_note
+
+
+def test_padding_that_counts_only_at_perturbed_weights_is_not_said_to_differ(tmp_path: Path) -> None:
+    def loss(embedded: Tensor, labels: Tensor) -> Tensor:
+        return nn.functional.cross_entropy(embedded.sum(1), labels)
+
+    torch.manual_seed(0)
+    batches: Any = [(FIXED["tokens"][:4, :width], FIXED["labels"][:4]) for width in (2, 6)]
+    bundle = compiled(tmp_path, nn.Embedding(9, 2, padding_idx=0), DataLoader(batches, None), loss)
+    assert "at your weights or perturbed ones" in bundle.difference
+    assert "its first update may differ" in bundle.comparison_note
