@@ -8,6 +8,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, is_first_part
 from solvent.ml.submitter.train_call.fingerprint import (
+    FIRST_CALL,
     UNKNOWN_WEIGHTS,
     Fingerprint,
     read_fingerprint,
@@ -29,6 +30,7 @@ OTHER_SEED = (
     "This call has the seed {ours}, but gets the model of {name!r}, as a call with the seed {theirs} did. A new `name` "
     "trains with this seed."
 )
+SAME_SEED = "This call gets that task's model. For another one, as in an ensemble, set another seed first."
 EARLIER_RELEASE = "An earlier release gave it a random seed. A new `name` trains with the script's seed."
 
 
@@ -62,6 +64,9 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
         warn_of_difference(OTHER_SEED.format(name=name, ours=ours.seed, theirs=theirs.seed))
     elif not theirs.is_after_0_6:
         print_line(EARLIER_RELEASE)
+    elif was_loaded and not ours.is_loop and ours.origin == FIRST_CALL:
+        # PyTorch would train a second copy of loaded weights with other random numbers.
+        print_line(SAME_SEED)
 
 
 def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> Fingerprint:

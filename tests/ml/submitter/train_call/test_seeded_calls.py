@@ -242,3 +242,11 @@ def test_a_training_that_is_found_is_scored_on_this_calls_rows(
     train(notebook, build(0))
     assert not re.search("held-out|accuracy", capsys.readouterr().out)
     assert len(notebook.tasks) == 1
+
+
+def test_a_second_copy_of_loaded_weights_is_told_how_to_become_another_model(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first, second = build_pretrained(0), build_pretrained(0)
+    assert train(notebook, first) == train(notebook, second)
+    assert capsys.readouterr().out.count("as in an ensemble, set another seed") == 1
