@@ -71,8 +71,11 @@ def test_a_part_that_swaps_the_names_of_inputs_and_targets_is_another_training(n
     swapped = codec.replace(record, fields=record.fields[::-1], data_root=spec.data.root)
     Path("compiled", RECORD_FILE).write_bytes(codec.encode(swapped))
     submit(notebook, "compiled", continues=first)
-    standings = list_standings(verify(notebook.site, FOLDER, "--task", "train.py", "--replay", "all"))
-    assert (standings["training"], standings["computation"]) == ("false", "workers")
+    document = verify(notebook.site, FOLDER, "--task", "train.py", "--replay", "all")
+    standings = list_standings(document)
+    # The folder has only the hash of its floats, which cannot tell this lie from another CPU's rounding.
+    assert (standings["training"], standings["computation"]) == ("publisher", "workers")
+    assert "the data is not what the task was trained on" in " ".join(document["unconfirmed"])
 
 
 def test_the_suggested_command_refutes_no_honest_score(notebook):
