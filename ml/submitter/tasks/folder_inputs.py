@@ -215,9 +215,10 @@ class _Update:
     def report(self, backup: Path | None, warn: Warn) -> None:
         """Print what the folder now publishes, and warn of what it lacks or has lost."""
         inputs = self.folder / input_files.FOLDER
-        if self.include_data and self._measure(self.rows | self.starts):
-            rows, starts = (format_size(self._measure(paths)) for paths in (self.rows, self.starts))
-            print_line(f"Included {rows} of rows and {starts} of first weights in {inputs}, for anybody to read.")
+        sizes = {"rows": self._measure(self.rows), "first weights": self._measure(self.starts)}
+        included = " and ".join(f"{format_size(size)} of {kind}" for kind, size in sizes.items() if size)
+        if self.include_data and included:
+            print_line(f"Included {included} in {inputs}, for anybody to read.")
         remaining = input_files.list_input_files(self.folder, "data")
         if remaining and not self.include_data:
             print_line(f"{inputs} still has {format_size(self._measure(remaining))} of rows from another call.")
