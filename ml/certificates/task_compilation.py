@@ -18,7 +18,6 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.differences import (
     TASK_FILE,
     Comparison,
-    find_environment,
     find_threads,
 )
 from solvent.ml.certificates.folder_tensors import map_model
@@ -65,7 +64,7 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
         refusal = error
     # A merge has no training step to compare with. `_confirm_shards` tries both compilers.
     is_found = today is not None and (bool(last.origins) or all(_list_matches(today, last.spec)))
-    if not is_found and find_environment(verified) is None:  # release 0.5.0 recorded none
+    if not is_found:
         earlier_verified = replace_fields(verified, findings=Findings())
         with suppress(CaptureFailed), compiling_as_0_5() as faults:
             earlier = _open_as_certified(earlier_verified, source, scratch / "0.5.0")
