@@ -31,6 +31,8 @@ def answer_options(
                 from solvent.ml.certificates.task_checks import check_task
 
                 outcome = check_task(verified, options, Path(scratch))
+        if outcome.has_changed_folder:
+            return {}
         measured = dict(outcome.measured)
         if options.replay:
             if replayed := replay_folder(verified, options, outcome, on_plan):

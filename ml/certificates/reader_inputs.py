@@ -43,9 +43,11 @@ class TaskOutcome:
     :ivar shards: The bundles of a training in shards, by task, in training order.
     :ivar has_score: Whether a certified score is of the reader's rows.
     :ivar measured: The model's metrics on the reader's test rows.
+    :ivar has_changed_folder: Whether the file wrote into the folder. A replay would blame the publisher for that.
     """
 
     training: Bundle | None = None
     shards: Mapping[bytes, Bundle] = field(default_factory=dict)
     has_score: bool = False
     measured: Mapping[str, float] = field(default_factory=dict)
+    has_changed_folder: bool = False

@@ -94,7 +94,7 @@ def check_task(verified: Verified, options: Options, scratch: Path) -> TaskOutco
         watch.validate()
     except FolderChanged as error:  # whatever was found since may be about other files
         verified.findings.doubt(WEIGHTS, str(error))
-        return TaskOutcome()
+        return TaskOutcome(has_changed_folder=True)
     verified.findings.adopt(reading.findings)
     if reading.error is not None:
         raise reading.error

@@ -125,7 +125,8 @@ def test_other_libraries_excuse_other_inputs_but_no_other_label(scored: Notebook
 @pytest.mark.thorough(except_cases=["model.safetensors"])
 @pytest.mark.parametrize("name", ["model.safetensors", "config.json", "README.md"])
 def test_a_script_that_writes_into_the_folder_confirms_nothing(scored: Notebook, name: str) -> None:
-    document = check(scored, SCORED.replace("# between", f"torch.save(model.state_dict(), 'model/{name}')"))
+    text = SCORED.replace("# between", f"torch.save(model.state_dict(), 'model/{name}')")
+    document = check(scored, text, "--replay", "all")
     assert document["verdict"] == "unconfirmed"
     assert f"changed while --task ran, in `{name}`" in document["error"]
     assert "checked" not in list_standings(document).values()
