@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +13,7 @@ UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "
 """The functions whose results are in another order in another process, or on another file system."""
 OF_THE_MACHINE = ("cpu_count", "device_count", "is_bf16_supported", "get_device_capability")
 """The functions by which scripts choose their loader's workers, their batch size or their precision."""
+DEVICE = re.compile(r"(torch\.device\()?'(cuda|mps|xpu)(:\d+)?'\)?")
 REPEATING = (ast.For, ast.While, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp, ast.Lambda, ast.ClassDef)
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
@@ -20,6 +22,7 @@ class Syntax:
     """The syntax tree of a file; an empty one if that is no Python, as an archive or a compiled folder."""
 
     def __init__(self, path: Path) -> None:
+        self._path = path.resolve()
         tree = ast.Module([], [])
         if path.suffix not in (".pt2", ".onnx"):
             with suppress(SyntaxError, ValueError, OSError):  # reading it as a task file reports that
@@ -50,15 +53,48 @@ class Syntax:
         return len(calls) == 1 and self._runs_once(calls[0])
 
     def describe_variation(self) -> str:
-        """Say where the file reads a set, a directory or the machine's hardware; empty if it does not."""
-        for node in self._parents:
-            if isinstance(node, ast.Call) and _name_called(node) in OF_THE_MACHINE:
-                return f"Line {node.lineno} of your file depends on the machine"
-            is_unordered = isinstance(node, ast.SetComp) or _name_called(node) in UNORDERED
-            if is_unordered and not {"sorted", "len"} & set(map(_name_called, self._list_ancestors(node))):
-                assert isinstance(node, ast.expr)
-                return f"Line {node.lineno} of your file has a set or a list of files, whose order is not fixed"
+        """Say where the file, or a module of its own, may do otherwise on another machine; empty if nowhere."""
+        folder = self._path.parent
+        paths = [self._path]
+        for path in paths:  # it grows by what each one imports
+            syntax = Syntax(path)
+            for node in syntax._parents:
+                if isinstance(node, ast.expr) and (variation := syntax._find_variation(node)):
+                    return f"Line {node.lineno} of {'your file' if path == self._path else path.name} {variation}"
+            paths.extend(sorted(set(syntax._list_imported(folder)) - set(paths)))
         return ""
+
+    def _find_variation(self, node: ast.expr) -> str:
+        called = _name_called(node)
+        if called in OF_THE_MACHINE or (called == "is_available" and not self._names_device(node)):
+            return "depends on the machine"
+        if called == "backward" and any(isinstance(outer, ast.For | ast.While) for outer in self._list_ancestors(node)):
+            return "trains in PyTorch, whose results differ between machines"
+        is_unordered = isinstance(node, ast.SetComp) or called in UNORDERED
+        if is_unordered and not {"sorted", "len"} & set(map(_name_called, self._list_ancestors(node))):
+            return "has a set or a list of files, whose order is not fixed"
+        return ""
+
+    def _names_device(self, condition: ast.expr) -> bool:
+        """Return whether a condition only chooses a device's name, as in most scripts. That changes no task."""
+        choice = self._parents[condition]
+        return isinstance(choice, ast.IfExp) and bool(DEVICE.fullmatch(ast.unparse(choice.body)))
+
+    def _list_imported(self, folder: Path) -> Iterator[Path]:
+        """Yield the modules and packages that the file imports from a script's ``folder``."""
+        for node in self._parents:
+            if not isinstance(node, ast.Import | ast.ImportFrom):
+                continue
+            package = getattr(node, "module", None) or ""
+            level = getattr(node, "level", 0)
+            for alias in node.names:
+                place = self._path.joinpath(*[".."] * level).resolve() if level else folder
+                names = f"{package}.{alias.name}".lstrip(".").split(".")
+                if names[0] == "solvent":  # the script may be in a clone
+                    continue
+                for name in names:
+                    yield from filter(Path.is_file, (place / f"{name}.py", place / name / "__init__.py"))
+                    place /= name
 
     def _list_calls(self, *functions: str) -> list[ast.Call]:
         modules = {"solvent"}
