@@ -62,9 +62,14 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
         rebuild = partial(_run_again, verified, options, scratch / "again", trainings.bundles[: attempt.number])
         excuses = Excuses(circumstance=_find_circumstance(verified, run, attempt, failure), rebuild=rebuild)
         giver = f"the script, up to line {run.lines[attempt.number - 1]}, gives"
-        if attempt.number > 1:
+        if attempt.number > 1 or not run.syntax.trains_once:
             giver = f"the script, up to its call {attempt.number} in line {run.lines[attempt.number - 1]}, gives"
         record_training(verified, attempt.comparison, attempt.parts, excuses, giver)
+        if trainings.final and not run.syntax.trains_once:
+            findings.warnings.append(
+                f"The folder has the result of the script's call {attempt.number} of solvent.train. Any later call, "
+                "as in a loop, is not part of its training."
+            )
         if run.training is None and run.scores.has_score:
             findings.warnings.append("The scored rows were not compared with the script's training rows.")
     elif is_trained and trainings.bundles and not failure:

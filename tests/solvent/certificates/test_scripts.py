@@ -227,3 +227,10 @@ def test_an_input_that_git_did_not_download_is_no_forgery(scored: Notebook, patt
     document = check(scored, SCORED.replace("# change", "x *= 1 + 2e-7"))
     assert document["verdict"] == "unconfirmed"
     assert "lfs" in document["error"].lower()
+
+
+@pytest.mark.thorough
+def test_the_first_call_of_a_loop_does_not_pass_for_the_whole_loop(scored: Notebook) -> None:
+    document = check(scored, SCORED.replace("with solvent.dev():", "for epoch in range(5):"))
+    assert "up to its call 1 in line" in describe_claim(document), document
+    assert "Any later call" in str(document["warnings"])
