@@ -130,3 +130,12 @@ def test_a_lightning_script_is_confirmed(notebook: Notebook) -> None:
     publish(notebook, text)
     document = check(notebook, text)
     assert describe_claim(document).startswith("checked"), document
+
+
+@pytest.mark.thorough
+def test_a_baseline_without_the_adapter_is_not_the_folders_score(notebook: Notebook) -> None:
+    text = f"{LORA}with model.disable_adapter(): solvent.evaluate(trainer, budget=50){SCORE}"
+    publish(notebook, text, "llama")
+    document = check(notebook, text, "--", "llama")
+    assert document["ok"], document["error"]
+    assert list(list_standings(document).values())[-1] == "checked"

@@ -71,7 +71,7 @@ class ScoreMatcher:
         self.has_evaluated = True
         model = configs[0].model
         is_trained = bool(loaded) and digest_weights(model) == loaded  # half precision may have rounded them
-        is_certified = is_trained or has_saved_weights(self._verified, model)
+        is_certified = (is_trained or has_saved_weights(self._verified, model)) and not _has_disabled_adapter(model)
         matches = [self._find_scores(config) if is_certified else [] for config in configs]
         file = EvaluationFile(self._path, model, None, False, {"processor": configs[0].processor})
         if any(matches):
@@ -123,6 +123,11 @@ class ScoreMatcher:
                 f"No call of the script gave {name_score(score)}: {difference}. To leave it unchecked, pass --allow "
                 f"{score.path}.",
             )
+
+
+def _has_disabled_adapter(model: nn.Module) -> bool:
+    """Return whether a model runs as its base, as for a baseline. In Transformers, the same name is a method."""
+    return any(getattr(module, "disable_adapters", None) is True for module in model.modules())
 
 
 def _compute(config: EvaluationConfig, threads: int) -> Evaluation:
