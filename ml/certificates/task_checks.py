@@ -131,6 +131,10 @@ def _check_task_file(verified: Verified, options: Options, scratch: Path) -> Tas
         if source.is_file():
             excuses = excuses._replace(rebuild=partial(compile_twice, verified, source, scratch))
         shards = confirm_inputs(verified, described.training, source, options.base_file, excuses)
+        if Syntax(source).trains:
+            verified.findings.warnings.append(
+                "The file's build() and settings were compared. Its call of solvent.train was not, and may differ."
+            )
     has_format = _compare_evaluated_model(verified, described.evaluation)
     has_score = _check_scores(verified, described, options, may_load)
     if has_format:

@@ -139,3 +139,6 @@ def test_a_baseline_without_the_adapter_is_not_the_folders_score(notebook: Noteb
     document = check(notebook, text, "--", "llama")
     assert document["ok"], document["error"]
     assert list(list_standings(document).values())[-1] == "checked"
+    assert "No callback ran" not in str(document["warnings"])
+    callback = "from transformers import TrainerCallback; trainer.add_callback(TrainerCallback())"
+    assert "No callback ran" in str(check(notebook, LORA.replace("# earlier", callback), "--", "llama")["warnings"])

@@ -70,6 +70,8 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
                 f"The folder has the result of the script's call {attempt.number} of solvent.train. Any later call, "
                 "as in a loop, is not part of its training."
             )
+        if run.syntax.has_callbacks:
+            findings.warnings.append("No callback ran. The script itself may stop elsewhere, or keep an earlier model.")
         if run.training is None and run.scores.has_score:
             findings.warnings.append("The scored rows were not compared with the script's training rows.")
     elif is_trained and trainings.bundles and not failure:

@@ -52,6 +52,13 @@ class Syntax:
         calls = self._list_calls("train")
         return len(calls) == 1 and self._runs_once(calls[0])
 
+    @property
+    def has_callbacks(self) -> bool:
+        """Whether it gives a trainer something that may stop it, or choose its model."""
+        keywords = {node.arg for node in self._parents if isinstance(node, ast.keyword)}
+        adds_one = "add_callback" in map(_name_called, self._parents)
+        return adds_one or bool(keywords & {"callbacks", "load_best_model_at_end"})
+
     def describe_variation(self) -> str:
         """Say where the file, or a module of its own, may do otherwise on another machine; empty if nowhere."""
         folder = self._path.parent

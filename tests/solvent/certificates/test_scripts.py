@@ -204,6 +204,7 @@ if __name__ == "__main__":
     document = check(notebook, text)
     assert document["ok"], document
     assert giver in describe_claim(document)
+    assert ("Its call of solvent.train was not" in str(document["warnings"])) == (giver == "task file")
 
 
 @pytest.mark.thorough
