@@ -271,7 +271,8 @@ static void multiply_windows(const struct convolution *c, const float *weights, 
                 c->h.dilation == 1;
     struct operand right = {weights, c->outputs, inner, 1};
     if (whole) {
-        gemm_part((struct operand){c->image, c->images, inner, 1}, right, inner, out, part, parts, scratch);
+        struct operand left = {c->image, c->images, inner, 1};
+        gemm_part(&(struct matmul){left, right, inner, out, c->outputs}, part, parts, scratch);
         return;
     }
     struct range images = partition(c->images, part, parts);

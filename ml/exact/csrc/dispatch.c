@@ -63,8 +63,27 @@ int solvent_fpu_fault(void) {
     return 0;
 }
 
-/* Below this, waking a sleeping thread costs more than it saves. */
-enum { MIN_PARALLEL_NANOSECONDS = 24000 };
+struct call {
+    const struct solvent_kernels *kernels;
+    const struct solvent_instruction *instruction;
+    uint32_t step;
+};
+
+static void run_part(const void *context, int part, int parts, float *scratch) {
+    const struct call *call = context;
+    call->kernels->run(call->instruction, call->step, part, parts, scratch);
+}
+
+/* An operator gets only one part for each thread if every part packs an operand, or passes over all rows. */
+static int count_parts(int op, struct solvent_team team) {
+    switch (op) {
+        case OP_CONV2D:
+        case OP_MATMUL_INT8:
+        case OP_COL_SUM:
+        case OP_SCATTER_ROWS: return team.threads;
+        default: return team.parts;
+    }
+}
 
 /* Execute plan[first..last) in order. Returns 0, or the FPU fault that made it refuse. */
 int solvent_run(struct solvent_pool *pool, int instruction_set, const struct solvent_instruction *plan, int64_t first,
@@ -73,10 +92,11 @@ int solvent_run(struct solvent_pool *pool, int instruction_set, const struct sol
     if (fault != 0) return fault;
     const struct solvent_kernels *kernels = kernels_at(instruction_set);
     if (kernels == NULL) return -1;
-    int threads = solvent_pool_threads(pool);
     for (int64_t i = first; i < last; i++) {
-        int parts = plan[i].work >= MIN_PARALLEL_NANOSECONDS ? threads : 1;
-        solvent_pool_run(pool, kernels, &plan[i], step, parts);
+        const struct solvent_instruction *in = &plan[i];
+        struct solvent_team team = solvent_team_for(pool, in->work);
+        if (in->op == OP_MATMUL || in->op == OP_BATCH_MATMUL) kernels->run_matmul(in, team);
+        else solvent_team_run(team, run_part, &(struct call){kernels, in, step}, count_parts(in->op, team));
     }
     return 0;
 }

@@ -1,4 +1,4 @@
-/* Bit-exact matmul.
+/* Bit-exact matmul of any shape. matmul.h gives some shapes to faster kernels.
  *
  * Summation order (blocked_sum in runtime/vm/instructions.py): k is cut into blocks of 256. Within a block,
  * s = fma(a_k, b_k, s) from +0, with k ascending. The blocks' sums are added in order. Lanes, registers and threads
@@ -78,6 +78,18 @@ static __attribute__((noinline)) void make_canonical(float *to, int64_t to_strid
             store(to + i * to_stride + v * LANES, canonical_lanes(load(to + i * to_stride + v * LANES)));
 }
 
+/* The first block of k stores its sums, and later ones add theirs. The last block makes NaN canonical. */
+#define STORE_TILE(s, to, to_stride, first, last) \
+    if (!first) { \
+        EACH_SUM s[i][v] = load(to + i * to_stride + v * LANES) + s[i][v]; \
+    } \
+    lanes nan_check[sizeof s[0] / sizeof(lanes)] = {{0}}; \
+    EACH_SUM store(to + i * to_stride + v * LANES, s[i][v]); \
+    EACH_SUM nan_check[v] = i == 0 ? s[i][v] : nan_check[v] + s[i][v]; \
+    for (int v = 1; v < vectors; v++) nan_check[0] += nan_check[v]; \
+    if (last && __builtin_expect(sign_mask(nan_check[0] != nan_check[0]) != 0, 0)) \
+        make_canonical(to, to_stride, rows, vectors);
+
 /* Whether a sum is -0. */
 INLINE int has_negative_zero(const int rows, const int vectors, lanes s[MR][NR_VECTORS]) {
     lane_bits found = {0};
@@ -85,8 +97,7 @@ INLINE int has_negative_zero(const int rows, const int vectors, lanes s[MR][NR_V
     return sign_mask(found) != 0;
 }
 
-/* Compute a tile over `depth` <= KC values of k. The first block stores it in `to`, and later ones add to it. The last
- * block makes NaN canonical.
+/* Compute a tile over `depth` <= KC values of k.
  *
  * `skipped` counts the following values of k at which P is zero. If they could change a sum (triangles.h), this returns
  * 1 and writes nothing. */
@@ -96,14 +107,7 @@ INLINE int micro_kernel(const int rows, const int vectors, int64_t depth, int64_
     for (int i = 0; i < rows; i++) __builtin_prefetch(to + i * to_stride, 1);
     SUM_BLOCK(s, 0, depth, q + k * q_k_stride + v * LANES, p[i * p_row_stride + k * p_k_stride])
     if (skipped > 0 && has_negative_zero(rows, vectors, s)) return 1;
-    if (!first) {
-        EACH_SUM s[i][v] = load(to + i * to_stride + v * LANES) + s[i][v];
-    }
-    lanes nan_check[NR_VECTORS] = {{0}};
-    EACH_SUM store(to + i * to_stride + v * LANES, s[i][v]), nan_check[v] = i == 0 ? s[i][v] : nan_check[v] + s[i][v];
-    for (int v = 1; v < vectors; v++) nan_check[0] += nan_check[v];
-    if (last && __builtin_expect(sign_mask(nan_check[0] != nan_check[0]) != 0, 0))
-        make_canonical(to, to_stride, rows, vectors);
+    STORE_TILE(s, to, to_stride, first, last)
     return 0;
 }
 
@@ -187,6 +191,14 @@ INLINE void copy_floats(float *to, const float *from, const int64_t n) {
         for (int64_t i = 0; i < n; i += LANES) store(to + i, load(from + i));
 }
 
+/* Copy at most a tile's row. The branches are the same for row after row. */
+INLINE void copy_few(float *to, const float *from, int64_t n) {
+    for (; n >= 8; n -= 8, to += 8, from += 8) memcpy(to, from, 8 * sizeof(float));
+    if (n & 4) memcpy(to, from, 4 * sizeof(float)), to += 4, from += 4;
+    if (n & 2) memcpy(to, from, 2 * sizeof(float)), to += 2, from += 2;
+    if (n & 1) *to = *from;
+}
+
 /* Pack `count` columns into panels [k][column] of `width` columns each. A panel_stride above `width` allows copies of
  * whole vectors; the extra columns are never read. If columns are contiguous, K_STEP values of k are packed for all
  * panels at a time, so that reads are sequential. */
@@ -261,6 +273,12 @@ static void scattered_tile(int rows, int64_t columns, int64_t depth, int64_t ski
 
 INLINE int64_t clamp(int64_t low, int64_t x, int64_t high) { return x < low ? low : x > high ? high : x; }
 
+/* How many terms must be summed of the block that starts at k (repeats.h). */
+INLINE int64_t count_block_terms(int64_t k, int64_t inner, int64_t repeated_terms) {
+    int64_t depth = min_i64(inner - k, KC);
+    return repeated_terms > 0 ? clamp(1, inner - repeated_terms - k, depth) : depth;
+}
+
 /* Multiply a block of P by one panel of Q, into columns [j, j + columns) of the output. */
 static void multiply_panel(struct operand p, int64_t tile_stride, int64_t columns, int64_t depth, const float *q,
                            int64_t q_k_stride, struct output_view out, int64_t j, int first, int last) {
@@ -298,8 +316,7 @@ static void gemm(struct operand p, struct panel_source q, struct range columns, 
     for (int64_t jc = columns.first; jc < columns.last; jc += NC) {
         int64_t end = columns.last - jc < NC ? columns.last : jc + NC;
         for (int64_t k = 0; k < inner || k == 0; k += KC) {
-            int64_t depth = inner - k < KC ? inner - k : KC;
-            if (p.repeated_terms > 0) depth = clamp(1, inner - p.repeated_terms - k, depth);
+            int64_t depth = count_block_terms(k, inner, p.repeated_terms);
             int first = k == 0, last = k + KC >= inner;
             int64_t packed = !q_in_place ? jc : (end - jc) % LANES == 0 ? end : end - (end - jc) % NR;
             if (packed < end) q.pack(q.from, packed, end - packed, k, depth, scratch + (packed - jc) * depth);
@@ -344,63 +361,38 @@ static void gemm_oriented(struct operand a, struct operand b, int64_t inner, flo
 
 /* One thread's rows of an operand, split at multiples of `unit`. Sets *first to the first of them. */
 INLINE struct operand partition_operand(struct operand whole, int64_t unit, int part, int parts, int64_t *first) {
-    struct range assigned = partition((whole.count + unit - 1) / unit, part, parts);
-    int64_t last = assigned.last * unit < whole.count ? assigned.last * unit : whole.count;
-    *first = assigned.first * unit;
+    struct range assigned = partition_by(unit, whole.count, part, parts);
+    *first = assigned.first;
     struct operand operand = whole;
     operand.data += *first * whole.row_stride;
-    operand.count = last - *first;
-    if (last < whole.count) operand.repeated_rows = 0;
+    operand.count = assigned.last - assigned.first;
+    if (assigned.last < whole.count) operand.repeated_rows = 0;
     return operand;
 }
 
-/* One thread's part of A times B, into a row-major matrix. Threads split the longer dimension of the output. */
-static void gemm_part(struct operand a, struct operand b, int64_t inner, float *out, int part, int parts,
-                      float *scratch) {
-    int64_t row = 0, column = 0, width = b.count;
-    if (b.count >= a.count) b = partition_operand(b, NR, part, parts, &column);
-    else a = partition_operand(a, NR, part, parts, &row);
-    if (a.count <= 0 || b.count <= 0) return;
-    out += row * width + column;
-    gemm_oriented(a, b, inner, out, width, 1, scratch);
-    repeat_row(out + (a.count - 1) * width, b.count, width, a.repeated_rows);
+/* A times B, into the rows of `out`. If `b_bf16` is set, B's elements are the bfloat16 there, not those of `b.data`. */
+struct matmul {
+    struct operand a, b;
+    int64_t inner;
+    float *out;
+    int64_t out_stride;
+    const char *b_bf16;
+};
+
+/* Fill some columns of the output's repeated rows, once the last distinct row has them. */
+static void repeat_last_row(const struct matmul *m, struct range columns) {
+    float *last_row = m->out + (m->a.count - 1) * m->out_stride;
+    repeat_row(last_row + columns.first, columns.last - columns.first, m->out_stride, m->a.repeated_rows);
 }
 
-/* size: m, n, k. scalar: whether A is transposed, and whether B is. */
-static void matmul(const struct solvent_instruction *in, int part, int parts, float *scratch) {
-    int64_t m = in->size[0], n = in->size[1], inner = in->size[2];
-    struct operand a = {in->in[0], m, in->scalar[0] ? 1 : inner, in->scalar[0] ? m : 1};
-    struct operand b = {in->in[1], n, in->scalar[1] ? inner : 1, in->scalar[1] ? 1 : n};
-    if (!in->scalar[0]) {
-        a.repeated_rows = count_repeated_rows(a.data, m, inner);
-        a.count -= a.repeated_rows;
-    } else if (!in->scalar[1]) {
-        a.repeated_terms = b.repeated_terms = count_repeated_terms(a.data, m, b.data, n, inner);
-    }
-    gemm_part(a, b, inner, in->out[0], part, parts, scratch);
-}
-
-/* size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K. stride[1]: B along B1, B2, K, N.
- * scalar[0]: the output is [B1, M, B2, N]. scalar[1]: outputs above the diagonal are never read.
- * Threads split the batch or, if it has fewer matrices than there are threads, the rows of each. */
-static void batch_matmul(const struct solvent_instruction *in, int part, int parts, float *scratch) {
-    int64_t inner_batches = in->size[1], m = in->size[2], n = in->size[3], inner = in->size[4],
-            count = in->size[0] * inner_batches;
-    const int64_t *a_stride = in->stride[0], *b_stride = in->stride[1];
-    int64_t out_stride = in->scalar[0] ? inner_batches * n : n;
-    int split = count < parts;
-    struct range assigned = split ? (struct range){0, count} : partition(count, part, parts);
-    struct range rows = split ? partition(m, part, parts) : (struct range){0, m};
-    if (rows.first >= rows.last) return;
-    for (int64_t b = assigned.first; b < assigned.last; b++) {
-        int64_t outer = b / inner_batches, batch = b % inner_batches;
-        const float *a_at = (const float *)in->in[0] + in->offset[0] + outer * a_stride[0] + batch * a_stride[1];
-        const float *b_at = (const float *)in->in[1] + in->offset[1] + outer * b_stride[0] + batch * b_stride[1];
-        float *out = (float *)in->out[0] + (in->scalar[0] ? outer * m * inner_batches * n + batch * n : b * m * n);
-        struct operand left = {a_at + rows.first * a_stride[2], rows.last - rows.first, a_stride[2], a_stride[3]};
-        struct operand right = {b_at, n, b_stride[3], b_stride[2]};
-        if (in->scalar[1]) left.triangle = MASKED, left.diagonal = rows.first;
-        else if (!split && b_stride[3] == 1) left.triangle = triangle_of(left, inner, b_at, b_stride[2], n);
-        gemm_oriented(left, right, inner, out + rows.first * out_stride, out_stride, 1, scratch);
-    }
+/* One thread's part of a `struct matmul` of f32. Threads split the longer dimension of the output. */
+static void gemm_part(const void *whole, int part, int parts, float *scratch) {
+    struct matmul m = *(const struct matmul *)whole;
+    int64_t row = 0, column = 0;
+    if (m.b.count >= m.a.count) m.b = partition_operand(m.b, NR, part, parts, &column);
+    else m.a = partition_operand(m.a, NR, part, parts, &row);
+    if (m.a.count <= 0 || m.b.count <= 0) return;
+    m.out += row * m.out_stride + column;
+    gemm_oriented(m.a, m.b, m.inner, m.out, m.out_stride, 1, scratch);
+    repeat_last_row(&m, (struct range){0, m.b.count});
 }

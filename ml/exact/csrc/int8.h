@@ -7,8 +7,3 @@ enum {
     ROTATION = 64,
     INT8_GROUP = 128,
 };
-
-typedef uint32_t lane_words __attribute__((vector_size(LANES * 4)));
-
-INLINE int64_t ceil_div(int64_t count, int64_t unit) { return (count + unit - 1) / unit; }
-INLINE int64_t min_i64(int64_t x, int64_t limit) { return x < limit ? x : limit; }

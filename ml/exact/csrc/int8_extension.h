@@ -9,4 +9,6 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
     else EXTENDS.run(in, step, part, parts, scratch);
 }
 
-const struct solvent_kernels KERNELS = {SET_NAME, run};
+static void run_matmul(const struct solvent_instruction *in, struct solvent_team team) { EXTENDS.run_matmul(in, team); }
+
+const struct solvent_kernels KERNELS = {SET_NAME, run, run_matmul};

@@ -9,6 +9,7 @@
 #define LANES 8
 #define MR 6
 #define NR_VECTORS 2
+#define WIDE_VECTORS 2
 #define KERNELS solvent_avx2
 #define SET_NAME "avx2"
 #define SOLVENT_FUSED(a, b, c) (lanes) _mm256_fmadd_ps((__m256)(a), (__m256)(b), (__m256)(c))

@@ -10,6 +10,7 @@
 #define LANES 16
 #define MR 8
 #define NR_VECTORS 2
+#define WIDE_VECTORS 3
 #define KERNELS solvent_avx512
 #define SET_NAME "avx512"
 #define SOLVENT_FUSED(a, b, c) (lanes) _mm512_fmadd_ps((__m512)(a), (__m512)(b), (__m512)(c))

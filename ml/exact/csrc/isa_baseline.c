@@ -6,11 +6,13 @@
 #if defined(__aarch64__)
 #include <arm_neon.h>
 #define MR 8
+#define WIDE_VECTORS 3
 #define SET_NAME "neon"
 #define SOLVENT_FUSED(a, b, c) (lanes) vfmaq_f32((float32x4_t)(c), (float32x4_t)(a), (float32x4_t)(b))
 #define SOLVENT_FUSED_DOUBLE(a, b, c) (doubles) vfmaq_f64((float64x2_t)(c), (float64x2_t)(a), (float64x2_t)(b))
 #else
 #define MR 4
+#define WIDE_VECTORS 2
 #define SET_NAME "baseline"
 #endif
 #if defined(__x86_64__)

@@ -1,9 +1,13 @@
-/* The body of every instruction set: included once per translation unit, after LANES, MR, NR_VECTORS and KERNELS are
- * set. */
+/* The body of every instruction set: included once per translation unit, after LANES, MR, NR_VECTORS, WIDE_VECTORS and
+ * KERNELS are set. */
 #include "solvent.h"
 #include "vectors.h"
 #include "operations.h"
 #include "gemm.h"
+#include "wide_packing.h"
+#include "wide_gemm.h"
+#include "thin_gemm.h"
+#include "matmul.h"
 #include "int8.h"
 #include "int8_quantize.h"
 #include "int8_gemm.h"
@@ -39,7 +43,6 @@
 
 static void run(const struct solvent_instruction *in, uint32_t step, int part, int parts, float *scratch) {
     switch (in->op) {
-        case OP_MATMUL: matmul(in, part, parts, scratch); break;
         case OP_QUANTIZE_INT8: quantize_int8(in, part, parts, scratch); break;
         case OP_MATMUL_INT8: matmul_int8(in, part, parts, scratch); break;
         case OP_ADD:
@@ -79,7 +82,6 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_MOVE_WORD:
         case OP_MOVE_BYTE: move_strided(in, part, parts); break;
         case OP_MAP: map_fused(in, part, parts, scratch); break;
-        case OP_BATCH_MATMUL: batch_matmul(in, part, parts, scratch); break;
         case OP_BLOCK_SQUARE_SUM: block_square_sum(in, part, parts); break;
         case OP_PAD: pad(in, part, parts); break;
         case OP_CONCAT: concat(in, part, parts); break;
@@ -98,4 +100,4 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
     }
 }
 
-const struct solvent_kernels KERNELS = {SET_NAME, run};
+const struct solvent_kernels KERNELS = {SET_NAME, run, run_matmul};

@@ -24,9 +24,9 @@ struct solvent_pool {
     int threads, started, active, open, stop;
     uint64_t generation;
     pid_t owner;
-    const struct solvent_kernels *kernels;
-    const struct solvent_instruction *instruction;
-    uint32_t step;
+    float *shared;
+    solvent_task *task;
+    const void *context;
     int parts;
     atomic_int next;
     struct worker *workers;
@@ -36,7 +36,7 @@ static void take_parts(struct solvent_pool *pool, float *scratch) {
     for (;;) {
         int part = atomic_fetch_add(&pool->next, 1);
         if (part >= pool->parts) return;
-        pool->kernels->run(pool->instruction, pool->step, part, pool->parts, scratch);
+        pool->task(pool->context, part, pool->parts, scratch);
     }
 }
 
@@ -74,6 +74,13 @@ static void start(struct solvent_pool *pool) {
     }
 }
 
+static void free_pool(struct solvent_pool *pool) {
+    free(pool->shared);
+    for (int i = 0; i < pool->threads; i++) free(pool->workers[i].scratch);
+    free(pool->workers);
+    free(pool);
+}
+
 struct solvent_pool *solvent_pool_open(int threads) {
     struct solvent_pool *pool = calloc(1, sizeof *pool);
     if (pool == NULL) return NULL;
@@ -83,15 +90,16 @@ struct solvent_pool *solvent_pool_open(int threads) {
         free(pool);
         return NULL;
     }
+    pool->shared = aligned_alloc(64, (size_t)pool->threads * SHARED_FLOATS * sizeof(float));
+    int is_allocated = pool->shared != NULL;
     for (int i = 0; i < pool->threads; i++) {
         pool->workers[i].pool = pool;
         pool->workers[i].scratch = aligned_alloc(64, SCRATCH_FLOATS * sizeof(float));
-        if (pool->workers[i].scratch == NULL) {
-            for (int j = 0; j < i; j++) free(pool->workers[j].scratch);
-            free(pool->workers);
-            free(pool);
-            return NULL;
-        }
+        is_allocated &= pool->workers[i].scratch != NULL;
+    }
+    if (!is_allocated) {
+        free_pool(pool);
+        return NULL;
     }
     start(pool);
     return pool;
@@ -109,31 +117,41 @@ void solvent_pool_close(struct solvent_pool *pool) {
         pthread_cond_destroy(&pool->wake);
         pthread_cond_destroy(&pool->idle);
     }
-    for (int i = 0; i < pool->threads; i++) free(pool->workers[i].scratch);
-    free(pool->workers);
-    free(pool);
+    free_pool(pool);
 }
 
-int solvent_pool_threads(const struct solvent_pool *pool) { return pool->threads; }
+enum {
+    MIN_PARALLEL_NANOSECONDS = 24000, /* below this, waking a sleeping thread costs more than it saves */
+    MAX_PARTS_PER_THREAD = 4,
+};
 
-void solvent_pool_run(struct solvent_pool *pool, const struct solvent_kernels *kernels,
-                      const struct solvent_instruction *instruction, uint32_t step, int parts) {
-    if (parts <= 1) {
-        kernels->run(instruction, step, 0, 1, pool->workers[0].scratch);
+/* The team for work that would take one core about that long. */
+struct solvent_team solvent_team_for(struct solvent_pool *pool, int64_t nanoseconds) {
+    float *scratch = pool->workers[0].scratch;
+    if (pool->threads == 1 || nanoseconds < MIN_PARALLEL_NANOSECONDS) return (struct solvent_team){1, 1, scratch};
+    int64_t parts_per_thread = 1 + nanoseconds / pool->threads / (2 * MIN_PARALLEL_NANOSECONDS);
+    if (parts_per_thread > MAX_PARTS_PER_THREAD) parts_per_thread = MAX_PARTS_PER_THREAD;
+    return (struct solvent_team){pool->threads, pool->threads * (int)parts_per_thread, scratch, pool->shared, pool};
+}
+
+/* Run all parts of a task, and return when they are done. */
+void solvent_team_run(struct solvent_team team, solvent_task *task, const void *context, int parts) {
+    if (team.threads == 1 || parts == 1) {
+        for (int part = 0; part < parts; part++) task(context, part, parts, team.scratch);
         return;
     }
+    struct solvent_pool *pool = team.pool;
     if (pool->owner != getpid()) start(pool);
     pthread_mutex_lock(&pool->lock);
-    pool->kernels = kernels;
-    pool->instruction = instruction;
-    pool->step = step;
+    pool->task = task;
+    pool->context = context;
     pool->parts = parts;
     atomic_store(&pool->next, 0);
     pool->open = 1;
     pool->generation++;
     pthread_cond_broadcast(&pool->wake);
     pthread_mutex_unlock(&pool->lock);
-    take_parts(pool, pool->workers[0].scratch);
+    take_parts(pool, team.scratch);
     pthread_mutex_lock(&pool->lock);
     pool->open = 0;
     while (pool->active > 0) pthread_cond_wait(&pool->idle, &pool->lock);

@@ -53,15 +53,31 @@ struct solvent_instruction {
     int64_t work;
 };
 
-/* What an instruction set provides: part `part` of `parts` of one instruction. `scratch` holds SCRATCH_FLOATS
- * floats. */
+/* The threads that work on one instruction: all of a pool's, or only the calling one.
+ *
+ * parts    how many parts the work is worth. With more parts than threads, a fast core takes more than a slow one
+ * scratch  the calling thread's SCRATCH_FLOATS floats
+ * shared   with several threads, threads * SHARED_FLOATS floats that all may use */
+struct solvent_team {
+    int threads, parts;
+    float *scratch, *shared;
+    struct solvent_pool *pool;
+};
+
+/* Do part `part` of `parts` of some work. `scratch` is that of the thread which takes the part. */
+typedef void solvent_task(const void *context, int part, int parts, float *scratch);
+
+/* What an instruction set provides. `run` computes one part of an instruction. matmul and batch_matmul go to
+ * `run_matmul`, which divides the work itself, since its threads share what they pack. */
 struct solvent_kernels {
     const char *name;
     void (*run)(const struct solvent_instruction *instruction, uint32_t step, int part, int parts, float *scratch);
+    void (*run_matmul)(const struct solvent_instruction *instruction, struct solvent_team team);
 };
 
 /* Each thread's scratch holds packed panels, a padded image, or the slots of a map. */
 #define SCRATCH_FLOATS (1 << 20)
+#define SHARED_FLOATS (1 << 18)
 
 extern const struct solvent_kernels solvent_baseline;
 #if defined(__x86_64__)
@@ -86,12 +102,10 @@ void solvent_shuffle(int64_t *order, int64_t count, int rounds, const int64_t *p
                      int64_t coin_bytes);
 
 /* The public API (dispatch.c, pool.c). */
-struct solvent_pool;
 struct solvent_pool *solvent_pool_open(int threads);
 void solvent_pool_close(struct solvent_pool *pool);
-void solvent_pool_run(struct solvent_pool *pool, const struct solvent_kernels *kernels,
-                      const struct solvent_instruction *instruction, uint32_t step, int parts);
-int solvent_pool_threads(const struct solvent_pool *pool);
+struct solvent_team solvent_team_for(struct solvent_pool *pool, int64_t nanoseconds);
+void solvent_team_run(struct solvent_team team, solvent_task *task, const void *context, int parts);
 
 int solvent_fpu_fault(void);
 const char *solvent_sources(void);

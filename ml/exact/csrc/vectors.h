@@ -7,25 +7,39 @@
 #define INDEPENDENT _Pragma("clang loop vectorize(assume_safety)")
 #define UNROLL _Pragma("clang loop unroll(full)")
 #define UNROLL_TWICE _Pragma("clang loop unroll_count(2)")
+#define UNROLL_FOUR_TIMES _Pragma("clang loop unroll_count(4)")
 #else
 #define INDEPENDENT _Pragma("GCC ivdep")
 #define UNROLL _Pragma("GCC unroll 16")
 #define UNROLL_TWICE _Pragma("GCC unroll 2")
+#define UNROLL_FOUR_TIMES _Pragma("GCC unroll 4")
 #endif
 
 #include "scalars.h"
 
 typedef float lanes __attribute__((vector_size(LANES * 4)));
 typedef int32_t lane_bits __attribute__((vector_size(LANES * 4)));
+typedef uint32_t lane_words __attribute__((vector_size(LANES * 4)));
 typedef float unaligned_lanes __attribute__((vector_size(LANES * 4), aligned(4), may_alias));
 typedef float quad __attribute__((vector_size(16)));
 typedef float unaligned_quad __attribute__((vector_size(16), aligned(4), may_alias));
+
+enum { LINE_FLOATS = 16 }; /* in a cache line */
+
+INLINE int64_t ceil_div(int64_t count, int64_t unit) { return (count + unit - 1) / unit; }
+INLINE int64_t min_i64(int64_t x, int64_t limit) { return x < limit ? x : limit; }
 
 struct range {
     int64_t first, last;
 };
 INLINE struct range partition(int64_t count, int part, int parts) {
     return (struct range){count * part / parts, count * (part + 1) / parts};
+}
+
+/* A part of `count` elements that is cut at multiples of `unit`. */
+INLINE struct range partition_by(int64_t unit, int64_t count, int part, int parts) {
+    struct range units = partition(ceil_div(count, unit), part, parts);
+    return (struct range){units.first * unit, min_i64(units.last * unit, count)};
 }
 
 INLINE lanes load(const float *p) { return *(const unaligned_lanes *)p; }
@@ -67,6 +81,39 @@ INLINE uint64_t sign_mask(lane_bits x) {
     for (int l = 0; l < LANES; l++) signs |= (uint64_t)(x[l] < 0) << l;
     return signs;
 #endif
+}
+
+#define FOUR_LANES(INDEX, size, l) INDEX(size, l), INDEX(size, l + 1), INDEX(size, l + 2), INDEX(size, l + 3)
+#define EIGHT_LANES(INDEX, size, l) FOUR_LANES(INDEX, size, l), FOUR_LANES(INDEX, size, l + 4)
+#if LANES == 4
+#define ALL_LANES(INDEX, size) FOUR_LANES(INDEX, size, 0)
+#elif LANES == 8
+#define ALL_LANES(INDEX, size) EIGHT_LANES(INDEX, size, 0)
+#else
+#define ALL_LANES(INDEX, size) EIGHT_LANES(INDEX, size, 0), EIGHT_LANES(INDEX, size, 8)
+#endif
+
+/* In each 2 x 2 group of blocks of size x size floats, swap the two blocks that are off the diagonal. */
+#define UPPER_INDEX(size, l) ((l) & size ? LANES + (l) - size : (l))
+#define LOWER_INDEX(size, l) ((l) & size ? LANES + (l) : (l) + size)
+#define SWAP_BLOCKS(rows, size) \
+    UNROLL \
+    for (int pair = 0; pair < LANES / 2; pair++) { \
+        int i = pair / size * 2 * size + pair % size; \
+        lanes upper = rows[i], lower = rows[i + size]; \
+        rows[i] = __builtin_shufflevector(upper, lower, ALL_LANES(UPPER_INDEX, size)); \
+        rows[i + size] = __builtin_shufflevector(upper, lower, ALL_LANES(LOWER_INDEX, size)); \
+    }
+
+INLINE void transpose_lanes(lanes rows[LANES]) {
+#if LANES > 8
+    SWAP_BLOCKS(rows, 8)
+#endif
+#if LANES > 4
+    SWAP_BLOCKS(rows, 4)
+#endif
+    SWAP_BLOCKS(rows, 2)
+    SWAP_BLOCKS(rows, 1)
 }
 
 /* a * b + c rounded once. Without the instruction: the product of two floats is exact in double; TwoSum gives the sum's

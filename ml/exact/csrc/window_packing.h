@@ -49,14 +49,6 @@ INLINE struct taps find_taps(int64_t stride, int64_t input_dilation, int64_t lef
     return t;
 }
 
-/* n <= NR floats; the branches are the same for channel after channel. */
-INLINE void copy_few(float *to, const float *from, int64_t n) {
-    for (; n >= 8; n -= 8, to += 8, from += 8) memcpy(to, from, 8 * sizeof(float));
-    if (n & 4) memcpy(to, from, 4 * sizeof(float)), to += 4, from += 4;
-    if (n & 2) memcpy(to, from, 2 * sizeof(float)), to += 2, from += 2;
-    if (n & 1) *to = *from;
-}
-
 /* Copy taps [tap, tap + n) of row i of the window at (top, left). */
 INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t top, int64_t left, int64_t i,
                       int64_t tap, int64_t n, float *to, const int64_t panel_stride) {

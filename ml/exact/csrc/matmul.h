@@ -1,0 +1,138 @@
+/* matmul and batch_matmul: choose a kernel by the shape, and divide the work. All kernels give the same bits. */
+enum matmul_kernel {
+    GENERAL_KERNEL, /* gemm.h */
+    WIDE_KERNEL,    /* wide_gemm.h */
+    THIN_A_KERNEL,  /* thin_gemm.h, with A as the thin operand */
+    THIN_B_KERNEL,
+};
+
+/* The limits below are measured. gemm.h is faster with a Q that fits the L2 cache. */
+INLINE int suits_thin(struct operand p, struct operand q, int64_t inner) {
+    int is_large = q.count >= 256 && inner >= KC && q.count * inner >= 1 << 18;
+    return p.count >= THIN_MR && p.count <= MAX_THIN && q.row_stride == 1 && is_large;
+}
+
+INLINE int suits_wide(const struct matmul *m, int threads) {
+    int64_t rows = m->a.count, columns = m->b.count;
+    if (rows < 64 || m->a.repeated_terms > 0) return 0;
+    if (m->a.k_stride != 1) {
+        /* A is copied for each chunk. That pays if chunks are large, or if gemm.h's threads would repeat more. */
+        int copying_pays = m->a.row_stride == 1 && (LANES == 16 || threads > 2);
+        return copying_pays && rows >= 256 && columns >= 128 && m->inner >= 64;
+    }
+    if (columns < LANES) return columns >= LANES / 2; /* gemm.h writes partial tiles once for each block of k */
+    return rows >= 512 ? columns >= 128 : columns >= 256 && m->inner >= 64;
+}
+
+static enum matmul_kernel choose_kernel(const struct matmul *m, int threads) {
+    if (m->b_bf16 != NULL) return WIDE_KERNEL;
+    if (m->a.triangle != DENSE) return GENERAL_KERNEL;
+    if (m->a.repeated_rows == 0 && suits_thin(m->a, m->b, m->inner)) return THIN_A_KERNEL;
+    if (m->a.repeated_rows == 0 && suits_thin(m->b, m->a, m->inner)) return THIN_B_KERNEL;
+    return suits_wide(m, threads) ? WIDE_KERNEL : GENERAL_KERNEL;
+}
+
+/* The team of a thread that already has its part. */
+INLINE struct solvent_team alone(float *scratch) { return (struct solvent_team){1, 1, scratch}; }
+
+/* Compute a matmul. A triangular one needs a team of one thread. */
+static void multiply(const struct matmul *m, struct solvent_team team) {
+    switch (choose_kernel(m, team.threads)) {
+        case GENERAL_KERNEL: solvent_team_run(team, gemm_part, m, team.threads); break;
+        case WIDE_KERNEL: wide_gemm(m, team); break;
+        case THIN_A_KERNEL: {
+            struct thin_matmul thin = {m->a, m->b, m->inner, m->out, m->out_stride, 1};
+            solvent_team_run(team, thin_gemm_part, &thin, team.threads);
+            break;
+        }
+        case THIN_B_KERNEL: {
+            struct thin_matmul thin = {m->b, m->a, m->inner, m->out, 1, m->out_stride};
+            solvent_team_run(team, thin_gemm_part, &thin, team.threads);
+            break;
+        }
+    }
+}
+
+/* Point B at an element of the second input, which is bfloat16 if scalar[2] is set. */
+INLINE void locate_b(struct matmul *m, const struct solvent_instruction *in, int64_t element) {
+    if (in->scalar[2]) m->b_bf16 = (const char *)in->in[1] + element * BF16_BYTES;
+    else m->b.data = (const float *)in->in[1] + element;
+}
+
+/* size: m, n, k. scalar: whether A is transposed, whether B is, and whether B is bfloat16. */
+static void matmul(const struct solvent_instruction *in, struct solvent_team team) {
+    int64_t rows = in->size[0], columns = in->size[1], inner = in->size[2];
+    struct operand a = {in->in[0], rows, in->scalar[0] ? 1 : inner, in->scalar[0] ? rows : 1};
+    struct operand b = {NULL, columns, in->scalar[1] ? inner : 1, in->scalar[1] ? 1 : columns};
+    struct matmul m = {a, b, inner, in->out[0], columns};
+    locate_b(&m, in, 0);
+    if (!in->scalar[0]) {
+        m.a.repeated_rows = count_repeated_rows(a.data, rows, inner);
+        m.a.count -= m.a.repeated_rows;
+    } else if (!in->scalar[1] && m.b_bf16 == NULL) {
+        m.a.repeated_terms = m.b.repeated_terms = count_repeated_terms(a.data, rows, m.b.data, columns, inner);
+    }
+    multiply(&m, team);
+}
+
+/* One matrix of a batch_matmul.
+ * size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K. stride[1]: B along B1, B2, K, N.
+ * scalar: whether the output is [B1, M, B2, N], whether outputs above the diagonal are never read, and whether B is
+ * bfloat16. */
+INLINE struct matmul matrix_of_batch(const struct solvent_instruction *in, int64_t index) {
+    int64_t batches = in->size[1], rows = in->size[2], columns = in->size[3];
+    int64_t outer = index / batches, batch = index % batches;
+    const int64_t *a_stride = in->stride[0], *b_stride = in->stride[1];
+    const float *a_data = (const float *)in->in[0] + in->offset[0] + outer * a_stride[0] + batch * a_stride[1];
+    struct operand a = {a_data, rows, a_stride[2], a_stride[3], in->scalar[1] ? MASKED : DENSE};
+    struct operand b = {NULL, columns, b_stride[3], b_stride[2]};
+    float *out = (float *)in->out[0] + (in->scalar[0] ? outer * rows * batches + batch : index * rows) * columns;
+    struct matmul m = {a, b, in->size[4], out, in->scalar[0] ? batches * columns : columns};
+    locate_b(&m, in, in->offset[1] + outer * b_stride[0] + batch * b_stride[1]);
+    return m;
+}
+
+/* Compute some whole matrices of a batch_matmul. */
+static void multiply_matrices(const void *instruction, int part, int parts, float *scratch) {
+    const struct solvent_instruction *in = instruction;
+    struct range assigned = partition(in->size[0] * in->size[1], part, parts);
+    for (int64_t index = assigned.first; index < assigned.last; index++) {
+        struct matmul m = matrix_of_batch(in, index);
+        if (m.a.triangle == DENSE && m.b_bf16 == NULL && m.b.row_stride == 1)
+            m.a.triangle = triangle_of(m.a, m.inner, m.b.data, m.b.k_stride, m.b.count);
+        multiply(&m, alone(scratch));
+    }
+}
+
+/* Compute some rows of each matrix of a batch_matmul of f32. */
+static void multiply_rows_of_matrices(const void *instruction, int part, int parts, float *scratch) {
+    const struct solvent_instruction *in = instruction;
+    for (int64_t index = 0; index < in->size[0] * in->size[1]; index++) {
+        struct matmul m = matrix_of_batch(in, index);
+        int64_t row;
+        struct operand a = partition_operand(m.a, 1, part, parts, &row);
+        a.diagonal = row;
+        if (a.count > 0) gemm_oriented(a, m.b, m.inner, m.out + row * m.out_stride, m.out_stride, 1, scratch);
+    }
+}
+
+/* Threads take whole matrices. If there are too few, they share each. */
+static void batch_matmul(const struct solvent_instruction *in, struct solvent_team team) {
+    int64_t count = in->size[0] * in->size[1];
+    struct matmul m = matrix_of_batch(in, 0);
+    if (count >= team.threads) {
+        solvent_team_run(team, multiply_matrices, in, team.parts);
+    } else if (choose_kernel(&m, team.threads) == GENERAL_KERNEL) {
+        solvent_team_run(team, multiply_rows_of_matrices, in, team.threads);
+    } else {
+        for (int64_t index = 0; index < count; index++) {
+            m = matrix_of_batch(in, index);
+            multiply(&m, solvent_team_for(team.pool, in->work / count));
+        }
+    }
+}
+
+static void run_matmul(const struct solvent_instruction *in, struct solvent_team team) {
+    if (in->op == OP_MATMUL) matmul(in, team);
+    else batch_matmul(in, team);
+}
