@@ -50,6 +50,9 @@ static int matches_adam(const int32_t *program, int steps, const int32_t *output
         }
         slot[s] = step[1];
     }
+    /* Slots are numbered in the order of their steps. No input may come from ADAM's own, which are not stored. */
+    for (int k = GRADIENT; k < ADAM_OPERANDS; k++)
+        if (slot[k] >= slot[0]) return 0;
     for (int k = 0; k < count; k++) {
         int32_t output = outputs[2 * k];
         if (output != slot[2] && output != slot[6] && output != slot[ADAM_STEPS - 1]) return 0;

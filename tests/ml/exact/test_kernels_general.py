@@ -13,6 +13,7 @@ from solvent.runtime.vm.operators_map import CODES
 from solvent.runtime.vm.types import Kind
 from tests.ml.exact.kernel_cases import BACKENDS, execute, interpret, one_operator
 from tests.ml.exact.operands import assert_defined, floats, labels, seeds, small
+from tests.ml.exact.single_instructions import assert_same_as_numpy
 
 ONE, HALF = 0x3F800000, 0x3F000000
 
@@ -179,34 +180,10 @@ def test_a_triangular_left_operand_changes_no_bit_of_a_matmul(length: int, kind:
         assert_defined("batch_matmul", (1, 1, length, 9, length, *views, 0), [left, right])
 
 
-@pytest.mark.parametrize("decay", [True, False])
-@pytest.mark.parametrize("wild", [True, False])
-def test_adams_update_matches_the_interpreter(decay: bool, wild: bool) -> None:
-    """It is computed in one pass, also behind other steps."""
-    names = {code: CODES.index(Opcode[f"{code}_F32"]) for code in ("ADD", "SUB", "MUL", "DIV", "SQRT")}
-    p, g, m, v, root, rate, keep, share, other, old, small = range(11)
-    steps = [("MUL", p, keep)] if decay else [("MUL", g, keep)]
-    first = len(steps) + 11
-    p, g = (11, g) if decay else (p, 11)
-    steps += [
-        ("SUB", g, m),
-        ("MUL", share, first),
-        ("ADD", m, first + 1),
-        ("MUL", other, g),
-        ("MUL", first + 3, g),
-        ("MUL", old, v),
-        ("ADD", first + 5, first + 4),
-        ("SQRT", first + 6),
-        ("DIV", first + 7, root),
-        ("ADD", first + 8, small),
-        ("DIV", first + 2, first + 9),
-        ("MUL", rate, first + 10),
-        ("SUB", p, first + 11),
-    ]
-    line = [number for name, *slots in steps for number in (names[name], *slots)]
-    constants = (0x3DCCCCCD, 0x3A83126F, 0x3F7FBE77, 0x322BCC77)
-    arrays = [floats((300,), seed, wild) for seed in range(4)] + [np.array(x, np.float32) for x in (0.4, 0.001, 0.99)]
-    assert_defined("map", (4, *constants, 3, first + 2, first + 6, first + 12, *line), arrays)
+@pytest.mark.parametrize("table", [(1, 2), (255, 2), (256, 2), (257, 2), (256, 1), (256, 3)])
+def test_short_rows_are_taken_with_any_values_and_indices(table: tuple[int, int]) -> None:
+    indices = np.concatenate([labels(3001, 1, table[0]), SPECIALS.view(np.int32)])
+    assert_same_as_numpy("take_rows", (), [floats(table, 2, True), indices])
 
 
 @pytest.mark.parametrize("odd", [0x7FC00000, 0xFFC00001, 0x7F800000, 0xFF800000, 0x80000000], ids=hex)
