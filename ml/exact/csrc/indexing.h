@@ -61,11 +61,29 @@ static void concat(const struct solvent_instruction *in, int part, int parts) {
     }
 }
 
+/* Take rows of two floats from a table of at most 256, as when a byte holds two 4-bit codes. A canonical copy of the
+ * table, with a last row for indices out of range, leaves one move of 8 bytes for each row. */
+enum { MAX_PAIRS = 256 };
+static void take_pairs(const float *table, uint32_t pairs, const int32_t *index, struct range assigned, float *out) {
+    float copy[MAX_PAIRS + 1][2];
+    copy_words(copy, table, 2 * pairs, 1);
+    copy[pairs][0] = copy[pairs][1] = __builtin_nanf("");
+    UNROLL_FOUR_TIMES
+    for (int64_t p = assigned.first; p < assigned.last; p++) {
+        uint32_t row = (uint32_t)index[p];
+        memcpy(out + 2 * p, copy[row < pairs ? row : pairs], sizeof copy[0]);
+    }
+}
+
 /* size: indices, columns, rows of the table. */
 static void take_rows(const struct solvent_instruction *in, int part, int parts) {
     int64_t columns = in->size[1];
     struct range assigned = partition(in->size[0], part, parts);
     const int32_t *index = in->in[1];
+    if (columns == 2 && in->size[2] <= MAX_PAIRS && in->size[0] >= in->size[2]) {
+        take_pairs(in->in[0], (uint32_t)in->size[2], index, assigned, in->out[0]);
+        return;
+    }
     for (int64_t p = assigned.first; p < assigned.last; p++) {
         float *out = (float *)in->out[0] + p * columns;
         if (index[p] >= 0 && index[p] < in->size[2]) {
