@@ -34,6 +34,9 @@ static const int8_t ADAM[ADAM_STEPS][3] = {
     {MAP_SUB_F32, PARAMETER, 11},
 };
 
+/* The rows of ADAM whose results are stored. */
+enum { NEW_MEAN = 2, NEW_VARIANCE = 6, NEW_PARAMETER = 12 };
+
 /* Whether a program ends with ADAM, and outputs only its moments or parameter. If so, slot[] has each operand's
  * slot. */
 static int matches_adam(const int32_t *program, int steps, const int32_t *outputs, int count,
@@ -55,26 +58,37 @@ static int matches_adam(const int32_t *program, int steps, const int32_t *output
         if (slot[k] >= slot[0]) return 0;
     for (int k = 0; k < count; k++) {
         int32_t output = outputs[2 * k];
-        if (output != slot[2] && output != slot[6] && output != slot[ADAM_STEPS - 1]) return 0;
+        if (output != slot[NEW_MEAN] && output != slot[NEW_VARIANCE] && output != slot[NEW_PARAMETER]) return 0;
     }
     return 1;
 }
 
-static void adam(const void *const slots[], const int32_t slot[ADAM_OPERANDS], int64_t n) {
-    const float *gradient = slots[slot[GRADIENT]], *mean = slots[slot[MEAN]], *variance = slots[slot[VARIANCE]];
-    const float *parameter = slots[slot[PARAMETER]], *one_minus_beta1 = slots[slot[ONE_MINUS_BETA1]],
-                *one_minus_beta2 = slots[slot[ONE_MINUS_BETA2]];
-    const float *beta2 = slots[slot[BETA2]], *bias_correction = slots[slot[BIAS_CORRECTION]],
-                *epsilon = slots[slot[EPSILON]];
-    const float *step_size = slots[slot[STEP_SIZE]];
-    float *mean_out = (float *)slots[slot[2]], *variance_out = (float *)slots[slot[6]];
-    float *out = (float *)slots[slot[ADAM_STEPS - 1]];
-    INDEPENDENT
-    for (int64_t i = 0; i < n; i++) {
-        float g = gradient[i], m = mean[i] + one_minus_beta1[i] * (g - mean[i]);
-        float v = beta2[i] * variance[i] + one_minus_beta2[i] * g * g;
-        mean_out[i] = m;
-        variance_out[i] = v;
-        out[i] = parameter[i] - step_size[i] * (m / (sqrtf(v) / bias_correction[i] + epsilon[i]));
+/* Update the n <= LANES elements from i on. `at` has the block of each operand. Only the mean needs subnormals.h: with
+ * the usual betas, the variance decays a hundred times more slowly. */
+INLINE void adam_lanes(const int in_double, float *const at[ADAM_OPERANDS], int64_t i, const int64_t n) {
+#define READ(operand) load_first(at[operand] + i, n)
+    lanes gradient = READ(GRADIENT);
+    lanes mean = READ(MEAN) + times(in_double, READ(ONE_MINUS_BETA1), gradient - READ(MEAN));
+    lanes variance = READ(BETA2) * READ(VARIANCE) + READ(ONE_MINUS_BETA2) * gradient * gradient;
+    lanes direction = divided(in_double, mean, square_roots(variance) / READ(BIAS_CORRECTION) + READ(EPSILON));
+    lanes parameter = READ(PARAMETER) - times(in_double, READ(STEP_SIZE), direction);
+#undef READ
+    store_first(at[NEW_MEAN] + i, mean, n);
+    store_first(at[NEW_VARIANCE] + i, variance, n);
+    store_first(at[NEW_PARAMETER] + i, parameter, n);
+}
+
+static __attribute__((noinline)) void adam(const void *const slots[], const int32_t slot[ADAM_OPERANDS], int64_t n) {
+    float *at[ADAM_OPERANDS];
+    UNROLL
+    for (int k = GRADIENT; k < ADAM_OPERANDS; k++) at[k] = (float *)slots[slot[k]];
+    at[NEW_MEAN] = (float *)slots[slot[NEW_MEAN]];
+    at[NEW_VARIANCE] = (float *)slots[slot[NEW_VARIANCE]];
+    at[NEW_PARAMETER] = (float *)slots[slot[NEW_PARAMETER]];
+    int64_t i = 0;
+    for (; i + LANES <= n; i += LANES) {
+        if (__builtin_expect(has_tiny(load(at[MEAN] + i)), 0)) adam_lanes(1, at, i, LANES);
+        else adam_lanes(0, at, i, LANES);
     }
+    if (i < n) adam_lanes(0, at, i, n - i);
 }

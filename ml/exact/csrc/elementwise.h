@@ -1,4 +1,4 @@
-/* Element-wise operators with NumPy broadcasting, strided copies, random numbers and SGD.
+/* Element-wise operators with NumPy broadcasting, strided copies and random numbers.
  *
  * Order: each operation is rounded separately. There is no reduction.
  *
@@ -279,31 +279,5 @@ static void dither(const struct solvent_instruction *in, int part, int parts) {
         philox_block(at, in->scalar[0], 0, in->in[1], words);
         INDEPENDENT
         for (int64_t i = 0; i < n; i++) out[at + i] = dithered(x[at + i], words[i], mask);
-    }
-}
-
-/* Momentum SGD, every operation rounded by itself. in: param, grad, buffer, lr; out: buffer', param'.
- * scalar: momentum, weight decay, nesterov. */
-static void sgd(const struct solvent_instruction *in, int part, int parts) {
-    struct range assigned = partition(in->size[0], part, parts);
-    const float *param = in->in[0], *grad = in->in[1], *buffer = in->in[2];
-    float rate = *(const float *)in->in[3], momentum = from_bits(in->scalar[0]), decay = from_bits(in->scalar[1]);
-    float *buffer_out = in->out[0], *param_out = in->out[1];
-#define SGD_LOOP(gradient, direction) \
-    { \
-        INDEPENDENT \
-        for (int64_t i = assigned.first; i < assigned.last; i++) { \
-            float p = param[i], g = gradient; \
-            float b = momentum * buffer[i] + g; \
-            buffer_out[i] = canonical(b); \
-            param_out[i] = canonical(p - rate * (direction)); \
-        } \
-    }
-    if (in->scalar[1] != 0) {
-        if (in->scalar[2]) SGD_LOOP(grad[i] + decay * p, g + momentum * b)
-        else SGD_LOOP(grad[i] + decay * p, b)
-    } else {
-        if (in->scalar[2]) SGD_LOOP(grad[i], g + momentum * b)
-        else SGD_LOOP(grad[i], b)
     }
 }

@@ -16,6 +16,8 @@
 #include "functions.h"
 #include "elementwise.h"
 #include "rows.h"
+#include "subnormals.h"
+#include "sgd.h"
 #include "adam.h"
 #include "map.h"
 #include "indexing.h"

@@ -46,6 +46,18 @@ INLINE lanes load(const float *p) { return *(const unaligned_lanes *)p; }
 INLINE void store(float *p, lanes v) { *(unaligned_lanes *)p = v; }
 INLINE lanes broadcast(float x) { return x - (lanes){0}; }
 
+/* Load or store only the first n <= LANES lanes. The others load as +0. */
+INLINE lanes load_first(const float *p, int64_t n) {
+    if (n == LANES) return load(p);
+    lanes v = {0};
+    memcpy(&v, p, (size_t)n * sizeof(float));
+    return v;
+}
+INLINE void store_first(float *p, lanes v, int64_t n) {
+    if (n == LANES) store(p, v);
+    else memcpy(p, &v, (size_t)n * sizeof(float));
+}
+
 INLINE lanes canonical_lanes(lanes v) {
     lane_bits ordered = v == v;
     lane_bits nan = (lane_bits){0} + 0x7fc00000;
@@ -53,6 +65,12 @@ INLINE lanes canonical_lanes(lanes v) {
 }
 
 INLINE lanes magnitudes(lanes x) { return (lanes)((lane_bits)x & INT32_MAX); }
+
+INLINE lanes square_roots(lanes x) {
+    lanes roots;
+    for (int l = 0; l < LANES; l++) roots[l] = sqrtf(x[l]);
+    return roots;
+}
 
 INLINE lane_bits max_i32(lane_bits a, lane_bits b) {
 #if defined(SOLVENT_MAX_I32)
@@ -105,22 +123,22 @@ INLINE uint64_t sign_mask(lane_bits x) {
         rows[i + size] = __builtin_shufflevector(upper, lower, ALL_LANES(LOWER_INDEX, size)); \
     }
 
-INLINE void transpose_lanes(lanes rows[LANES]) {
+INLINE void transpose_lanes(lanes rows[LANES]){
 #if LANES > 8
     SWAP_BLOCKS(rows, 8)
 #endif
 #if LANES > 4
-    SWAP_BLOCKS(rows, 4)
+        SWAP_BLOCKS(rows, 4)
 #endif
-    SWAP_BLOCKS(rows, 2)
-    SWAP_BLOCKS(rows, 1)
-}
+            SWAP_BLOCKS(rows, 2) SWAP_BLOCKS(rows, 1)}
 
 /* a * b + c rounded once. Without the instruction: the product of two floats is exact in double; TwoSum gives the sum's
  * error; rounding the sum to odd makes the second rounding, to float, that of the exact value (Boldo & Melquiond
  * 2008). */
 #if defined(SOLVENT_FUSED)
-INLINE lanes fused(lanes a, lanes b, lanes c) { return SOLVENT_FUSED(a, b, c); }
+INLINE lanes fused(lanes a, lanes b, lanes c) {
+    return SOLVENT_FUSED(a, b, c);
+}
 #else
 INLINE float fused_one(float a, float b, float c) {
 #if defined(FP_FAST_FMAF) || (defined(__riscv_flen) && __riscv_flen >= 32)
