@@ -199,7 +199,7 @@ def record(quick: bool, progress: Callable[[str], None]) -> Suite:
     recorder = Recorder(CpuBackend())
     recorder.title = "operators"
     selftest.check(recorder.backend)
-    selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES))
+    selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES, *selftest.CPU_CASES))
     later = selftest.open_cases(recorder, selftest.LATER_CASES)
     for index in range(len(selftest.LATER_CASES)):
         selftest.run_case(later, index)

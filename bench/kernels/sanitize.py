@@ -27,7 +27,16 @@ from solvent.ml.exact.kernels import CpuBackend
 from solvent.runtime.hashing import hash_each
 
 ROOT = Path(__file__).resolve().parents[2]
-TESTS = ("kernels", "kernels_convolution", "kernels_elementary", "kernels_general", "kernels_int8", "hostile_programs")
+TESTS = (
+    "kernels",
+    "kernels_convolution",
+    "kernels_elementary",
+    "kernels_general",
+    "kernels_int8",
+    "kernels_matmul",
+    "kernels_optimizers",
+    "hostile_programs",
+)
 COMMON = ("-O1", "-g", "-fno-sanitize-recover=all")
 SANITIZERS = {
     "address, undefined": (*COMMON, "-fsanitize=address,undefined,float-cast-overflow"),
@@ -51,7 +60,7 @@ def record(quick: bool, progress: Progress) -> Suite:
 
     recorder = Recorder(CpuBackend(), "self-test")
     selftest.check(recorder.backend)
-    selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES))
+    selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES, *selftest.CPU_CASES))
     recorder.title, recorder.guarded = "a program of the tests", True
     default_backends, kernel_cases.BACKENDS = kernel_cases.BACKENDS, (recorder,)
     try:

@@ -26,6 +26,8 @@ DIGEST = "d4459535b0c02b655ef73a4256cb40c0"
 """blake2b-128 over the outputs of `CASES` in order; the same on every machine and instruction set."""
 INT8_DIGEST = "fe0fbd948de759884c54e7bd05740234"
 """The same over `INT8_CASES`."""
+CPU_DIGEST = "4e07b87aad5a8577d1c93e95458a149e"
+"""The same over `CPU_CASES`."""
 COVERED = 31
 """The number of map operations that the digest covers.
 
@@ -68,7 +70,7 @@ def wild_floats(count: int, seed: int) -> np.ndarray:
     return raw.view(np.float32)
 
 
-TAME, TAMER, WILD, WILDER, LABELS, BYTES, KEY, RATE, OUT, OUT2, OUT3 = range(11)
+TAME, TAMER, WILD, WILDER, LABELS, BYTES, KEY, RATE, BF16, OUT, OUT2, OUT3 = range(12)
 ONE = ((1,), (1,))
 
 
@@ -186,6 +188,24 @@ INT8_CASES: tuple[Instruction, ...] = (
 )
 """The words of any array serve as bytes, so -128 occurs too."""
 
+
+def _overlapping(sizes: tuple[int, ...], a_strides: tuple[int, int], b_strides: tuple[int, int], b: int) -> Instruction:
+    """A matmul of views whose rows overlap, so that large operands fit the buffers."""
+    strides = ((0, 0, *a_strides), (0, 0, *b_strides))
+    scalars = (0, 0, int(b == BF16))
+    return Instruction("batch_matmul", (1, 1, *sizes), (TAME, b), (OUT,), scalars, strides, offsets=(0, 0))
+
+
+CPU_CASES = (
+    _overlapping((21, 77, 790), (97, 1), (1, 89), BF16),
+    _overlapping((53, 61, 70), (1, 97), (89, 1), BF16),
+    _overlapping((67, 7, 270), (97, 1), (1, 89), TAMER),
+    _overlapping((67, 9, 270), (97, 1), (1, 89), TAMER),
+    _overlapping((9, 1030, 260), (1, 9), (31, 1), TAMER),
+    Instruction("take_rows", (900, 2, 10), (WILD, LABELS), (OUT,)),
+)
+"""Cases for the kernels that only the C backend has: wide and thin matmuls, a B of bfloat16, and a table of pairs."""
+
 LATER_CASES = (
     *(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME)),
     Instruction("uniform", (ELEMENTS - 2,), (KEY,), (OUT,), (5, 0xBD124925, 0x3D124925), offsets=(2**34 + 3,)),
@@ -221,6 +241,7 @@ def buffers() -> list[np.ndarray]:
         words(ELEMENTS, 6).view(np.uint8)[:ELEMENTS].copy(),
         words(2, 7),
         rate,
+        (ordinary_floats(ELEMENTS, 8).view(np.uint32) >> 16).astype("<u2").view(np.uint8),
     ]
     return [*inputs, *(np.zeros(ELEMENTS, dtype=np.uint32) for _ in range(3))]
 
@@ -264,6 +285,8 @@ def check(backend: Backend) -> None:
     check_digest(backend, CASES, DIGEST)
     check_digest(backend, INT8_CASES, INT8_DIGEST)
     check_examples(backend)
+    if not backend.name.startswith(("cuda", "numpy")):  # these take no shortcuts
+        check_digest(backend, CPU_CASES, CPU_DIGEST)
     _passed.add(backend.name)
 
 

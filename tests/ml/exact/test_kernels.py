@@ -160,9 +160,11 @@ def test_matmul_matches_the_definition_at_awkward_sizes(size: tuple[int, int, in
 
 
 @pytest.mark.parametrize("name", INSTRUCTION_SETS)
-@pytest.mark.parametrize("threads", [1, 2, 5])
+@pytest.mark.parametrize("threads", range(1, 8))
 def test_neither_threads_nor_instruction_sets_change_a_bit(name: str, threads: int) -> None:
-    cases = [dataclasses.replace(case, work=10**9) for case in (*selftest.CASES, *selftest.INT8_CASES)]
+    cases = [
+        dataclasses.replace(case, work=10**9) for case in (*selftest.CASES, *selftest.INT8_CASES, *selftest.CPU_CASES)
+    ]
     expected = selftest.compute_digests(CpuBackend(1, INSTRUCTION_SETS[-1]), cases)
     assert selftest.compute_digests(CpuBackend(threads, name), cases) == expected
 
