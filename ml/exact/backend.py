@@ -25,6 +25,9 @@ from solvent.runtime.vm.types import TensorType
 
 Array = np.ndarray
 
+MAX_THREADS = 256
+"""The most threads that the C kernels can use."""
+
 FLOAT_OPCODES = {
     "add": Opcode.ADD_F32,
     "sub": Opcode.SUB_F32,

@@ -22,7 +22,7 @@ from typing import Any
 import numpy as np
 
 from solvent.ml.exact import operator_header
-from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placement
+from solvent.ml.exact.backend import MAX_THREADS, FpuModeError, Instruction, KernelsMissing, Placement
 from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
 from solvent.ml.exact.record import code_words, fill_record
@@ -107,8 +107,8 @@ class Pool:
     """Sleeping worker threads. Mutable; one caller at a time. Results never depend on ``threads``."""
 
     def __init__(self, threads: int) -> None:
-        if not 1 <= threads <= 256:
-            raise ValueError(f"the number of threads must be between 1 and 256, got {threads}")
+        if not 1 <= threads <= MAX_THREADS:
+            raise ValueError(f"the number of threads must be between 1 and {MAX_THREADS}, got {threads}")
         handle = lib.solvent_pool_open(threads)
         if handle == ffi.NULL:
             raise MemoryError(f"cannot allocate scratch memory for {threads} threads")

@@ -36,6 +36,7 @@ from torch import Tensor
 
 from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
+from solvent.machine.resources import count_cores
 from solvent.ml.capture.init.lazy_weights import (
     as_state_array,
     find_stored,
@@ -49,6 +50,7 @@ from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
+from solvent.ml.exact.backend import MAX_THREADS
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import Advance, stage
 from solvent.ml.training.atomic_files import write_atomically
@@ -548,7 +550,7 @@ def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedT
     """
     formats = formats_of(halves)
     checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
-    executor = Executor(checked, recompute=_choose_schedule(checked))
+    executor = Executor(checked, min(count_cores(), MAX_THREADS), recompute=_choose_schedule(checked))
     job = standalone_job(checked, captured.scalar_names)
     start = {join_name(name, formats[name]): as_state_array(half) for name, half in halves.items()}
     tensors = training.state()
