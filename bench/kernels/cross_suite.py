@@ -24,6 +24,7 @@ from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Array, Backend, Machine, Placement
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend, PlacedInstructions, ffi
+from solvent.ml.exact.shortcuts import append_fast_step
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import ALIGNMENT
@@ -50,9 +51,8 @@ class Case:
 
     def encode(self) -> bytes:
         """Return the case as bench/kernels/cross.c reads it; pointers are 1 + an offset, code is an index."""
-        placed = PlacedInstructions(
-            [*self.placement.once, *self.placement.schedule], [offset + 1 for offset in self.placement.offset]
-        )
+        schedule, _ = append_fast_step(self.placement, threads=1)
+        placed = PlacedInstructions([*self.placement.once, *schedule], [offset + 1 for offset in self.placement.offset])
         words: list[int] = []
         for record, code in zip(placed.records, placed.codes, strict=False):
             record.code = ffi.cast("int32_t *", len(words))
@@ -85,7 +85,8 @@ class Recorder:
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> RecordedMachine:
         case = Case(self.title, placement)
-        if self.guarded and len(set(placement.offset)) == len(placement.offset) == len(types):
+        is_separate = len(set(placement.offset)) == len(placement.offset) == len(types)
+        if self.guarded and (is_separate or placement.shortcuts):  # a schedule's buffers are no aliases either
             case = Case(self.title, *_spread(placement, types))
         self.cases.append(case)
         return RecordedMachine(self.backend.open(placement, types), case)
@@ -93,7 +94,7 @@ class Recorder:
 
 def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placement, list[Action]]:
     """Return the same placement with a gap after each value, and the guards of the gaps."""
-    spaced = Placement([], schedule=placement.schedule, once=placement.once)
+    spaced = dataclasses.replace(placement, offset=[], size=0)
     guards = []
     for kind in types:
         offset = spaced.extend(kind.bytes + ALIGNMENT)
@@ -135,7 +136,10 @@ class RecordedMachine:
         self.machine.write_bytes(value, start, data)
 
     def run(self, first: int, last: int, step: int) -> None:
-        self._note(RUN, self.once + first, self.once + last, step)
+        executed = range(first, last)
+        if executed == self.case.placement.step:
+            _, executed = append_fast_step(self.case.placement, threads=1)
+        self._note(RUN, self.once + executed.start, self.once + executed.stop, step)
         self.machine.run(first, last, step)
 
 
@@ -203,6 +207,8 @@ def record(quick: bool, progress: Callable[[str], None]) -> Suite:
     later = selftest.open_cases(recorder, selftest.LATER_CASES)
     for index in range(len(selftest.LATER_CASES)):
         selftest.run_case(later, index)
+    recorder.title = "fused attention"
+    selftest.check_attention(recorder)
     for architecture, batch in list(zip(ARCHITECTURES, BATCHES, strict=True))[: 1 if quick else None]:
         progress(f"recording: {architecture.name}")
         recorder.title = architecture.name

@@ -35,6 +35,7 @@ TESTS = (
     "kernels_int8",
     "kernels_matmul",
     "kernels_optimizers",
+    "attention",
     "hostile_programs",
 )
 COMMON = ("-O1", "-g", "-fno-sanitize-recover=all")

@@ -18,6 +18,7 @@ KINDS = (
 
 EXACT_KINDS = {
     **dict.fromkeys(("matmul", "matmul_int8", "batch_matmul", "softmax", "softmax_backward"), "products, attention"),
+    **dict.fromkeys(("visible_keys", "attention"), "products, attention"),
     "quantize_int8": "quantization",
     "conv2d": "convolution",
     **dict.fromkeys(("max_pool", "max_pool_backward"), "pooling"),

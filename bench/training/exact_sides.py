@@ -124,16 +124,17 @@ class ExactSide:
     def operators(self, steps: int) -> dict[str, float]:
         """Seconds a step by kind of operator, one instruction at a time: the median over some steps."""
         run = self.executor._resident()
-        setup = run.placement.setup
-        taken: list[list[float]] = [[] for _ in run.placement.schedule[setup:]]
+        schedule = getattr(run.machine, "schedule", run.placement.schedule)
+        step = getattr(run.machine, "fast_step", run.placement.step)  # only the C kernels have one
+        taken: list[list[float]] = [[] for _ in step]
         for number in range(steps + 1):
             run.load_step(self.job, self.inputs.batch(number), self.inputs.scalars(number))
-            for index, times in enumerate(taken, setup):
+            for index, times in enumerate(taken, step.start):
                 start = time.perf_counter()
                 run.machine.run(index, index + 1, number)
                 times.append(time.perf_counter() - start)
         seconds_by_kind: dict[str, float] = defaultdict(float)
-        for instruction, times in zip(run.placement.schedule[setup:], taken, strict=True):
+        for instruction, times in zip(schedule[step.start :], taken, strict=True):
             seconds_by_kind[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times[1:])
         return dict(seconds_by_kind)
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 import mmap
 import tempfile
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import Any, Protocol
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 
@@ -24,6 +24,8 @@ from solvent.runtime.vm.schedule import aligned
 from solvent.runtime.vm.types import TensorType
 
 Array = np.ndarray
+At = tuple[int, int]
+"""A buffer, and a byte in it."""
 
 MAX_THREADS = 256
 """The most threads that the C kernels can use."""
@@ -96,10 +98,28 @@ class Instruction:
     starts: tuple[int, ...] = ()
     """For a block of rows: the byte at which each input, and then each output, begins in its buffer."""
 
-    def list_places(self) -> list[tuple[int, int]]:
+    def list_places(self) -> list[At]:
         """Return the buffer and the first byte of each input, and then of each output."""
         buffers = (*self.inputs, *self.outputs)
         return list(zip(buffers, self.starts or (0,) * len(buffers), strict=True))
+
+    def at(self, places: Sequence[At], inputs: int) -> Instruction:
+        """Return the instruction on these places, of which the first are its ``inputs``."""
+        buffers, starts = zip(*places, strict=True)
+        return replace(self, inputs=buffers[:inputs], outputs=buffers[inputs:], starts=starts)
+
+
+class Shortcut(NamedTuple):
+    """Faster ``instructions`` for the C kernels, in place of first, ..., last - 1 of a placement's schedule.
+
+    The step's results keep their bits, but values on the way may never be computed.
+    """
+
+    first: int
+    last: int
+    instructions: Sequence[Instruction]
+    most_threads: int | None = None
+    """With more, too many would be idle, and the plain instructions could be faster."""
 
 
 class Machine(Protocol):
@@ -119,7 +139,10 @@ class Machine(Protocol):
         """Overwrite bytes of a buffer."""
 
     def run(self, first: int, last: int, step: int) -> None:
-        """Execute instructions first, ..., last - 1 of the placement's schedule as those of a step."""
+        """Execute instructions first, ..., last - 1 of the placement's schedule as those of a step.
+
+        Only a run of exactly `Placement.step` may take shortcuts. A trace stops at each value, so it takes none.
+        """
 
 
 class Backend(Protocol):
@@ -168,6 +191,12 @@ class Placement:
     read_only: int = 0
     setup: int = 0
     early_metrics: list[int] = field(default_factory=list)
+    shortcuts: list[Shortcut] = field(default_factory=list)
+
+    @property
+    def step(self) -> range:
+        """The instructions of the schedule after the setup."""
+        return range(self.setup, len(self.schedule))
 
     def extend(self, byte_count: int) -> int:
         """Allocate a buffer at the end of the arena."""

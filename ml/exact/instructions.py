@@ -360,5 +360,8 @@ KERNELS = (
     *dict.fromkeys(_MOVES.values()),
     *ELEMENT_OPERATORS,
 )
-"""All instruction names. The kernels use each name's index here (``ml/exact/csrc/operators.h``)."""
-NUMBERS = {name: number for number, name in enumerate(KERNELS)}
+"""The instructions that every backend has."""
+SHORTCUT_KERNELS = ("visible_keys", "attention")
+"""Those of a `solvent.ml.exact.backend.Shortcut`, which only the C kernels have."""
+NUMBERS = {name: number for number, name in enumerate((*KERNELS, *SHORTCUT_KERNELS))}
+"""Each instruction's number in ``ml/exact/csrc/operators.h``."""

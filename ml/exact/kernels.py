@@ -26,6 +26,7 @@ from solvent.ml.exact.backend import MAX_THREADS, FpuModeError, Instruction, Ker
 from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
 from solvent.ml.exact.record import code_words, fill_record
+from solvent.ml.exact.shortcuts import append_fast_step
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.types import TensorType
 
@@ -156,11 +157,12 @@ class CpuMachine(HostMemory):
         super().__init__(placement, types)
         self.backend = backend
         addresses = self.list_addresses()
-        self.instructions = PlacedInstructions(placement.schedule, addresses)
+        self.schedule, self.fast_step = append_fast_step(placement, backend.pool.threads)
+        self.instructions = PlacedInstructions(self.schedule, addresses)
         PlacedInstructions(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
         self._readers: dict[int, list[tuple[int, int, int]]] = {}
         """(instruction, input, first byte) of each use of a read-only input, by its offset."""
-        for index, instruction in enumerate(placement.schedule if placement.read_only else ()):
+        for index, instruction in enumerate(self.schedule if placement.read_only else ()):
             for slot, (value, start) in enumerate(instruction.list_places()):
                 if placement.offset[value] < placement.read_only:
                     self._readers.setdefault(placement.offset[value], []).append((index, slot, start))
@@ -170,4 +172,6 @@ class CpuMachine(HostMemory):
             getattr(self.instructions.records[index], "in")[slot] = ffi.cast("void *", address + start)
 
     def run(self, first: int, last: int, step: int) -> None:
+        if range(first, last) == self._placement.step:
+            first, last = self.fast_step.start, self.fast_step.stop
         self.instructions.run(self.backend.pool, self.backend.name, first, last, step)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from solvent.ml.exact.instructions import ELEMENT_OPERATORS, KERNELS
+from solvent.ml.exact.instructions import ELEMENT_OPERATORS, NUMBERS
 from solvent.runtime.vm.operators_map import CODES
 
 NAME = "operators.h"
@@ -26,7 +26,7 @@ def header() -> str:
         (
             "/* Written from the operator table by the build (ml/exact/operator_header.py): do not edit. */",
             "",
-            _enum("solvent_op", [_number(op) for op in KERNELS]),
+            _enum("solvent_op", [_number(op) for op in NUMBERS]),
             "",
             f"/* Operators whose kernel is their function in elements.h. */\n{_list('ELEMENTS(EACH)', elements)}",
             "",

@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 from math import prod
 from typing import NamedTuple
 
-from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.attention import SUMMED, Attention, Operand, Result, find_attention
+from solvent.ml.exact.backend import At, Instruction, Placement, Shortcut
 from solvent.ml.exact.instructions import build_applied
 from solvent.runtime.commitments import ITEM_BYTES
 from solvent.runtime.vm.blocks import ELEMENTWISE, MATMULS, describe_matmul, get_rows_shape, sums_rows
@@ -20,8 +21,8 @@ from solvent.runtime.vm.operator_base import broadcast_element
 from solvent.runtime.vm.schedule import Call, Loop, Schedule
 from solvent.runtime.vm.types import TensorType
 
-At = tuple[int, int]
-"""A buffer, and a byte in it."""
+THREADS_PER_PART = 2
+"""Fused attention is used while it has work for one in so many threads."""
 
 
 class Piece(NamedTuple):
@@ -62,7 +63,10 @@ def unroll(checked: CheckedProgram, schedule: Schedule, instructions: Sequence[I
     for call in schedule.calls:
         (unit, reads, own), first, makes = call, len(done), list[Piece]()
         if unit.loop is not None:
-            makes = _LoopWriter(checked, schedule, call, unit.loop, done).write()
+            writer = _LoopWriter(checked, schedule, call, unit.loop, done)
+            makes = writer.write()
+            if attention := find_attention(checked, unit.nodes, unit.loop):
+                placement.shortcuts.append(writer.fuse(attention, first))
         elif unit.nodes:
             outputs = tuple(range(own, own + len(unit.writes)))
             done.append(replace(instructions[unit.nodes[0]], inputs=tuple(reads), outputs=outputs))
@@ -116,10 +120,7 @@ class _LoopWriter:
             for row in range(0, loop.rows, loop.block):
                 block = _Block(matrix, row, min(loop.block, loop.rows - row))
                 for node in self.nodes:
-                    if nodes[node].op in MATMULS or nodes[node].op == "col_sum":
-                        self.done += self._multiply(node, block)
-                    else:
-                        self.done.append((self._draw if nodes[node].op == "uniform" else self._by_rows)(node, block))
+                    self.done += self._compute(node, block)
                     pieces += self._list_pieces(node, block)
         for node, scratch in self.scratch.items():
             if nodes[node].op in MATMULS and (matmul := describe_matmul(self.checked, node)).joins_heads:
@@ -130,6 +131,13 @@ class _LoopWriter:
                     Instruction("move_f32", sizes, (scratch + 1,), (target,), strides=(strides,), work=prod(sizes) // 2)
                 )
         return pieces
+
+    def _compute(self, node: int, block: _Block) -> list[Instruction]:
+        """Return the instructions of a block of one node."""
+        op = self.checked.program.nodes[node].op
+        if op in MATMULS or op == "col_sum":
+            return list(self._multiply(node, block))
+        return [self._draw(node, block) if op == "uniform" else self._by_rows(node, block)]
 
     def _list_pieces(self, node: int, block: _Block) -> Iterator[Piece]:
         if node not in self.scratch:
@@ -163,7 +171,7 @@ class _LoopWriter:
         kernel = self._kernels[node, block.height]
         if record.op == "softmax" and record.attributes[1]:
             kernel = replace(kernel, sizes=(*kernel.sizes[:2], self.loop.rows), offsets=(block.row,))
-        return _placed(kernel, [self._at(*pair) for pair in zip(values, starts, strict=True)], len(record.inputs))
+        return kernel.at([self._at(*pair) for pair in zip(values, starts, strict=True)], len(record.inputs))
 
     def _draw(self, node: int, block: _Block) -> Instruction:
         """Return the instruction for a block's part of a stream of random numbers."""
@@ -172,7 +180,7 @@ class _LoopWriter:
         cut_shape, start = self._cut_rows(shape, shape, block)
         applied = replace(self.checked.application(node), outputs=(TensorType("f32", cut_shape),))
         kernel = replace(build_applied("uniform", applied), offsets=(start,))
-        return _placed(kernel, [self._at(key, 0), self._at(result, start)], 1)
+        return kernel.at([self._at(key, 0), self._at(result, start)], 1)
 
     def _cut_broadcast(self, own: tuple[int, ...], wide: tuple[int, ...], block: _Block) -> tuple[tuple[int, ...], int]:
         """Return the shape and the first element of what a block uses of an element-wise operand."""
@@ -209,7 +217,7 @@ class _LoopWriter:
             yield self._block_instruction(node, rows, within, True, (self.scratch[node], 0) if rows.row else target)
             if rows.row:
                 add = Instruction("add", (size,), (), (), strides=((1,), (1,)), work=size // 3)
-                yield _placed(add, [target, (self.scratch[node], 0), target], 2)
+                yield add.at([target, (self.scratch[node], 0), target], 2)
 
     def _block_instruction(self, node: int, block: _Block, within: int, is_sum: bool, target: At) -> Instruction:
         """Return the instruction for some rows, which begin at row ``within`` of the blocked operand's buffer."""
@@ -217,7 +225,7 @@ class _LoopWriter:
         if record.op == "col_sum":
             columns = self.checked.values[record.inputs[0]].shape[1]
             total = Instruction("col_sum", (block.height, columns), (), (), work=block.height * columns // 5)
-            return _placed(total, [(self.buffers[record.inputs[0]], 4 * within * columns), target], 1)
+            return total.at([(self.buffers[record.inputs[0]], 4 * within * columns), target], 1)
         matmul = describe_matmul(self.checked, node)
         _, second, rows, columns, inner = matmul.sizes
         sizes = (1, 1, rows, columns, block.height) if is_sum else (1, 1, block.height, columns, inner)
@@ -231,10 +239,47 @@ class _LoopWriter:
         )
         strides = tuple(view[1:] for view in matmul.views)
         kernel = Instruction("batch_matmul", sizes, (), (), (0,), strides, prod(sizes) // 50, offsets=offsets)
-        return _placed(kernel, [*(self._at(value, 0) for value in record.inputs), target], 2)
+        return kernel.at([*(self._at(value, 0) for value in record.inputs), target], 2)
 
+    # -- Fused attention --------------------------------------------------------------------------------------------
 
-def _placed(kernel: Instruction, places: Sequence[At], inputs: int) -> Instruction:
-    """Return an instruction on these places, of which the first are its ``inputs``."""
-    buffers, starts = zip(*places, strict=True)
-    return replace(kernel, inputs=buffers[:inputs], outputs=buffers[inputs:], starts=starts)
+    def fuse(self, attention: Attention, first: int) -> Shortcut:
+        """Return the shortcut for the loop, which has been written from instruction ``first`` on."""
+        samples, heads, queries, _ = attention.shape
+        mask = attention.operands.get(Operand.MASK)
+        fused: list[Instruction] = []
+        for row in range(0, queries, self.loop.block):
+            for sample in range(samples):
+                block = _Block(sample * heads, row, min(self.loop.block, queries - row))
+                places = self._place_attention(attention, sample, row)
+                if mask and (sample == 0 or mask.sample_stride):
+                    for node in self._find_makers(mask.value):
+                        fused += self._compute(node, block)
+                    fused.append(attention.build_visible(block.height, places[Operand.MASK], places[len(Operand)]))
+                fused.append(attention.build_kernel(row, block.height).at(places, len(places) - len(Result)))
+        parts = heads if any(result in SUMMED for result in attention.results) else heads * -(-self.loop.block // BLOCK)
+        return Shortcut(first, len(self.done), fused, THREADS_PER_PART * parts)
+
+    def _find_makers(self, value: int) -> list[int]:
+        """Return the loop's nodes that a value needs, in order."""
+        needed = {value}
+        makers = []
+        for node in reversed(self.nodes):
+            if not needed.isdisjoint(self.checked.outputs(node)):
+                needed.update(self.checked.program.nodes[node].inputs)
+                makers.append(node)
+        return makers[::-1]
+
+    def _place_attention(self, attention: Attention, sample: int, row: int) -> list[At]:
+        """Return the kernel's inputs and outputs. The buffer of the visible keys also stands for all that it lacks."""
+        visible = self._at(attention.probabilities, 0)
+        operands = dict.fromkeys(Operand, visible)
+        sums = dict.fromkeys(SUMMED, visible)
+        results = dict.fromkeys(Result, visible)
+        for operand, heads in attention.operands.items():
+            operands[operand] = self._at(*heads.locate(sample, 0 if operand in (Operand.KEYS, Operand.VALUES) else row))
+        for result, heads in attention.results.items():
+            results[result] = self._at(*heads.locate(sample, 0 if result in SUMMED else row))
+            if result in SUMMED:
+                sums[result] = self.scratch[self.checked.producer(heads.value)[0]] + 1, 0
+        return [*operands.values(), visible, *sums.values(), *results.values()]

@@ -11,15 +11,18 @@ from hashlib import blake2b
 
 import numpy as np
 
+from solvent.ml.exact.attention_example import SOURCES, AttentionExample
 from solvent.ml.exact.backend import DTYPES, Array, Backend, Instruction, KernelMismatch, Machine, Placement
 from solvent.ml.exact.definition import apply_once, compute_outputs
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS, build_instruction
 from solvent.ml.exact.placement import place_separately
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.ml.exact.scheduling import unroll
+from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.opcodes import OPCODES
 from solvent.runtime.vm.operator_base import Example
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.operators_map import CODES
+from solvent.runtime.vm.schedule import compute_schedule
 from solvent.runtime.vm.types import Kind, TensorType
 
 DIGEST = "d4459535b0c02b655ef73a4256cb40c0"
@@ -287,6 +290,7 @@ def check(backend: Backend) -> None:
     check_examples(backend)
     if not backend.name.startswith(("cuda", "numpy")):  # these take no shortcuts
         check_digest(backend, CPU_CASES, CPU_DIGEST)
+        check_attention(backend)
     _passed.add(backend.name)
 
 
@@ -312,6 +316,30 @@ def check_examples(backend: Backend) -> None:
             raise KernelMismatch(
                 f"the {backend.name} kernel of {op} {example.attributes} computes {actual}, not {wanted}"
             )
+
+
+def check_attention(backend: Backend) -> None:
+    """Raise `KernelMismatch` if fused attention differs from the kernels that it replaces. Milliseconds."""
+    shape = (AttentionExample.queries, AttentionExample.keys)
+    checked = check_program(AttentionExample(mask=shape).build())
+    schedule = compute_schedule(checked, block_elements=1)
+    assert schedule is not None
+    instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
+    unrolled = unroll(checked, schedule, instructions)
+    machine = backend.open(unrolled.placement, unrolled.types)
+    for _, value, kind in checked.start_state:
+        machine.write(value, ordinary_floats(kind.elements, value).reshape(kind.shape))
+    query, key = np.indices(shape)
+    machine.write(SOURCES.index("mask"), np.where(3 * key < query, 0, -np.inf).astype(np.float32))
+    machine.run(0, len(unrolled.placement.schedule), 0)
+    fused = [machine.read(buffer).tobytes() for buffer in schedule.results.values()]
+    for stage in unrolled.stages:
+        machine.run(stage.first, stage.last, 0)
+    if fused != [machine.read(buffer).tobytes() for buffer in schedule.results.values()]:
+        raise KernelMismatch(
+            f"fused attention differs from the other {backend.name} kernels: this build or hardware is not bit-exact, "
+            "so do not run a worker on it"
+        )
 
 
 def operation_examples(first: int = 0) -> Iterator[tuple[str, Example]]:

@@ -22,6 +22,8 @@
 #include "map.h"
 #include "indexing.h"
 #include "normalization.h"
+#include "strips.h"
+#include "attention.h"
 #include "window.h"
 #include "window_packing.h"
 #include "convolution.h"
@@ -92,6 +94,8 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_ROW_MAX: row_max(in, part, parts); break;
         case OP_SOFTMAX: softmax(in, part, parts); break;
         case OP_SOFTMAX_BACKWARD: softmax_backward(in, part, parts); break;
+        case OP_VISIBLE_KEYS: visible_keys(in, part, parts); break;
+        case OP_ATTENTION: attention(in, part, parts, scratch); break;
         case OP_LAYER_NORM: layer_norm(in, part, parts); break;
         case OP_LAYER_NORM_BACKWARD: layer_norm_backward(in, part, parts); break;
         case OP_CONV2D: conv2d(in, part, parts, scratch); break;

@@ -61,6 +61,8 @@ enum solvent_op {
     OP_WIDEN_F16,
     OP_TAKE_ROWS_BF16,
     OP_TAKE_ROWS_F16,
+    OP_VISIBLE_KEYS,
+    OP_ATTENTION,
 };
 
 /* Operators whose kernel is their function in elements.h. */

@@ -25,7 +25,7 @@ def suite() -> cross_suite.Suite:
 
 @pytest.mark.extended
 def test_a_suite_holds_every_operator_and_a_training(suite: cross_suite.Suite) -> None:
-    assert [case.name for case in suite.cases] == [*["operators"] * 2, *["MLP 784-128-64-10"] * 2]
+    assert [case.name for case in suite.cases] == [*["operators"] * 2, "fused attention", *["MLP 784-128-64-10"] * 2]
     assert all(case.expected for case in suite.cases)
     last_value = len(suite.cases[-1].expected) - 1
     assert suite.locate(suite.expected[:-1]).startswith(f"MLP 784-128-64-10, value {last_value} that is read")

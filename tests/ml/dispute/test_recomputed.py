@@ -47,12 +47,16 @@ def test_every_value_is_opened_as_if_it_were_stored(is_interrupted: bool, monkey
         assert tracer.registers(2, value, kind.elements - 1) == stored.registers(2, value, kind.elements - 1)
 
 
-@pytest.mark.parametrize(("op", "number"), [("matmul", 2), ("batch_matmul", -1)], ids=["logits", "gradient of keys"])
+@pytest.mark.parametrize(
+    ("op", "number"),
+    [("matmul", 2), ("softmax", 0), ("batch_matmul", -1)],
+    ids=["logits", "inside fused attention", "gradient of keys"],
+)
 def test_a_lie_is_refuted_at_one_scalar_and_a_false_alarm_fails(op: str, number: int) -> None:
     case = capture("causal", 260, 1, 1)
     schedule, value = case.schedule(), find_value(case, op, number)
     cheat = FaultyRunner(case.runner(schedule), 1, value)
-    lie, truth = (compute_state_root(replay(one, case.job, case.start)) for one in (cheat, case.runner(False)))
+    lie, truth = (compute_state_root(replay(one, case.job, case.start)) for one in (cheat, case.runner(schedule)))
     assert lie != truth
     toy, liar = Toy(case.checked, case.job, Nothing({}, (), b"")), ExecutorTracer(cheat, case.job, case.start)
     honest, stored = (ExecutorTracer(case.runner(one), case.job, case.start) for one in (schedule, False))

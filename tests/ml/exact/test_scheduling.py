@@ -13,6 +13,7 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import replay
 from solvent.runtime.vm.blocks import SOFTMAXES, find_blocked
 from solvent.runtime.vm.schedule import BLOCK_ELEMENTS, find_schedule
+from tests.ml.exact.fast_steps import list_fast_kernels
 from tests.ml.exact.long_rows import KINDS, capture
 from tests.ml.exact.recomputation import assert_same_bits
 
@@ -28,6 +29,11 @@ def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) 
     assert_same_bits(case, schedule)
     ends = [compute_state_root(replay(case.runner(one), case.job, case.start)) for one in (schedule, False)]
     assert ends[0] == ends[1]
+
+
+@pytest.mark.parametrize("kind", ["causal", "masked"])
+def test_compiled_attention_is_fused_forward_and_backward(kind: str) -> None:
+    assert not {"softmax", "softmax_backward"} & set(list_fast_kernels(capture(kind).checked))
 
 
 def test_numpy_follows_a_schedule_too() -> None:
