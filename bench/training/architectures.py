@@ -1,12 +1,12 @@
 """The models that ``solvent bench exact`` trains on both sides, each with its data, loss and optimizer.
 
-Samples are random: a step's cost does not depend on their values.
+Samples are random: a step's cost depends only on their padding and on which labels are ignored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import torch
@@ -18,6 +18,8 @@ from solvent.bench.training.models import build_model, random_samples
 from solvent.ml.training.datasets.data import Dataset
 
 Loss = Callable[[Tensor, Tensor], Tensor]
+PADDING_TOKEN = 0
+IGNORED_LABEL = -100
 
 
 @dataclass(frozen=True)
@@ -178,6 +180,16 @@ def _texts(length: int, vocabulary: int = 96) -> Dataset:
     return Dataset({"tokens": tokens[:, :-1].copy(), "next": tokens[:, 1:].copy()})
 
 
+def build_chats(length: int, vocabulary: int) -> Dataset:
+    """Return chats that fill 7/8 to all of a row. The first half of each is a prompt, which has no labels."""
+    random = np.random.default_rng(0)
+    tokens = random.integers(PADDING_TOKEN + 1, vocabulary, (256, length + 1), dtype=np.int32)
+    ends = random.integers(length * 7 // 8, length + 1, (256, 1))
+    places = np.arange(length)
+    labels = np.where((ends // 2 <= places) & (places < ends), tokens[:, 1:], IGNORED_LABEL)
+    return Dataset({"tokens": np.where(places < ends, tokens[:, :-1], PADDING_TOKEN), "next": labels})
+
+
 def _next_token(logits: Tensor, target: Tensor) -> Tensor:
     return functional.cross_entropy(logits.flatten(0, 1), target.flatten())
 
@@ -234,8 +246,17 @@ LLAMA = Architecture(
     pairs=3,
 )
 """The shape of SmolLM2-135M."""
+LONG_TEXTS = replace(LLAMA, name="Llama 135M with LoRA, 2048 tokens", data=lambda: _texts(2048, 49152), batch=1)
+CHATS = replace(
+    LLAMA,
+    name="Llama 135M with LoRA, chats of 1024 tokens",
+    build=lambda: LoraLlama(49152, 576, 1536, 30, 3, PADDING_TOKEN),
+    data=lambda: build_chats(1024, 49152),
+    batch=2,
+)
+LLAMAS = (LLAMA, LONG_TEXTS, CHATS)
 
 
 def find_architecture(name: str) -> Architecture:
     """Return the model with that name, large or not."""
-    return next(architecture for architecture in (*ARCHITECTURES, *LARGE, LLAMA) if architecture.name == name)
+    return next(architecture for architecture in (*ARCHITECTURES, *LARGE, *LLAMAS) if architecture.name == name)

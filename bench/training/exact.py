@@ -13,7 +13,7 @@ from typing import Any
 
 from solvent.bench.process_usage import Spent
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.bench.training.architectures import ARCHITECTURES, LARGE, LLAMA, Architecture
+from solvent.bench.training.architectures import ARCHITECTURES, LARGE, LLAMAS, Architecture
 from solvent.bench.training.exact_operators import KINDS
 from solvent.bench.training.exact_proof import measure_disputes
 from solvent.bench.training.exact_sides import (
@@ -129,7 +129,7 @@ def run(
     models = []
     chosen = [
         architecture
-        for architecture in (*ARCHITECTURES, *(() if quick else (*LARGE, LLAMA)))
+        for architecture in (*ARCHITECTURES, *(() if quick else (*LARGE, *LLAMAS)))
         if only.lower() in architecture.name.lower()
     ]
     for architecture in chosen:
@@ -207,6 +207,7 @@ def _times(models: list[Row]) -> Table:
                     f"{row['eager_cpu_ratio']:.2f}",
                     f"{row['compiled_ratio']:.2f}" if compiled else "-",
                     f"{row['compiled_cpu_ratio']:.2f}" if compiled else "-",
+                    f"{max(row['eager_cpu_ratio'], row['compiled_cpu_ratio']):.2f}" if compiled else "-",
                     f"{1 / row['quick_gelu_cpu_ratio']:.2f}" if "quick_gelu_cpu_ratio" in row else "-",
                     f"{row['nodes']:,}",
                     f"{row['bytes']:,}",
@@ -223,6 +224,7 @@ def _times(models: list[Row]) -> Table:
         ">CPU",
         ">vs compiled",
         ">CPU",
+        ">CPU vs faster",
         ">with QUICK_GELU",
         ">nodes",
         ">bytes",

@@ -42,11 +42,11 @@ class LlamaBlock(nn.Module):
         self.key, self.value = Lora(width, shared * HEAD), Lora(width, shared * HEAD)
         self.gate, self.up, self.down = Lora(width, hidden), Lora(width, hidden), Lora(hidden, width)
 
-    def forward(self, x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
+    def forward(self, x: Tensor, cos: Tensor, sin: Tensor, mask: Tensor | None) -> Tensor:
         y = self.norm(x)
         q, k, v = (layer(y).unflatten(2, (-1, HEAD)).transpose(1, 2) for layer in (self.query, self.key, self.value))
         q, k = _rotate(q, cos, sin), _rotate(k, cos, sin)
-        mixed = functional.scaled_dot_product_attention(q, k, v, is_causal=True, enable_gqa=True)
+        mixed = functional.scaled_dot_product_attention(q, k, v, mask, is_causal=mask is None, enable_gqa=True)
         x = x + self.merge(mixed.transpose(1, 2).flatten(2))
         y = self.norm_again(x)
         change: Tensor = self.down(functional.silu(self.gate(y)) * self.up(y))
@@ -54,10 +54,13 @@ class LlamaBlock(nn.Module):
 
 
 class LoraLlama(nn.Module):
-    """Tokens to logits of the next one. The output layer is the token embedding."""
+    """Tokens to logits of the next one. The output layer is the token embedding. No token attends to ``padding``."""
 
-    def __init__(self, tokens: int, width: int, hidden: int, layers: int, shared: int) -> None:
+    def __init__(
+        self, tokens: int, width: int, hidden: int, layers: int, shared: int, padding: int | None = None
+    ) -> None:
         super().__init__()
+        self.padding = padding
         self.token = nn.Embedding(tokens, width).requires_grad_(False)
         nn.init.normal_(self.token.weight, std=0.02)
         self.blocks = nn.ModuleList(LlamaBlock(width, hidden, shared) for _ in range(layers))
@@ -65,8 +68,10 @@ class LoraLlama(nn.Module):
 
     def forward(self, tokens: Tensor) -> Tensor:
         rates = torch.exp(torch.arange(HEAD // 2).repeat(2) * (-9.2 / (HEAD // 2)))
-        angles = torch.arange(tokens.shape[1])[:, None] * rates
+        places = torch.arange(tokens.shape[1])
+        angles = places[:, None] * rates
+        mask = None if self.padding is None else (places[:, None] >= places) & (tokens != self.padding)[:, None, None]
         x, cos, sin = self.token(tokens), angles.cos(), angles.sin()
         for block in self.blocks:
-            x = block(x, cos, sin)
+            x = block(x, cos, sin, mask)
         return functional.linear(self.norm(x), self.token.weight)

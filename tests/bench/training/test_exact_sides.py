@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from solvent.bench.process_usage import Spent
-from solvent.bench.training.architectures import ARCHITECTURES, LLAMA
+from solvent.bench.training.architectures import ARCHITECTURES, CHATS, IGNORED_LABEL, LLAMA, PADDING_TOKEN, build_chats
 from solvent.bench.training.exact import _remarks, choose_sides, compare
 from solvent.bench.training.exact_sides import open_side
 from solvent.bench.training.lora_llama import LoraLlama
@@ -67,3 +67,16 @@ def test_the_llama_has_the_parameters_of_smollm2_and_trains_only_adapters():
     changed = [name for name, array in side.executor.state().items() if (array != side.state[name]).any()]
     assert changed
     assert all(".down.weight" in name or ".up.weight" in name for name in changed)
+
+
+@pytest.mark.extended
+def test_both_sides_compute_the_same_loss_of_padded_chats_with_masked_prompts():
+    chats = replace(CHATS, build=lambda: LoraLlama(50, 64, 16, 1, 1, PADDING_TOKEN), data=lambda: build_chats(64, 50))
+    ours, theirs = (open_side(side, chats, "cpu") for side in ("exact", "eager"))
+    ours.use(1)
+    batch = ours.inputs.batch(0)
+    assert PADDING_TOKEN in batch["tokens"]
+    assert 0.5 <= (batch["next"] == IGNORED_LABEL).mean() < 0.6
+    wanted = theirs.loss_of(torch.tensor(batch["tokens"]), torch.tensor(batch["next"]).long())
+    loss = ours.executor.advance(ours.job, 0, batch, ours.inputs.scalars(0))["loss"]
+    assert loss == pytest.approx(wanted.item(), rel=1e-5)
