@@ -36,6 +36,7 @@ TESTS = (
     "kernels_matmul",
     "kernels_optimizers",
     "attention",
+    "output_layer",
     "hostile_programs",
 )
 COMMON = ("-O1", "-g", "-fno-sanitize-recover=all")

@@ -23,7 +23,7 @@ EXACT_KINDS = {
     "conv2d": "convolution",
     **dict.fromkeys(("max_pool", "max_pool_backward"), "pooling"),
     **dict.fromkeys(("row_sum", "col_sum", "block_sum", "block_square_sum", "row_max"), "sums"),
-    **dict.fromkeys(("log_softmax", "log_softmax_backward", "nll", "nll_backward"), "losses"),
+    **dict.fromkeys(("log_softmax", "log_softmax_backward", "nll", "nll_backward", "guard_labels"), "losses"),
     **dict.fromkeys(("layer_norm", "layer_norm_backward"), "layer norm"),
     **dict.fromkeys(
         ("move_f32", "move_word", "move_byte", "pad", "concat", "take_rows", "scatter_rows", "fill", "iota"),

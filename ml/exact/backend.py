@@ -192,6 +192,8 @@ class Placement:
     setup: int = 0
     early_metrics: list[int] = field(default_factory=list)
     shortcuts: list[Shortcut] = field(default_factory=list)
+    inner: frozenset[int] = frozenset()
+    """Buffers that are no result of the step and have no alias, so that the fast step need not fill them."""
 
     @property
     def step(self) -> range:

@@ -30,6 +30,7 @@ from solvent.ml.exact.cuda.driver import CudaError
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.instructions import build_instruction
+from solvent.ml.exact.loss_loops import join_loss_loops
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly, place_separately
 from solvent.ml.exact.scheduling import Piece, Stage, Unrolled, unroll
@@ -144,7 +145,7 @@ class Executor:
     def compute_placement(self) -> Placement:
         """Return the memory plan of resident steps, without allocating it."""
         if self.schedule is not None:
-            return unroll(self.checked, self.schedule, self._instructions).placement
+            return self._unroll(self.schedule).placement
         return place_compactly(self.checked, leave_out_masked(self.checked, self._instructions))
 
     def release(self) -> None:
@@ -200,11 +201,16 @@ class Executor:
 
     def _resident(self) -> _PlacedProgram:
         if self._compact is None and self.schedule is not None:
-            unrolled = unroll(self.checked, self.schedule, self._instructions)
+            unrolled = self._unroll(self.schedule)
             self._compact = _ScheduledProgram(self.checked, self.schedule, unrolled, self.backend)
         if self._compact is None:
             self._compact = _PlacedProgram(self.checked, self.compute_placement(), self.backend)
         return self._compact
+
+    def _unroll(self, schedule: Schedule) -> Unrolled:
+        unrolled = unroll(self.checked, schedule, self._instructions)
+        join_loss_loops(self.checked, schedule, unrolled)
+        return unrolled
 
     def _opened(self) -> _PlacedProgram:
         if self._open is None:

@@ -361,7 +361,7 @@ KERNELS = (
     *ELEMENT_OPERATORS,
 )
 """The instructions that every backend has."""
-SHORTCUT_KERNELS = ("visible_keys", "attention")
+SHORTCUT_KERNELS = ("visible_keys", "attention", "guard_labels")
 """Those of a `solvent.ml.exact.backend.Shortcut`, which only the C kernels have."""
 NUMBERS = {name: number for number, name in enumerate((*KERNELS, *SHORTCUT_KERNELS))}
 """Each instruction's number in ``ml/exact/csrc/operators.h``."""

@@ -49,7 +49,7 @@ class Unrolled:
     """A schedule as a machine runs it: the placement, each buffer's type, and a stage for each call."""
 
     placement: Placement
-    types: Sequence[TensorType]
+    types: list[TensorType]
     stages: Sequence[Stage]
 
 
@@ -80,6 +80,7 @@ def unroll(checked: CheckedProgram, schedule: Schedule, instructions: Sequence[I
         }
         stages.append(Stage(first, len(done), list(read.values()), makes))
     placement.setup = stages[schedule.setup - 1].last if schedule.setup else 0
+    placement.inner = frozenset(range(inputs, len(types))).difference(schedule.results.values())
     return Unrolled(placement, types, stages)
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from solvent.ml.exact.backend import Instruction, Placement
 
 
 def append_fast_step(placement: Placement, threads: int) -> tuple[list[Instruction], range]:
     """Return the schedule, followed by the fast step if that differs from the plain one, and the fast step's range."""
-    fast = _take_shortcuts(placement, threads)
+    fast = _leave_out_widening(placement, _take_shortcuts(placement, threads))
     if fast == placement.schedule[placement.setup :]:
         return placement.schedule, placement.step
     both = [*placement.schedule, *fast]
@@ -22,3 +24,34 @@ def _take_shortcuts(placement: Placement, threads: int) -> list[Instruction]:
             fast += [*placement.schedule[done : shortcut.first], *shortcut.instructions]
             done = shortcut.last
     return fast + placement.schedule[done:]
+
+
+def _leave_out_widening(placement: Placement, step: list[Instruction]) -> list[Instruction]:
+    """Let matmuls read frozen bfloat16 weights in place, where nothing else needs them widened."""
+    halves = {
+        instruction.outputs[0]: instruction.inputs[0]
+        for instruction in step
+        if instruction.op == "widen_bf16"
+        and instruction.outputs[0] in placement.inner
+        and placement.offset[instruction.inputs[0]] < placement.read_only
+    }
+    for instruction in step:
+        for position, buffer in enumerate(instruction.inputs):
+            if buffer in halves and not (position == 1 and _takes_bfloat16(instruction)):
+                del halves[buffer]
+    return [_read_halves(instruction, halves) for instruction in step if instruction.outputs[0] not in halves]
+
+
+def _takes_bfloat16(instruction: Instruction) -> bool:
+    """Return whether the second input may be bfloat16, which the third scalar then says."""
+    if instruction.op == "batch_matmul":
+        return instruction.sizes[:2] == (1, 1)  # many small matrices are faster in float32
+    return instruction.op in ("matmul", "guard_labels")
+
+
+def _read_halves(instruction: Instruction, halves: dict[int, int]) -> Instruction:
+    if halves.keys().isdisjoint(instruction.inputs):
+        return instruction
+    first, second, *others = instruction.inputs
+    scalars = (*instruction.scalars, 0, 0)[:2]
+    return replace(instruction, inputs=(first, halves[second], *others), scalars=(*scalars, 1))

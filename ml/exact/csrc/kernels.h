@@ -7,6 +7,7 @@
 #include "wide_packing.h"
 #include "wide_gemm.h"
 #include "thin_gemm.h"
+#include "ignored_rows.h"
 #include "matmul.h"
 #include "int8.h"
 #include "int8_quantize.h"
@@ -77,6 +78,7 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_BLOCK_SUM: block_sum(in, part, parts); break;
         case OP_LOG_SOFTMAX: log_softmax(in, part, parts); break;
         case OP_LOG_SOFTMAX_BACKWARD: log_softmax_backward(in, part, parts); break;
+        case OP_GUARD_LABELS: guard_labels(in, part); break;
         case OP_NLL_BACKWARD: nll_backward(in, part, parts); break;
         case OP_SGD: sgd(in, part, parts); break;
         case OP_FILL: fill(in, part, parts); break;

@@ -132,7 +132,23 @@ static void batch_matmul(const struct solvent_instruction *in, struct solvent_te
     }
 }
 
+/* A batch_matmul of one matrix, with labels as a third input. Rows that ignored_rows.h skips get +0. */
+static void multiply_labelled_rows(const struct solvent_instruction *in, struct solvent_team team) {
+    for (int64_t row = 0; row < in->size[2];) {
+        struct range labelled = next_labelled(in->in[2], row, in->size[2]);
+        struct matmul m = matrix_of_batch(in, 0);
+        memset(m.out + row * m.out_stride, 0, (size_t)((labelled.first - row) * m.out_stride) * sizeof(float));
+        if (labelled.first == labelled.last) return;
+        m.a.data += labelled.first * m.a.row_stride;
+        m.a.count = labelled.last - labelled.first;
+        m.out += labelled.first * m.out_stride;
+        multiply(&m, team);
+        row = labelled.last;
+    }
+}
+
 static void run_matmul(const struct solvent_instruction *in, struct solvent_team team) {
     if (in->op == OP_MATMUL) matmul(in, team);
+    else if (in->inputs == 3) multiply_labelled_rows(in, team);
     else batch_matmul(in, team);
 }

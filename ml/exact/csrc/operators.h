@@ -63,6 +63,7 @@ enum solvent_op {
     OP_TAKE_ROWS_F16,
     OP_VISIBLE_KEYS,
     OP_ATTENTION,
+    OP_GUARD_LABELS,
 };
 
 /* Operators whose kernel is their function in elements.h. */

@@ -36,6 +36,11 @@ def test_compiled_attention_is_fused_forward_and_backward(kind: str) -> None:
     assert not {"softmax", "softmax_backward"} & set(list_fast_kernels(capture(kind).checked))
 
 
+def test_compiled_logits_are_computed_once() -> None:
+    kernels = list_fast_kernels(capture("causal").checked)
+    assert kernels.count("log_softmax") == kernels.count("nll")
+
+
 def test_numpy_follows_a_schedule_too() -> None:
     case = capture("dropout", 259, 1, 1)
     assert_same_bits(case, case.schedule(), NumpyBackend())
