@@ -141,7 +141,8 @@ class Machine(Protocol):
     def run(self, first: int, last: int, step: int) -> None:
         """Execute instructions first, ..., last - 1 of the placement's schedule as those of a step.
 
-        Only a run of exactly `Placement.step` may take shortcuts. A trace stops at each value, so it takes none.
+        Only a run of exactly `Placement.step` may take shortcuts. A trace takes none: it stops after the step's first
+        instruction, and a step of one has none.
         """
 
 

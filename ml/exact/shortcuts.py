@@ -10,7 +10,10 @@ from solvent.ml.exact.backend import Instruction, Placement
 def append_fast_step(placement: Placement, threads: int) -> tuple[list[Instruction], range]:
     """Return the schedule, followed by the fast step if that differs from the plain one, and the fast step's range."""
     fast = _leave_out_widening(placement, _take_shortcuts(placement, threads))
-    if fast == placement.schedule[placement.setup :]:
+    # A task reserves bookkeeping for each call and node, which has no room for a second copy of long plain loops.
+    has_room = len(fast) <= len(placement.schedule) // 2 + len(placement.offset)
+    may_be_traced_whole = len(placement.step) == 1
+    if may_be_traced_whole or not has_room or fast == placement.schedule[placement.setup :]:
         return placement.schedule, placement.step
     both = [*placement.schedule, *fast]
     return both, range(len(placement.schedule), len(both))
