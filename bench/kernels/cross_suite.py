@@ -94,11 +94,13 @@ class Recorder:
 
 def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placement, list[Action]]:
     """Return the same placement with a gap after each value, and the guards of the gaps."""
-    spaced = dataclasses.replace(placement, offset=[], size=0)
+    spaced = dataclasses.replace(placement, offset=[0] * len(types), size=0)
     guards = []
-    for kind in types:
-        offset = spaced.extend(kind.bytes + ALIGNMENT)
-        spaced.offset.append(offset)
+    for value in sorted(range(len(types)), key=placement.offset.__getitem__):
+        kind = types[value]
+        offset = spaced.offset[value] = spaced.extend(kind.bytes + ALIGNMENT)
+        if placement.offset[value] < placement.read_only:  # the fast step depends on which inputs these are
+            spaced.read_only = spaced.size
         guards.append((GUARD, offset + kind.bytes, spaced.size - offset - kind.bytes, 0, b""))
     return spaced, guards
 
