@@ -123,22 +123,22 @@ INLINE uint64_t sign_mask(lane_bits x) {
         rows[i + size] = __builtin_shufflevector(upper, lower, ALL_LANES(LOWER_INDEX, size)); \
     }
 
-INLINE void transpose_lanes(lanes rows[LANES]){
+INLINE void transpose_lanes(lanes rows[LANES]) {
 #if LANES > 8
-    SWAP_BLOCKS(rows, 8)
+    SWAP_BLOCKS(rows, 8);
 #endif
 #if LANES > 4
-        SWAP_BLOCKS(rows, 4)
+    SWAP_BLOCKS(rows, 4);
 #endif
-            SWAP_BLOCKS(rows, 2) SWAP_BLOCKS(rows, 1)}
+    SWAP_BLOCKS(rows, 2);
+    SWAP_BLOCKS(rows, 1);
+}
 
 /* a * b + c rounded once. Without the instruction: the product of two floats is exact in double; TwoSum gives the sum's
  * error; rounding the sum to odd makes the second rounding, to float, that of the exact value (Boldo & Melquiond
  * 2008). */
 #if defined(SOLVENT_FUSED)
-INLINE lanes fused(lanes a, lanes b, lanes c) {
-    return SOLVENT_FUSED(a, b, c);
-}
+INLINE lanes fused(lanes a, lanes b, lanes c) { return SOLVENT_FUSED(a, b, c); }
 #else
 INLINE float fused_one(float a, float b, float c) {
 #if defined(FP_FAST_FMAF) || (defined(__riscv_flen) && __riscv_flen >= 32)
