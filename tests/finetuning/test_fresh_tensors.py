@@ -108,7 +108,7 @@ def test_a_folder_has_what_the_hubs_base_lacks(
         [(task_id, spec)] = notebook.tasks.items()
         fresh = {"inv_freq", "lora_A", *HEADS}
         assert list_published() == fresh
-        assert f"--replay all --base {REPOSITORY}\n" in Path("model/README.md").read_text()
+        assert f"--replay all --base {REPOSITORY}\n" in Path("model", "README.md").read_text()
 
         notebook.me.task(task_id).result().certify("model", notebook.client, include_data=True)
         assert list_published() == {*fresh, "model.base_model.model.model.embed_tokens.weight"}
