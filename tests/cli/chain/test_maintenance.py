@@ -173,6 +173,7 @@ def test_a_damaged_file_is_imported_up_to_the_damage(chain: Path, tmp_path: Path
 def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
     shutil.copytree(chain, other)
+    run("check-block", "--base-path", str(other), "1")  # reopening a small database writes its first table
     max((other / "db").glob("*.ldb"), key=lambda file: file.stat().st_size).unlink()
     base = ("--base-path", str(other))
     for arguments in (
