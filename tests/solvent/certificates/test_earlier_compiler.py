@@ -90,9 +90,10 @@ def test_the_folder_of_a_misread_table_is_verified_with_a_warning(notebook: Note
     file = tmp_path / "task.py"
     task = TASK.format("return super().forward(x)").replace("MSELoss", "CrossEntropyLoss")
     file.write_text(task + "DATA = 'table.csv'")
-    with compiling_as_0_5():
+    with compiling_as_0_5(), pytest.warns(UserWarning, match="names or a sample"):
         bundle = task_files.capture(file, tmp_path / "task")
     notebook.me.submit(bundle, notebook.terms["request"]).result().certify(tmp_path / "model", notebook.client)
-    document = verify(notebook.site, tmp_path / "model", "--task", file)
+    with pytest.warns(UserWarning, match="names or a sample"):
+        document = verify(notebook.site, tmp_path / "model", "--task", file)
     assert document["ok"], document["error"]
-    assert all(fault in " ".join(document["warnings"]) for fault in ("names or a sample", "as 511"))
+    assert "as 511" in " ".join(document["warnings"])
