@@ -34,8 +34,14 @@ if loader == 0:  # a loader's worker, which outlives the script
     os.setsid()
     signal.pause()
 
-signal.signal(signal.SIGINT, lambda *_: print("interrupted", flush=True))
+# A handler would not run if the signal came just before a blocking read.
+woken, waking = os.pipe()
+os.set_blocking(waking, False)
+signal.set_wakeup_fd(waking)
+signal.signal(signal.SIGINT, lambda *_: None)
 print(os.environ["SOLVENT_URL"], loader, flush=True)
+os.read(woken, 1)
+print("interrupted", flush=True)
 sys.stdin.read()
 """
 
