@@ -26,7 +26,7 @@ from solvent.ml.certificates.formats import (
     describe_other_stamps,
     record_same_format,
 )
-from solvent.ml.certificates.parts import list_parts, list_steps
+from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
@@ -154,7 +154,7 @@ def record_training(
 def _compare_shards(comparison: Comparison, verified: Verified, source: Path) -> dict[bytes, Bundle]:
     certified = verified.certified
     bundle = comparison.bundle
-    firsts = (task.spec for task in certified.lineage.values() if not task.origins and not task.spec.base)
+    firsts = (task.spec for task in list_first_tasks(certified))
     for spec in {spec.start: spec for spec in firsts}.values():
         compare_uploaded(comparison, verified, spec)
     shards = rebuild_bundles(certified, source, bundle) if source.is_file() else {}

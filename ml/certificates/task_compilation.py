@@ -21,7 +21,7 @@ from solvent.ml.certificates.differences import (
     find_threads,
 )
 from solvent.ml.certificates.folder_tensors import map_model
-from solvent.ml.certificates.parts import is_cut, list_parts
+from solvent.ml.certificates.parts import is_cut, list_first_tasks, list_parts
 from solvent.ml.certificates.program_comparison import has_scalars, has_sizes, is_same_training
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
@@ -140,7 +140,7 @@ def _compare_inputs(verified: Verified, bundle: Bundle) -> Comparison:
 def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch: Path) -> Bundle:
     """Give a bundle the certified values of the one-element weights that its file draws anew in each compilation."""
     certified = verified.certified
-    first = next(task for task in certified.lineage.values() if not task.spec.base and not task.origins)
+    first = list_first_tasks(certified)[0]
     init = certified.programs.get(first.spec.init_program)
     if init is None or list_parts(certified)[0].spec.base:  # a start from another training draws nothing
         return bundle
