@@ -62,7 +62,7 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
         today = _open_as_certified(today_verified, source, scratch)
     except CaptureFailed as error:
         refusal = error
-    # A merge has no training step to compare with. `_confirm_shards` tries both compilers.
+    # A merge has no training step to compare with. `_compare_shards` tries both compilers.
     is_found = today is not None and (bool(last.origins) or all(_list_matches(today, last.spec)))
     if not is_found:
         earlier_verified = replace_fields(verified, findings=Findings())
@@ -138,7 +138,7 @@ def _compare_inputs(verified: Verified, bundle: Bundle) -> Comparison:
 
 
 def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch: Path) -> Bundle:
-    """Give a bundle the certified values of the one-element weights that its file draws anew in each compilation."""
+    """Give a bundle the certified values of the one-element weights that its file draws again in each compilation."""
     certified = verified.certified
     first = list_first_tasks(certified)[0]
     init = certified.programs.get(first.spec.init_program)

@@ -1,7 +1,7 @@
 """Matching a script's calls of `solvent.train` with the trainings in a folder's lineage, the oldest first.
 
 The call that matches the last training gets the folder's weights. A folder has no others, so the result of any earlier
-call is computed on this machine: the script goes on with what it would have got.
+call is computed on this machine: the script continues with what it would have got.
 """
 
 from __future__ import annotations
