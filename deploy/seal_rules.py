@@ -29,8 +29,7 @@ from solvent.runtime.releases.versions import name_in_runtime, newest_sealed, ne
 ROOT = Path(__file__).resolve().parents[1]
 OLDEST = (1980, 1, 1, 0, 0, 0)
 VERSION_LINES = {
-    "pyproject.toml": r'(?m)^(version = ")[^"]+',
-    "node/__init__.py": r'(?m)^(VERSION = ")[^"]+',
+    "solvent/version.py": r'(?m)^(VERSION = ")[^"]+',
     "rpc/explorer/client/package.json": r'(?m)^(  "version": ")[^"]+',
     "CHANGELOG.md": r"(?m)^(## )Unreleased$",
 }

@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from solvent.compat import importer as _importer
+from solvent.version import VERSION as _VERSION
 
 if TYPE_CHECKING:
     from solvent.client import Client, Outcome, Submitted
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from solvent.ml.submitter.train import train
     from solvent.ml.workloads.shards import Shards
     from solvent.ml.workloads.sweep import Sweep
+
+__version__ = _VERSION
 
 __all__ = [
     "Client",

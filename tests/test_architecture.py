@@ -35,6 +35,7 @@ SHARED = (
     "solvent.formats.state_files",
     "solvent.terminal",
     "solvent.text_files",
+    "solvent.version",
 )
 """Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib
 import re
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -72,8 +71,6 @@ def test_every_pallet_has_its_row() -> None:
 
 
 def test_all_version_numbers_agree() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    assert project["version"] == VERSION
     newest = re.findall(r"^## (\d+\.\d+\.)", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
     assert VERSION.startswith(newest[0])
 

@@ -155,7 +155,6 @@ def test_one_command_seals_the_draft_and_users_then_get_it(tmp_path: Path) -> No
     assert done.returncode == 0, done.stderr
     release = release_of(version)
     assert release in python("-m", "solvent.cli.main", "--version").stdout
-    assert f'version = "{release}"' in (copy / "pyproject.toml").read_text()
     assert f"\n## {release}\n" in (copy / "CHANGELOG.md").read_text()
     assert (copy / "tests/compat/data" / release / "surface.json.xz").is_file()
     template = python("-m", "solvent.cli.main", "build-spec", "--chain", "mainnet")
