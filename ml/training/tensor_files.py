@@ -1,10 +1,12 @@
 """Reading and writing safetensors, the format of states and datasets; never pickle, which could run a peer's code.
 
 The expected layout comes from the checked program. A file that differs is refused before its bytes are used.
+Mapping a file needs only NumPy, so that a replay runs where the library safetensors does not.
 """
 
 from __future__ import annotations
 
+import errno
 import json
 import mmap
 import struct
@@ -13,8 +15,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
-import safetensors
-import safetensors.numpy
 
 from solvent.formats.half_precision import join_name, split_name
 from solvent.ml.training.atomic_files import write_pieces
@@ -34,12 +34,28 @@ HEADER_ALLOWANCE = 1024 * 1024
 """Bytes that a safetensors header may take beyond the tensors themselves."""
 MAX_HEADER_BYTES = 16 * HEADER_ALLOWANCE
 """The longest header of a state file that is parsed."""
+MAX_MAPPED_HEADER_BYTES = 100_000_000
+"""The longest header of any other file, as in the library safetensors."""
+ELEMENT_BITS = {
+    "F4": 4,
+    **dict.fromkeys(("F6_E2M3", "F6_E3M2"), 6),
+    **dict.fromkeys(("BOOL", "U8", "I8", "F8_E5M2", "F8_E4M3", "F8_E8M0", "F8_E4M3FNUZ", "F8_E5M2FNUZ"), 8),
+    **dict.fromkeys(("I16", "U16", "F16", "BF16"), 16),
+    **dict.fromkeys(("I32", "U32", "F32"), 32),
+    **dict.fromkeys(("I64", "U64", "F64", "C64"), 64),
+}
+"""Every dtype of the format, by its name in a header."""
 MAX_DIMENSIONS = 32
 """The most dimensions that an array has in every version of NumPy."""
+
+_Located = dict[str, tuple[str, tuple[int, ...], int]]
+"""The dtype, shape and offset of each tensor in a file."""
 
 
 def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
     """Return the tensors as safetensors; equal tensors give equal bytes."""
+    import safetensors.numpy
+
     contiguous = {name: np.ascontiguousarray(tensors[name]).reshape(tensors[name].shape) for name in sorted(tensors)}
     return safetensors.numpy.save(contiguous)
 
@@ -101,30 +117,38 @@ def map_file(path: Path, skip_unsupported: bool = False) -> Tensors:
     Half-precision tensors get their names and types in a state (`solvent.formats.half_precision`). A dtype that no
     state has is an error, unless ``skip_unsupported``.
     """
-    try:
-        with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places
-            names = sorted(file.keys())
-    except (safetensors.SafetensorError, OSError, ValueError) as error:
-        raise ArtifactError(f"not a safetensors file: {error}") from None
-    with path.open("rb") as opened:
-        (length,) = struct.unpack("<Q", opened.read(LENGTH_BYTES))
-        header = json.loads(opened.read(length))
-        content = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
+    content, located = _map_and_locate(path)
     tensors = {}
-    for name in names:
-        dtype, shape, key = header[name]["dtype"].lower(), tuple(header[name]["shape"]), name
+    for name, (dtype, shape, begin) in sorted(located.items()):
+        key = name
         if dtype in HALF_FORMATS:
             dtype, shape, key = "u8", (*shape, 2), join_name(name, dtype)
         if dtype not in DTYPES:
             if skip_unsupported:
                 continue
             raise ArtifactError(f"tensor {name} is {dtype}{list(shape)}, expected one of {', '.join(DTYPES)}")
-        begin = LENGTH_BYTES + length + header[name]["data_offsets"][0]
         try:
             tensors[key] = np.frombuffer(content, DTYPES[dtype], element_count(shape), begin).reshape(shape)
         except ValueError as error:  # more dimensions, or larger ones, than NumPy has
             raise ArtifactError(f"tensor {name} has an invalid shape: {error}") from None
     return dict(sorted(tensors.items()))
+
+
+def list_names(path: Path) -> list[str]:
+    """Return the names of the tensors in a safetensors file. Raises `ArtifactError`."""
+    _, located = _map_and_locate(path)
+    return list(located)
+
+
+def _map_and_locate(path: Path) -> tuple[mmap.mmap, _Located]:
+    try:
+        with path.open("rb") as file:
+            content = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+    except (OSError, ValueError) as error:
+        if isinstance(error, OSError) and error.errno == errno.ENOMEM:  # no fault of the file
+            raise MemoryError(f"{path} cannot be mapped") from None
+        raise ArtifactError(f"not a safetensors file: {error}") from None
+    return content, _read_header(memoryview(content), len(content), MAX_MAPPED_HEADER_BYTES)
 
 
 def file_limit(layout: Layout) -> int:
@@ -143,6 +167,8 @@ def decode_tensors(data: bytes, layout: Layout) -> Tensors:
 def parse_tensors(data: bytes) -> Tensors:
     """Return the tensors of safetensors bytes, whatever they are, sorted by name. Raises `ArtifactError` for anything
     else."""
+    import safetensors.numpy
+
     try:
         tensors = safetensors.numpy.load(data)
     except (safetensors.SafetensorError, KeyError, ValueError, TypeError) as error:
@@ -168,26 +194,37 @@ def view_tensors(data: bytes | memoryview) -> Tensors:
     return tensors
 
 
-def locate_tensors(start: bytes | memoryview, file_size: int | None) -> dict[str, tuple[str, tuple[int, ...], int]]:
+def locate_tensors(start: bytes | memoryview, file_size: int | None) -> _Located:
     """Return each tensor's dtype, shape and offset in a state file, from a ``start`` that includes its header.
 
     Raises `ArtifactError` unless the tensors fill the rest of the file exactly, as safetensors requires. The
     ``file_size`` is None for a file that is still arriving.
     """
+    located = _read_header(start, file_size, MAX_HEADER_BYTES)
+    for dtype, _, _ in located.values():
+        if dtype not in DTYPES:
+            raise ArtifactError(f"dtype {dtype} is not supported; use one of {', '.join(DTYPES)}")
+    return located
+
+
+def _read_header(start: bytes | memoryview, file_size: int | None, max_bytes: int) -> _Located:
+    """Do what `locate_tensors` does, for tensors of any dtype."""
     end = LENGTH_BYTES + int.from_bytes(start[:LENGTH_BYTES], "little")
-    if end > min(len(start), MAX_HEADER_BYTES):
+    if end > min(len(start), max_bytes):
         raise ArtifactError(f"not a safetensors file: its header would have {end} bytes")
     try:
         header = json.loads(str(start[LENGTH_BYTES:end], "utf-8"))
-        header.pop("__metadata__", None)
+        metadata = header.pop("__metadata__", None)
+        if metadata is not None and not all(isinstance(value, str) for value in metadata.values()):
+            raise ValueError("its metadata has a value that is not text")
         entries = sorted((_read_entry(name, entry) for name, entry in header.items()), key=lambda entry: entry.span)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise ArtifactError(f"not a safetensors file: {error!r}") from None
     located = {}
     header_end = end
     for name, dtype, shape, span in entries:
-        size = tensor_bytes(dtype, shape)
-        if span != (end - header_end, end - header_end + size):
+        size, spare_bits = divmod(element_count(shape) * ELEMENT_BITS[dtype.upper()], 8)
+        if spare_bits or span != (end - header_end, end - header_end + size):
             raise ArtifactError(f"not a safetensors file: tensor {name} is not where the one before it ends")
         located[name] = (dtype, shape, end)
         end += size
@@ -208,11 +245,13 @@ def _read_entry(name: str, entry: Mapping[str, Any]) -> _Entry:
     """Check a tensor's entry in an untrusted header. Raises `ArtifactError`, or what malformed JSON values do."""
     name.encode()  # JSON can escape a lone surrogate, which no root could commit to
     dtype = entry["dtype"].lower()
+    if not isinstance(entry["shape"], list):
+        raise ValueError(f"tensor {name} has an invalid shape")
     shape = tuple(entry["shape"])
     span = tuple(entry["data_offsets"])
     if len(shape) > MAX_DIMENSIONS or not all(type(number) is int and 0 <= number < 2**63 for number in shape + span):
         raise ValueError(f"tensor {name} has an invalid shape or place")
-    if dtype not in DTYPES or entry["dtype"] != dtype.upper():
+    if entry["dtype"] not in ELEMENT_BITS:
         raise ArtifactError(f"dtype {dtype} is not supported; use one of {', '.join(DTYPES)}")
     return _Entry(name, dtype, shape, span)
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
-import safetensors
 
 from solvent.formats.state_files import LISTING as LISTING
 from solvent.formats.state_files import MAX_LISTING_BYTES, Listing
@@ -20,7 +19,7 @@ from solvent.formats.state_files import Elsewhere as Elsewhere
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.hashing import hash_tensors, note_root, require_root
 from solvent.ml.training.large_arrays import read_in_pieces
-from solvent.ml.training.tensor_files import read_file, view_tensors
+from solvent.ml.training.tensor_files import list_names, read_file, view_tensors
 from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_kinds
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, element_count, state_tree, tensor_bytes
@@ -132,7 +131,6 @@ class PartialCheckpointStore(CheckpointStore):
 def is_partial(path: Path) -> bool:
     """Return whether a state file omits tensors."""
     try:
-        with safetensors.safe_open(path, framework="np") as file:
-            return LISTING in set(file.keys())
-    except (safetensors.SafetensorError, OSError, ValueError):
+        return LISTING in list_names(path)
+    except ArtifactError:
         return False  # whoever reads it says what is wrong

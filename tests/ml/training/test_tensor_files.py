@@ -157,3 +157,25 @@ def test_a_damaged_file_is_refused_or_read_as_safetensors_reads_it() -> None:
             assert encode_tensors(viewed) == encode_tensors(safetensors.numpy.load(bytes(file)))
             readable += 1
     assert 0 < readable < 1000
+
+
+def test_a_file_is_mapped_exactly_if_safetensors_reads_it(tmp_path: Path) -> None:
+    foreign = {"ids": np.arange(3, dtype=np.int64), "mask": np.ones(2, bool)}
+    original = safetensors.numpy.save(STATE | foreign, {"format": "pt"})
+    draw = random.Random(0)
+    readable = 0
+    for number in range(500):
+        file = bytearray(original)
+        file[draw.randrange(len(file))] = draw.choice(b'0123456789",:[]{}-. FfU\\\xff')
+        path = tmp_path / str(number)
+        path.write_bytes(file)
+        try:
+            loaded = safetensors.numpy.load(bytes(file))
+        except safetensors.SafetensorError:
+            with pytest.raises(ArtifactError):
+                tensor_files.map_file(path, skip_unsupported=True)
+        else:
+            supported = {name: array for name, array in loaded.items() if array.itemsize == 4}
+            assert encode_tensors(tensor_files.map_file(path, skip_unsupported=True)) == encode_tensors(supported)
+            readable += 1
+    assert 0 < readable < 500
