@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+from solvent.machine.file_locks import lock_file
 
 WORKERS = "workers"
 """The work directory in the user's data directory, and in that of a chain which runs its own workers."""
@@ -23,7 +24,7 @@ def locking(worker_folder: Path) -> Iterator[bool]:
     """Keep a worker from starting in this block, and yield whether it is stopped."""
     with (worker_folder / LOCK).open() as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock)
         except BlockingIOError:
             yield False
         else:

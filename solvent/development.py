@@ -8,7 +8,6 @@ stops when its standard input is closed (`solvent.cli.node.attached`), and the s
 from __future__ import annotations
 
 import atexit
-import fcntl
 import os
 import re
 import shlex
@@ -27,6 +26,7 @@ from solvent.client import Client
 from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable, RpcFailed
 from solvent.interception import AbsentChain, get_stand_in
 from solvent.machine.directories import data_path, expand_home
+from solvent.machine.file_locks import lock_file
 from solvent.outcomes import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
 from solvent.terminal import print_line, printable_message
@@ -280,8 +280,8 @@ def _lock_folder(folder: Path) -> BinaryIO:
     with ExitStack() as on_error:
         file = on_error.enter_context((folder / LOCK_FILE).open("a+b", buffering=0))
         try:
-            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError):
+            lock_file(file, is_inherited=False)
+        except BlockingIOError:
             file.seek(0)
             owner = file.read().decode("ascii", errors="ignore")
             process = f" (process {owner})" if owner.isdigit() else ""
@@ -319,7 +319,7 @@ def _lock_log(log: BinaryIO, folder: Path) -> None:
     deadline = time.monotonic() + STOP_SECONDS
     while time.monotonic() < deadline:
         with suppress(BlockingIOError):
-            fcntl.flock(log, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(log)
             return
         time.sleep(POLL_SECONDS)
     raise DevChainFailed(

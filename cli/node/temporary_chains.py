@@ -6,13 +6,14 @@ folder whose marker is not locked is abandoned. One without a marker may be a us
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from solvent.machine.file_locks import lock_file
 
 PREFIX = "solvent-"
 MARKER = ".temporary"
@@ -27,7 +28,7 @@ def temporary_chain(label: str) -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix=f"{PREFIX}{label}-"))
     with (folder / MARKER).open("wb", buffering=0) as marker:
         with suppress(OSError):  # without locks the marker stays empty, and no other command deletes the folder
-            fcntl.flock(marker, fcntl.LOCK_EX)
+            lock_file(marker)
             marker.write(os.fsencode(folder.name))
         try:
             yield folder
@@ -62,7 +63,7 @@ def _is_marked(folder: Path) -> bool:
 def _if_abandoned(folder: Path, action: Callable[[Path], None]) -> None:
     """Apply ``action`` to a folder, with its lock, unless its command still runs."""
     with suppress(OSError), (folder / MARKER).open("r+b") as marker:
-        fcntl.flock(marker, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(marker)
         action(folder)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import mmap
 import os
 import tempfile
@@ -13,12 +12,14 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from solvent.machine.file_locks import lock_file
+
 PRIVATE = 0o600
 _HOLE = bytes(32 * 1024)
 """The shortest run of zeros that is not written. Shorter holes would fragment a file."""
 DIRECT_BYTES = 4 * 1024 * 1024
 """The size of one write that bypasses the page cache."""
-_DIRECT = getattr(os, "O_DIRECT", 0)  # macOS has none
+_DIRECT = getattr(os, "O_DIRECT", 0)  # macOS and Windows have none
 
 
 def write_atomically(path: Path, data: bytes, mode: int = 0o666, is_synced: bool = True) -> None:
@@ -56,7 +57,7 @@ def writing_atomically(path: Path, mode: int, is_cached: bool) -> Iterator[Parti
     try:
         with open(temporary, "wb", buffering=0, opener=partial(os.open, mode=mode)) as file:
             with suppress(OSError):  # for `delete_abandoned`, if the file system has locks
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock_file(file)
             partial_file = PartialFile(temporary, file.fileno(), is_cached)
             yield partial_file
         assert partial_file.is_finished
@@ -70,7 +71,7 @@ def delete_abandoned(path: Path) -> None:
     """Delete the temporary files of ``path`` that killed processes left behind, if the file system has locks."""
     for temporary in path.parent.glob(f".{path.name}.*"):
         with suppress(OSError), temporary.open("r+b") as file:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file)
             if os.fstat(file.fileno()).st_size:  # an empty one may be about to be locked
                 temporary.unlink()
 
@@ -134,6 +135,10 @@ class PartialFile:
 
 def _set_direct(descriptor: int, is_direct: bool) -> bool:
     """Turn direct I/O on or off, if the system and the file system have it. Return whether that changed anything."""
+    try:
+        import fcntl
+    except ImportError:
+        return False
     flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
     wanted = flags | _DIRECT if is_direct else flags & ~_DIRECT
     try:
@@ -155,16 +160,16 @@ def _write_sparsely(descriptor: int, piece: memoryview, offset: int) -> None:
 
 
 def _write_all(descriptor: int, content: memoryview, offset: int) -> None:
+    os.lseek(descriptor, offset, os.SEEK_SET)
     while content:
         try:
-            written = os.pwrite(descriptor, content, offset)
+            written = os.write(descriptor, content)
         except OSError as error:
             # Direct I/O refuses what is not whole blocks of the disk, such as the end of most files.
             if error.errno == errno.EINVAL and _set_direct(descriptor, is_direct=False):
                 continue
             raise
         content = content[written:]
-        offset += written
 
 
 def write_secret(path: Path, data: bytes) -> None:

@@ -35,7 +35,7 @@ def allocate_array(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.nda
 
 def page_out(array: np.ndarray | memoryview) -> None:
     """Drop the pages of a read-only, memory-mapped file from this process. They come back when they are read."""
-    if (mapping := find_read_only_mapping(array)) is not None:
+    if (mapping := find_read_only_mapping(array)) is not None and hasattr(mmap, "MADV_DONTNEED"):
         mapping.madvise(mmap.MADV_DONTNEED)
 
 

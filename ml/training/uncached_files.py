@@ -52,7 +52,7 @@ def map_uncached(path: Path, roots: Mapping[range, bytes] | None = None) -> memo
         return memoryview(b"")
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECT)
-    except (AttributeError, OSError):  # macOS and some file systems have no direct I/O
+    except (AttributeError, OSError):  # macOS, Windows and some file systems have no direct I/O
         descriptor = os.open(path, os.O_RDONLY)
     try:
         mapping = _UncachedMapping(descriptor, 0, access=mmap.ACCESS_READ)
@@ -81,7 +81,7 @@ def read_uncached(array: np.ndarray) -> np.ndarray | None:
     :raises ArtifactError: if the disk fails, or the file has changed since it was mapped and hashed.
     """
     mapping = _find_mapping(array)
-    if mapping is None:
+    if mapping is None or not hasattr(os, "preadv"):
         return None
     try:
         if mapping.has_changed():

@@ -7,6 +7,8 @@ process's own group or on any group above it, and the lowest one holds.
 from __future__ import annotations
 
 import os
+import struct
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -32,8 +34,22 @@ def count_cores() -> int:
 
 def total_memory() -> int:
     """Return the bytes of memory that this process may use."""
-    physical = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return min([physical, *(limit for limit, _ in _list_memory_limits())])
+    return min([_measure_physical_memory(), *(limit for limit, _ in _list_memory_limits())])
+
+
+def _measure_physical_memory() -> int:
+    """Return the machine's bytes of memory. Where the system does not report them, return the address space."""
+    if sys.platform == "win32":
+        import ctypes
+
+        layout = struct.Struct("<I4xQ48x")  # MEMORYSTATUSEX, with dwLength and ullTotalPhys
+        status = ctypes.create_string_buffer(layout.pack(layout.size, 0))
+        if ctypes.windll.kernel32.GlobalMemoryStatusEx(status):
+            return int(layout.unpack_from(status)[1])
+    with suppress(AttributeError, ValueError, OSError):
+        if (pages := os.sysconf("SC_PHYS_PAGES")) > 0:
+            return pages * os.sysconf("SC_PAGE_SIZE")
+    return 2 * (sys.maxsize + 1)
 
 
 def available_memory() -> int:

@@ -5,7 +5,6 @@ The fields of `Entry` and `Journal` are the file's keys. The journals of every r
 
 from __future__ import annotations
 
-import fcntl
 import json
 import pkgutil
 import time
@@ -19,6 +18,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from solvent.machine.directories import data_path
+from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
@@ -313,7 +313,7 @@ def locked(folder: Path, name: str) -> Iterator[None]:
     """
     with (folder / "lock").open("w") as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file)
         except BlockingIOError:
             raise RunBusy(f"another process or loop is advancing run {name!r}: wait for it, or stop it") from None
         yield

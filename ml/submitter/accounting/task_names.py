@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import re
 from collections.abc import Container, Iterator
@@ -16,6 +15,7 @@ from typing import BinaryIO, NamedTuple, TypeVar
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
 from solvent.machine.directories import data_path
+from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -117,8 +117,8 @@ def claim_name(preferred: str, client: Client) -> tuple[str, BinaryIO]:
         with ExitStack() as unless_returned:
             lock = unless_returned.enter_context(lock_path.open("wb"))
             try:
-                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
+                lock_file(lock, is_inherited=False)
+            except BlockingIOError:
                 claimed_by_others.add(name)
             # Check again with the lock: its last holder may just have submitted a task.
             if free_name(preferred, client, claimed_by_others) == name:

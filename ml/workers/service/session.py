@@ -7,7 +7,6 @@ the chain again and continue.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -24,6 +23,7 @@ from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import WouldFail
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
+from solvent.machine.file_locks import lock_file
 from solvent.ml.workers.resources.compute import Compute
 from solvent.ml.workers.resources.gpus import open_compute
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits, Reservations
@@ -266,7 +266,7 @@ def claim_folder(folder: Path) -> Iterator[None]:
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("a+", encoding="ascii") as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock)
         except BlockingIOError:
             lock.seek(0)
             holder = lock.read().strip() or "unknown"

@@ -50,15 +50,15 @@ def test_only_the_end_of_an_uncached_file_passes_the_page_cache(
         if not atomic_files._set_direct(probe.fileno(), is_direct=True):
             pytest.skip("this file system has no direct I/O")
     cached = []
-    pwrite = os.pwrite
+    write = os.write
 
-    def count(descriptor: int, content: memoryview, offset: int) -> int:
+    def count(descriptor: int, content: memoryview) -> int:
         if not fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_DIRECT:
             cached.append(len(content))
-        return pwrite(descriptor, content, offset)
+        return write(descriptor, content)
 
     monkeypatch.setattr(atomic_files, "DIRECT_BYTES", 64 * 1024)
-    monkeypatch.setattr(os, "pwrite", count)
+    monkeypatch.setattr(os, "write", count)
     write_pieces(tmp_path / "file", [b"header", b"x" * MIB], is_synced=False, is_cached=False)
     assert sum(cached) <= len(b"header")
 
