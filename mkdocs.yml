@@ -107,5 +107,11 @@ nav:
       - docs/reference/rpc.md
       - docs/reference/glossary.md
       - docs/reference/benchmarks.md
-      - CHANGELOG.md
+      - Changelog:
+          - CHANGELOG.md
+          - docs/changelog/0.6.0.md
+          - docs/changelog/0.5.0.md
+          - docs/changelog/0.4.0.md
+          - docs/changelog/0.2.0.md
+          - docs/changelog/0.1.0.md
       - CONTRIBUTING.md

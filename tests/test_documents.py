@@ -75,12 +75,15 @@ def test_all_version_numbers_agree() -> None:
     assert VERSION.startswith(newest[0])
 
 
-def test_the_readme_links_to_every_page() -> None:
-    text = (ROOT / "README.md").read_text(encoding="utf-8")
+def test_the_readme_or_the_changelog_links_to_every_page() -> None:
+    earlier_releases = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[0]
+    text = (ROOT / "README.md").read_text(encoding="utf-8") + earlier_releases
     assert not [page.name for page in PAGES if page.name != "README.md" and f"({page.relative_to(ROOT)})" not in text]
 
 
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+CHANGELOG = [ROOT / "CHANGELOG.md", *ROOT.glob("docs/changelog/*.md")]
+MANUAL = [page for page in PAGES if page not in CHANGELOG]
 SOURCES = (*PACKAGES, "bench", "deploy", "examples", "tests")
 NOT_VARIABLES = {"SOLVENT_SOURCES", "SOLVENT_MATMUL", "SOLVENT_SCORER", "SOLVENT_OUTPUT"}
 """A C macro, and settings of task files."""
@@ -113,7 +116,7 @@ def test_every_page_that_a_file_names_exists() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-PAGES_WITH_HISTORY = {"CHANGELOG.md", "SECURITY.md", "docs/guides/upgrading.md", "docs/reference/versions.md"}
+PAGES_WITH_HISTORY = {"SECURITY.md", "docs/guides/upgrading.md", "docs/reference/versions.md"}
 
 
 def find_old_versions(text: str) -> list[str]:
@@ -131,7 +134,7 @@ def test_old_versions_are_distinguished_from_other_numbers() -> None:
     assert not find_old_versions(others)
 
 
-@pytest.mark.parametrize("name", sorted({page.relative_to(ROOT).as_posix() for page in PAGES} - PAGES_WITH_HISTORY))
+@pytest.mark.parametrize("name", sorted({page.relative_to(ROOT).as_posix() for page in MANUAL} - PAGES_WITH_HISTORY))
 def test_a_page_describes_only_the_current_version(name: str) -> None:
     named = find_old_versions((ROOT / name).read_text(encoding="utf-8"))
     assert not named, f"{name} names {named}: move what differs there to one of {sorted(PAGES_WITH_HISTORY)}"
@@ -146,7 +149,7 @@ def test_guides_and_tutorials_are_short() -> None:
 
 def test_the_newest_entry_of_the_changelog_is_short() -> None:
     entry = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
-    assert len(entry.split()) < 1200
+    assert len(entry.split()) < 1000
 
 
 def commands() -> Iterator[tuple[str, str]]:
