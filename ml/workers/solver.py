@@ -48,6 +48,7 @@ from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.solving.kept_activations import keeping_activations
 from solvent.ml.workers.solving.lazy_upload import LazyUploader
 from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
 from solvent.ml.workers.solving.training import Trainer
@@ -372,7 +373,7 @@ class Solver(HasStrategy):
         task_id = task_inputs.task
         spec = task_inputs.spec
         if spec.mode != tasks.TOLERANT or results.read(task_id, TRAINED_EXACTLY) is not None:
-            return trainer.train()
+            return self._train_exactly(trainer)
         reason = explain_risk(task, self.session.chain.read(system.PARAMETERS).market)
         if reason:
             self.session.log.warn("training_exactly", task=task_id.hex(), reason=reason)
@@ -390,6 +391,12 @@ class Solver(HasStrategy):
             task_inputs.store.forget_after(error.step)
             results.write(task_id, TRAINED_EXACTLY, b"")
             return False  # the next turn resumes from that step
+
+    def _train_exactly(self, trainer: Trainer) -> bool:
+        if trainer.runner is not trainer.task_inputs.trainer:  # it computes on a cluster
+            return trainer.train()
+        with keeping_activations(self.session, trainer.task_inputs) as runner:
+            return replace(trainer, runner=runner).train()
 
     def _register(
         self, task_id: bytes, task_inputs: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool

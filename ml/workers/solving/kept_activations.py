@@ -1,0 +1,93 @@
+"""Training without recomputation, in memory that no task has reserved.
+
+A small worker reserves no memory for a large task's activations (`solvent.ml.workers.resources.activations`), since it
+could then have to decline other tasks. While none needs that memory, its solver borrows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+from solvent.machine.resources import available_memory
+from solvent.ml.exact.spare_memory import compute_spare_memory
+from solvent.ml.training.replay import Runner, State, StepRunner
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.resources.compute import CPU
+from solvent.ml.workers.service.session import Session
+from solvent.runtime.vm.schedule import compute_schedule
+
+
+@contextmanager
+def keeping_activations(session: Session, task_inputs: TaskInputs) -> Iterator[Runner]:
+    """Yield a runner with the results of the task's trainer, which is faster if there is memory to borrow."""
+    runner = _borrow_runner(session, task_inputs)
+    if runner is None:
+        yield task_inputs.trainer
+        return
+    try:
+        yield runner
+    finally:
+        runner.give_back()
+
+
+def _borrow_runner(session: Session, task_inputs: TaskInputs) -> _BorrowingRunner | None:
+    program = task_inputs.program
+    reserved = task_inputs.schedule
+    if reserved is None or task_inputs.allocation.device != CPU or session.compute.has_dispute:
+        return None
+    if reserved.gas <= program.gas or not compute_spare_memory(session.reservations.limits.memory):
+        return None
+    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
+    if keeping is None or keeping.gas >= reserved.gas:
+        return None
+    # Changing runners takes a copy of the state.
+    state_copy = sum(kind.bytes for _, _, kind in program.state) - keeping.read_only
+    extra = max(keeping.size - reserved.size, 0) + max(state_copy, 0)
+    # The task has not touched its own reservation yet, so that still counts as available.
+    if task_inputs.allocation.memory + extra > available_memory():
+        return None
+    runner = _BorrowingRunner(session, replace(task_inputs, schedule=keeping).trainer, task_inputs.trainer, extra)
+    if not session.reservations.borrow(extra):
+        return None
+    task_inputs.trainer.executor.release()
+    return runner
+
+
+class _BorrowingRunner:
+    """Trains with ``keeping``, and from the step at which others need its memory with ``recomputing``. Mutable."""
+
+    def __init__(self, session: Session, keeping: StepRunner, recomputing: StepRunner, borrowed: int) -> None:
+        self._session = session
+        self._current = keeping
+        self._recomputing = recomputing
+        self._borrowed = borrowed
+
+    def load(self, state: State) -> None:
+        if self._must_give_back():
+            self.give_back()
+        self._current.load(state)
+
+    def advance(self, number: int) -> Tensors:
+        if self._must_give_back():
+            state = self._current.state()
+            self.give_back()
+            self._current.load(state)
+        return self._current.advance(number)
+
+    def state(self, room: Tensors | None = None) -> Tensors:
+        return self._current.state(room)
+
+    def give_back(self) -> None:
+        """Free the borrowed memory, and with it the resident state."""
+        if self._current is not self._recomputing:
+            self._current.executor.release()
+            self._current = self._recomputing
+            self._session.reservations.give_back(self._borrowed)
+
+    def _must_give_back(self) -> bool:
+        if self._current is self._recomputing:
+            return False
+        return self._session.reservations.is_overdrawn or self._session.compute.has_dispute
