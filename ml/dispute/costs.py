@@ -6,6 +6,9 @@ out of the player's clock.
 
 The constants exceed what games took on one AMD EPYC vCPU. An operation of a recipe took 9 to 25 microseconds, and 29
 with a schedule. In both replays together, a tiny step took 0.06 ms, and an epoch of a tiny dataset 0.5 ms.
+
+The bounds count all of a step's operations, so they do not rely on the executor's shortcuts. They do assume that an
+operation's time does not depend on its operands, which is untrue of subnormals and NaN (see SECURITY.md).
 """
 
 from __future__ import annotations
