@@ -22,7 +22,7 @@ from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.saved_models.input_files import name_samples, read_samples, read_scalars
 from solvent.ml.training.tensor_files import map_tensors
-from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors, samples_layout
 from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.vm.job import DataSource
 
@@ -76,7 +76,7 @@ class InputFinder:
         key = _identify(path, data)
         if key not in self._samples:
             self._samples[key] = None
-            layout = {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
+            layout = samples_layout(data.fields, data.sample_count)
             with (
                 suppress(ArtifactError, OSError),
                 stage("hashing the samples", data.sample_count, "samples") as advance,

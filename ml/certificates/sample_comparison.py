@@ -18,7 +18,7 @@ from solvent.ml.training.bundle import describe_local_layers
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.saved_models.input_files import read_samples
 from solvent.ml.training.tensor_files import map_file
-from solvent.ml.training.tensors import Layout, Tensors, layout_of
+from solvent.ml.training.tensors import Layout, Tensors, layout_of, samples_layout
 from solvent.runtime.pallets.tasks import TaskSpec
 
 OTHER_DATA = "the data is not what the task was trained on"
@@ -33,7 +33,7 @@ def compare_samples(comparison: Comparison, folder: Path, spec: TaskSpec) -> Non
     """Compare a bundle's samples with those of a task, and add to the comparison."""
     data = spec.data
     own = map_file(comparison.bundle.data_file)
-    layout = {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
+    layout = samples_layout(data.fields, data.sample_count)
     if layout_of(own) != layout:
         comparison.contradict(f"{OTHER_DATA}: {_describe_layouts(layout_of(own), layout)}", read_data_root)
         return

@@ -41,7 +41,15 @@ from solvent.ml.training.tensor_files import (
     parse_tensors,
     write_tensors,
 )
-from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
+from solvent.ml.training.tensors import (
+    ArtifactError,
+    Layout,
+    Tensors,
+    layout_of,
+    require_layout,
+    samples_layout,
+    widen_tensor,
+)
 from solvent.ml.training.updates import choose_order, find_update_ends
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.ml.training.weights.weight_cache import list_shared, read_shared
@@ -518,7 +526,7 @@ class Bundle:
 
     def _test_fields(self) -> Tensors:
         record = self.record
-        layout = {field.name: (field.dtype, (record.test_samples, *field.shape)) for field in record.fields}
+        layout = samples_layout(record.fields, record.test_samples)
         return map_tensors(self.folder / TEST_FILE, layout)
 
 

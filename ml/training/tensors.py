@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -10,6 +10,7 @@ import numpy as np
 from solvent.formats.half_precision import split_name
 from solvent.ml.exact.halves import widen_halves
 from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.job import Field
 
 Layout = Mapping[str, tuple[str, tuple[int, ...]]]
 """Name to (dtype, shape) of every tensor of a state or data set."""
@@ -38,6 +39,11 @@ def dtype_name(array: np.ndarray) -> str:
 def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[int, ...]]]:
     """Return the layout that these tensors have."""
     return {name: (dtype_name(array), tuple(array.shape)) for name, array in sorted(tensors.items())}
+
+
+def samples_layout(fields: Iterable[Field], count: int) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """Return the layout of ``count`` samples: one array [count, *field shape] for each field."""
+    return {field.name: (field.dtype, (count, *field.shape)) for field in fields}
 
 
 def split_tensor_name(name: str, array: np.ndarray) -> tuple[str, str]:

@@ -32,7 +32,7 @@ from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE
 from solvent.ml.training.tensor_files import map_tensors, parse_tensors, write_tensors
-from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors, samples_layout
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.job import DataSource
 from solvent.runtime.vm.program import Program
@@ -85,7 +85,7 @@ def _shuffle(root: bytes, samples: int, number: int) -> np.ndarray:
 
 
 def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
-    layout = {spec.name: (spec.dtype, (whole.record.samples, *spec.shape)) for spec in whole.record.fields}
+    layout = samples_layout(whole.record.fields, whole.record.samples)
     fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
     write_tensors(folder / DATA_FILE, fields)
     save_selection(folder, whole.data_file, np.arange(whole.record.samples)[rows])

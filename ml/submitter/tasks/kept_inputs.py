@@ -15,7 +15,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import split_listing
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.datasets.selection import read_selection
 from solvent.ml.training.tensor_files import map_file
-from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
+from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout, samples_layout
 from solvent.ml.training.weights.mapped_blobs import map_blob
 from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.runtime.commitments import state_tree, tensor_root
@@ -56,7 +56,7 @@ def list_bundles(task_id: bytes, given: Bundle | None) -> list[Bundle]:
 def find_samples(bundles: Iterable[Bundle], spec: TaskSpec) -> Tensors | None:
     """Return a task's samples; None if they are gone."""
     data = spec.data
-    layout = {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
+    layout = samples_layout(data.fields, data.sample_count)
     for bundle in bundles:
         with suppress(ArtifactError, OSError):
             samples = map_file(bundle.data_file) if bundle.data_file.exists() else read_selection(bundle.folder)

@@ -74,7 +74,7 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     fetch(files.RECORD_FILE, MAX_RECORD_BYTES)
     record = open_compiled(folder).record
     for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
-        layout = {field.name: (field.dtype, (samples, *field.shape)) for field in record.fields}
+        layout = training.tensors.samples_layout(record.fields, samples)
         fetch(name, file_limit(layout))
     fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))  # float32
     bundle = open_compiled(folder)

@@ -29,7 +29,15 @@ from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors, note_root
 from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.tensor_files import MAX_DIMENSIONS, MAX_HEADER_BYTES, file_limit, map_file, write_tensors
-from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_layout
+from solvent.ml.training.tensors import (
+    DTYPES,
+    ArtifactError,
+    Layout,
+    Tensors,
+    layout_of,
+    require_layout,
+    samples_layout,
+)
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks import TaskSpec
@@ -85,7 +93,7 @@ def read_samples(folder: Path, spec: TaskSpec) -> Tensors | None:
     if not os.path.lexists(folder / path):
         return None
     data = spec.data
-    layout = {field.name: (field.dtype, (data.sample_count, *field.shape)) for field in data.fields}
+    layout = samples_layout(data.fields, data.sample_count)
     with _reading(path):
         samples = require_layout(_map(folder, path, layout), layout)
     with stage("hashing the samples", data.sample_count, "samples") as advance:
