@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
-from solvent.certificates.standings import continues_training
+from solvent.certificates.standings import continues_training, resumes_origin
 from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import compute_scalars_root
@@ -39,12 +39,9 @@ def is_cut(certified: Certified, task: SettledTask) -> bool:
     """Return whether a task copies the whole final state of another, and trains on with the same program."""
     spec = task.spec
     train = certified.programs.get(spec.program)
-    if train is None or spec.base or not task.origins:
+    if train is None or spec.base or not resumes_origin(certified, task):
         return False
-    base = certified.lineage[task.origins[0].base]
-    if any(origin.base != base.id for origin in task.origins):
-        return False
-    if base.task.final_root != spec.start or base.spec.program != spec.program:
+    if len({origin.base for origin in task.origins}) > 1:
         return False
     return spec.init_program == hash_program(codec.encode(build_copy_program(state_layout(check_bytes(train)))))
 

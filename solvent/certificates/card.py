@@ -18,7 +18,7 @@ from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.records import Certified
 from solvent.certificates.report import name_subject, rests_on_workers
 from solvent.certificates.scores import Score, count_texts
-from solvent.certificates.standings import RETRIES, has_training
+from solvent.certificates.standings import RETRIES, has_training, resumes_origin
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 from solvent.runtime.pallets.tasks import EXACT
 
@@ -222,10 +222,9 @@ def _describe_claims(claims: Sequence[Claim]) -> Iterator[str]:
 def _describe_steps(certified: Certified) -> Iterator[str]:
     parts = [certified.last]
     while parts[0].origins:
-        before = certified.lineage[parts[0].origins[0].base]
-        if (before.spec.program, before.task.final_root) != (parts[0].spec.program, parts[0].spec.start):
+        if not resumes_origin(certified, parts[0]):
             return  # the spec of a merge says nothing about the training of its shards
-        parts.insert(0, before)
+        parts.insert(0, certified.lineage[parts[0].origins[0].base])
     first, *later = (part.spec for part in parts)
     last_step = first.first_step + first.steps + sum(spec.steps for spec in later)
     division = f", in {len(parts):,} tasks" if later else ""

@@ -34,6 +34,14 @@ def continues_training(certified: Certified, task: SettledTask) -> bool:
     return bool(spec.base) and not spec.init_program and describe(certified.lineage[spec.base].spec) == describe(spec)
 
 
+def resumes_origin(certified: Certified, task: SettledTask) -> bool:
+    """Return whether a task uploads the final state of its first origin, and has that task's program."""
+    if not task.origins:
+        return False
+    before = certified.lineage[task.origins[0].base]
+    return before.spec.program == task.spec.program and before.task.final_root == task.spec.start
+
+
 def is_fine_tuned(certified: Certified) -> bool:
     """Return whether a model's last training started from the result of another one."""
     task = certified.last

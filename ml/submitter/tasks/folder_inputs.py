@@ -16,6 +16,7 @@ from solvent.certificates.evidence import InvalidCertificate, count
 from solvent.certificates.findings import show_some
 from solvent.certificates.records import Certified, SettledTask, verify_evidence
 from solvent.certificates.scores import name_statement, read_statement
+from solvent.certificates.standings import resumes_origin
 from solvent.certificates.weights import Leaf, find_certified_format, name_model
 from solvent.machine.sizes import format_size, measure_size
 from solvent.ml.progress import stage
@@ -94,19 +95,12 @@ class _Update:
         is_first = is_in_lineage and not task.spec.base and not task.origins
         if not task.origins or task.id == self.certified.last.id:
             self._add_environment(task)
-        if is_in_lineage and self._is_cut(task):
-            return
+        if is_in_lineage and resumes_origin(self.certified, task):
+            return  # a later part of a recording, of which the first part has all the inputs
         self._add_scalars(task.spec, bundles)
         self._add_samples(task.spec, bundles)
         if is_first and task.spec.start != EMPTY_STATE_ROOT:
             self._add_start(task.spec, bundles)
-
-    def _is_cut(self, task: SettledTask) -> bool:
-        """Return whether a task is a later part of a recording, of which the first part has all the inputs."""
-        if not task.origins:
-            return False
-        before = self.certified.lineage[task.origins[0].base]
-        return (before.spec.program, before.task.final_root) == (task.spec.program, task.spec.start)
 
     def _add_environment(self, task: SettledTask) -> None:
         submitted = kept_bundle(task.id)  # no root tells whether another bundle was compiled in the same way
