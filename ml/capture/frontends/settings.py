@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from torch import nn
 from torch.optim import Optimizer
 
+from solvent.ml.capture.frontends.task_syntax import may_define_build
 from solvent.ml.capture.passes.features import find_first_layers
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.user_step.step_arguments import bind_step, find_all
@@ -173,7 +174,7 @@ def refuse_script(path: Path) -> None:
         return  # running it reports that, with the line
     names = _list_names_of_train(nodes)
     calls_train = any(isinstance(node, ast.Call) and ast.unparse(node.func) in names for node in nodes)
-    if calls_train and not any(map(_may_define_build, nodes)):
+    if calls_train and not any(map(may_define_build, nodes)):
         raise TaskFileError(
             f"{path} is a script that calls solvent.train, and no task file, which has DATA and a function build() -> "
             "(model, loss, optimizer); see examples/mnist.py"
@@ -189,14 +190,6 @@ def _list_names_of_train(nodes: list[ast.AST]) -> set[str]:
         elif isinstance(node, ast.ImportFrom) and node.module == "solvent":
             names |= {alias.asname or alias.name for alias in node.names if alias.name == "train"}
     return names
-
-
-def _may_define_build(node: ast.AST) -> bool:
-    if isinstance(node, ast.alias):
-        return (node.asname or node.name) in ("build", "*")
-    if isinstance(node, ast.Name):
-        return node.id == "build"
-    return isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name == "build"
 
 
 def _is_old_data(source: Any) -> bool:

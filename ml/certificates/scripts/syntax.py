@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from solvent.ml.capture.frontends.task_syntax import may_define_build
+
 CALLS = ("train", "evaluate", "dev", "SolventLM")
 UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 """The functions whose results are in another order in another process, or on another file system."""
@@ -32,7 +34,7 @@ class Syntax:
     @property
     def is_script(self) -> bool:
         """Whether it is Python, but no task file: it has no ``build``, or importing it calls Solvent."""
-        has_build = any(_binds_build(node) and not self._find_function(node) for node in self._parents)
+        has_build = any(may_define_build(node) and not self._find_function(node) for node in self._parents)
         calls = self._list_calls("train", "evaluate", "SolventLM")
         return bool(self._parents) and (not has_build or any(map(self._runs_on_import, calls)))
 
@@ -138,11 +140,3 @@ class Syntax:
 
 def _name_called(node: ast.AST) -> str:
     return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
-
-
-def _binds_build(node: ast.AST) -> bool:
-    if isinstance(node, ast.alias):
-        return (node.asname or node.name) in ("build", "*")
-    if isinstance(node, ast.Name):
-        return node.id == "build"
-    return isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name == "build"
