@@ -5,7 +5,6 @@ A folder only hints at its base. Tensors are taken by their certified roots, so 
 
 from __future__ import annotations
 
-import os
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +16,7 @@ from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.redirects import ADAPTER_CONFIG, is_hub_name, read_base_name
 from solvent.certificates.statement import CARD_FILE
 from solvent.ml.training.tensors import ArtifactError
+from solvent.ml.training.weights.hub_cache import locate_cache, locate_repository
 
 HUB_URL = re.compile(r"https?://[^/]+/(?P<name>.+?)/resolve/(?P<commit>[0-9a-f]{40})/")
 CARD_BASE = re.compile(r"""^base_model:[\s"'-]*([\w./-]+)""", re.MULTILINE)
@@ -47,11 +47,8 @@ def list_weights(path: Path) -> list[Path]:
 
 def list_cached(name: str) -> list[Path]:
     """Return the weights of all cached commits of a hub model. That needs neither the hub nor its library."""
-    caches = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache")
-    home = Path(os.environ.get("HF_HOME") or caches / "huggingface")
-    cache = Path(os.environ.get("HF_HUB_CACHE") or os.environ.get("HUGGINGFACE_HUB_CACHE") or home / "hub")
     with suppress(OSError, RuntimeError):  # the reader may have no home directory
-        return list_weights(cache.expanduser() / f"models--{name.replace('/', '--')}" / "snapshots")
+        return list_weights(locate_repository(locate_cache(), name) / "snapshots")
     return []
 
 

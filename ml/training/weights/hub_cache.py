@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -25,13 +26,25 @@ class CachedCommit(NamedTuple):
     files: tuple[Path, ...]
 
 
+def locate_cache() -> Path:
+    """Return the cache that the environment names, without the hub's library. Raises `RuntimeError` for no home."""
+    caches = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache")
+    home = Path(os.environ.get("HF_HOME") or caches / "huggingface")
+    return Path(os.environ.get("HF_HUB_CACHE") or os.environ.get("HUGGINGFACE_HUB_CACHE") or home / "hub").expanduser()
+
+
+def locate_repository(cache: Path, repository: str) -> Path:
+    """Return a model's folder in a cache."""
+    return cache / f"models--{repository.replace('/', '--')}"
+
+
 def list_snapshots(repository: str) -> list[CachedCommit]:
     """List the safetensors checkpoints of a repository in the hub's local cache, those of its main branch first."""
     if find_spec("huggingface_hub") is None:
         return []
     from huggingface_hub import constants, hf_hub_url
 
-    folder = Path(constants.HF_HUB_CACHE) / f"models--{repository.replace('/', '--')}"
+    folder = locate_repository(Path(constants.HF_HUB_CACHE), repository)
     main_commit = ""
     with suppress(OSError):
         main_commit = (folder / "refs" / "main").read_text(encoding="ascii").strip()
