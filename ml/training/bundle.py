@@ -90,6 +90,19 @@ class ModelTensor(Record):
     name: str
 
 
+@dataclass(frozen=True)
+class ComparisonRecord:
+    """What was compared with PyTorch, and the notes on it. The properties of `Bundle` explain each field."""
+
+    steps: int = 0
+    note: str = ""
+    padding: float = 0
+    difference: str = ""
+    assumption: str = ""
+    summary: str = ""
+    loop: str = ""
+
+
 class BundleRecord(Record):
     """A bundle's programs, as canonical bytes, and hyperparameters. A continued task has no ``init``."""
 
@@ -648,27 +661,9 @@ def save_local_tensors(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
     write_atomically(folder / LOCAL_TENSORS_FILE, encode_tensors(weights), PRIVATE)
 
 
-def save_comparison(  # noqa: PLR0913 - one for each entry
-    folder: Path,
-    steps: int,
-    note: str = "",
-    padding: float = 0,
-    difference: str = "",
-    assumption: str = "",
-    summary: str = "",
-    loop: str = "",
-) -> None:
-    """Save what was compared with PyTorch and with which result, the notes, and the share of padding."""
-    comparison = {
-        "steps": steps,
-        "note": note,
-        "padding": padding,
-        "difference": difference,
-        "assumption": assumption,
-        "summary": summary,
-        "loop": loop,
-    }
-    write_atomically(folder / COMPARISON_FILE, json.dumps(comparison).encode())
+def save_comparison(folder: Path, comparison: ComparisonRecord) -> None:
+    """Save the result of the comparison with PyTorch."""
+    write_atomically(folder / COMPARISON_FILE, json.dumps(dataclasses.asdict(comparison)).encode())
 
 
 def save_bundle(

@@ -23,6 +23,7 @@ from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
+    ComparisonRecord,
     narrow_record,
     save_bundle,
     save_comparison,
@@ -87,7 +88,7 @@ def compile_evaluation(
         model_format, warning = save_model_files(config.model, config.processor, folder)
         record = save_format(folder, record, model_format)
         save_bundle(folder, record, data.fields, no_rows.fields, captured.scalars.tobytes(), start)
-        save_comparison(folder, 0, f"{agreement} {warning}".strip())
+        save_comparison(folder, ComparisonRecord(note=f"{agreement} {warning}".strip()))
         write_provenance(folder, config.model, list_fresh_tensors(config.model))
     return Bundle(folder, record)
 

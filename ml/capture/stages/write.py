@@ -23,6 +23,7 @@ from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     COMPANIONS,
     Bundle,
+    ComparisonRecord,
     save_bundle,
     save_comparison,
     save_data_note,
@@ -65,19 +66,16 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
 
         if compilation.local:
             save_local_tensors(folder, compilation.local_tensors)
-        note = " ".join(filter(None, notes))
-        steps = compilation.compared.steps
-        loop = config.loop_name if compilation.compared.is_loop else ""
-        save_comparison(
-            folder,
-            steps,
-            note,
-            compilation.padding,
-            compilation.difference,
-            compilation.assumption,
-            compilation.summary,
-            loop,
+        comparison = ComparisonRecord(
+            steps=compilation.compared.steps,
+            note=" ".join(filter(None, notes)),
+            padding=compilation.padding,
+            difference=compilation.difference,
+            assumption=compilation.assumption,
+            summary=compilation.summary,
+            loop=config.loop_name if compilation.compared.is_loop else "",
         )
+        save_comparison(folder, comparison)
         # With local layers, a start tensor may be made from the secret map.
         fresh = [] if compilation.local else list_fresh_tensors(model)
         write_provenance(folder, get_objects(config.trainer), fresh)

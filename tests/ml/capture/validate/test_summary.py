@@ -18,7 +18,7 @@ from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.user_step.objective import describe_call, find_objective
 from solvent.ml.capture.validate.summary import describe_columns
 from solvent.ml.training.agreement import describe_training
-from solvent.ml.training.bundle import Bundle, save_comparison
+from solvent.ml.training.bundle import Bundle, ComparisonRecord, save_comparison
 from solvent.ml.training.datasets.data import ColumnNames, Dataset
 
 X = torch.sin(torch.arange(80.0)).reshape(20, 4)
@@ -143,7 +143,7 @@ def test_a_wide_table_is_named_by_its_first_and_last_columns() -> None:
     ],
 )
 def test_only_a_loop_that_was_run_and_agrees_is_called_the_same(comparison: Any, claim: str, tmp_path: Path) -> None:
-    save_comparison(tmp_path, **comparison)
+    save_comparison(tmp_path, ComparisonRecord(**comparison))
     unread_record: Any = None
     (line,) = describe_training(Bundle(tmp_path, unread_record))
     assert line.partition(",")[0] == claim
