@@ -15,7 +15,6 @@ from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.user_warnings import warn_user
 
 if TYPE_CHECKING:
     import torch
@@ -72,20 +71,14 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     from solvent.ml.capture.evaluation.config import describe_evaluation, is_trainer, split_trainer
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.submitter.evaluate_call.stages import (
-        describe_once,
-        find_training_columns,
-        open_folder,
-        run_evaluations,
-        with_requested_weights,
-    )
+    from solvent.ml.submitter.evaluate_call.stages import describe_requested, open_folder, run_evaluations
     from solvent.ml.submitter.train_call.confirmation import ask_user
 
     limit = None if budget is None else parse_solv(budget, "budget")
     confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
-    folder = open_folder(certify, dataset, model if is_trainer(model) else None, include_data)
-    processor = None
     has_trainer = is_trainer(model)
+    folder = open_folder(certify, dataset, model if has_trainer else None, include_data)
+    processor = None
     if has_trainer:
         model, data, processor = split_trainer(model, data)
     describe = partial(
@@ -104,8 +97,6 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         evaluation: Evaluation = stand_in.evaluate([config])[0]
         return evaluation
     with exposing_scales(model), _connected(account) as (secret_key, client):
-        evaluated = with_requested_weights(client, model, request)
-        columns = None if has_trainer else find_training_columns(client, model, request)
         payment = Payment(secret_key, client, limit, confirm)
-        config = describe_once(payment, partial(describe, evaluated, training=columns), request, warn_user)
+        config = describe_requested(payment, model, describe, request, has_trainer)
         return run_evaluations(payment, [config], request, folder)[0]

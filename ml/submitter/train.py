@@ -27,6 +27,8 @@ from solvent.runtime.errors import SolventError
 if TYPE_CHECKING:
     import torch
 
+    from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -163,16 +165,39 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """
     # These import PyTorch, which must come after the check of its version.
     from solvent.ml.capture.frontends.accelerated import unwrap_prepared
-    from solvent.ml.capture.frontends.trainers import find_loop
-    from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+    from solvent.ml.submitter.train_call.call import Payer
     from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
-    from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
-    from solvent.ml.submitter.train_call.stages import run_stages
-    from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
+    from solvent.ml.submitter.train_call.stages import build_adapter, run_stages
 
     cap = Cap.parse(budget, limit)
+    objects = (model, loss, optimizer, data)
+    loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
+    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
+    arguments = TrainArguments(objects, loop, settings, request, advance)
+    if stand_in := get_stand_in():
+        return stand_in.train(arguments)
+    library_trainer = None if loop is None else model
+    certified = CertifiedFolder.of(certify, library_trainer, include_data)
+
+    trained_model = model if loop is None else loop.model
+    with exposing_scales(trained_model), _connected(account) as (secret_key, client), holding_weights() as folder:
+        payer = Payer(secret_key, client, request, cap, name)
+        return run_stages(build_adapter(arguments, metrics, payer, folder, certified))
+
+
+def _read_arguments(
+    objects: tuple[Any, Any, Any, Any],
+    validation: Any,
+    steps: int | None,
+    epochs: float | None,
+    variables: Mapping[str, Any],
+) -> tuple[LibraryLoop | None, dict[str, Any]]:
+    """Return the loop of a library's trainer, if the call has one, and the settings. Raises `InvalidRequest`."""
+    from solvent.ml.capture.frontends.trainers import find_loop
+    from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
+
+    model, loss, optimizer, data = objects
     if steps is not None and epochs is not None:
         raise InvalidRequest("`steps` and `epochs` both set the length of the training: give one")
     settings: dict[str, Any] = {key: value for key, value in variables.items() if key in Variables.__annotations__}
@@ -184,25 +209,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     if loop is None:
         _validate_plain_call(model, optimizer, data, keywords)
         settings |= {"steps": steps, "epochs": epochs, "validation": validation}
-    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
-    if stand_in := get_stand_in():
-        return stand_in.train(TrainArguments((model, loss, optimizer, data), loop, settings, request, advance))
-    library_trainer = None if loop is None else model
-    certified = CertifiedFolder.of(certify, library_trainer, include_data)
-
-    trained_model = model if loop is None else loop.model
-    with exposing_scales(trained_model), _connected(account) as (secret_key, client), holding_weights() as folder:
-        payer = Payer(secret_key, client, request, cap, name)
-        adapter: PlainAdapter | TrainerAdapter
-        if loop is None:
-            call = TrainingCall(payer, model, folder, advances=advance, certified=certified)
-            adapter = PlainAdapter(call, loss, optimizer, data, settings, metrics or {})
-        else:
-            call = TrainingCall(
-                payer, loop.model, folder, advances=True, own_seed=loop.own_seed, certified=certified, is_trainer=True
-            )
-            adapter = TrainerAdapter(call, loop, settings | {"metrics": metrics})
-        return run_stages(adapter)
+    return loop, settings
 
 
 def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords: Collection[str]) -> None:

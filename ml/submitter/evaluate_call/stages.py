@@ -58,6 +58,7 @@ from solvent.ml.training.datasets.data import ColumnNames
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
+from solvent.user_warnings import warn_user
 
 
 def open_folder(
@@ -70,6 +71,15 @@ def open_folder(
         return None if certify is None else ScoreFolder(Path(certify), dataset or UNNAMED)
     path = CertifiedFolder.of(certify, trainer, include_data).path
     return None if path is None else ScoreFolder(path, dataset or UNNAMED, include_data)
+
+
+def describe_requested(
+    payment: Payment, model: Any, describe: Callable[..., EvaluationConfig], request: Request, has_trainer: bool
+) -> EvaluationConfig:
+    """Describe the evaluation of the weights that a request names, on the columns that they were trained on."""
+    evaluated = with_requested_weights(payment.client, model, request)
+    columns = None if has_trainer else find_training_columns(payment.client, model, request)
+    return describe_once(payment, partial(describe, evaluated, training=columns), request, warn_user)
 
 
 def with_requested_weights(client: Client, model: Any, request: Request) -> Any:

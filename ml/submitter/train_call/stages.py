@@ -6,22 +6,29 @@ continues where the first call stopped.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
+from solvent.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
 from solvent.ml.patching import assigning
 from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget
+from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.earlier_releases.borrowed_seeds import find_borrowed_seed
 from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.open_run import open_run
+from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
+from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 
 
@@ -65,6 +72,25 @@ def run_stages(adapter: Adapter) -> Any:
         # 8. Probe again. A term of the loss that was 0 at the start may count padding or filler rows by now.
         objects.warn_of_final_difference()
     return result
+
+
+def build_adapter(
+    arguments: TrainArguments,
+    metrics: Mapping[str, Callable[..., Any]] | None,
+    payer: Payer,
+    folder: Path,
+    certified: CertifiedFolder,
+) -> Adapter:
+    """Wrap the objects of a call for `run_stages`. Its training is compiled into ``folder``."""
+    loop = arguments.loop
+    if loop is None:
+        model, loss, optimizer, data = arguments.objects
+        call = TrainingCall(payer, model, folder, advances=arguments.advance, certified=certified)
+        return PlainAdapter(call, loss, optimizer, data, dict(arguments.settings), metrics or {})
+    call = TrainingCall(
+        payer, loop.model, folder, advances=True, own_seed=loop.own_seed, certified=certified, is_trainer=True
+    )
+    return TrainerAdapter(call, loop, {**arguments.settings, "metrics": metrics})
 
 
 def _request(adapter: Adapter, contexts: ExitStack) -> RequestedTraining:
