@@ -102,6 +102,7 @@ nav:
       - docs/reference/scores.md
       - docs/reference/workers.md
       - docs/reference/nodes.md
+      - docs/reference/parameters.md
       - docs/reference/encoding.md
       - docs/reference/versions.md
       - docs/reference/rpc.md

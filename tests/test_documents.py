@@ -14,6 +14,7 @@ from solvent.cli.root import solvent
 from solvent.node import VERSION
 from solvent.runtime import registry
 from solvent.runtime.pallets import system
+from tests.support import parameters_page
 from tests.support.source_tree import PACKAGES
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -150,6 +151,21 @@ def test_guides_and_tutorials_are_short() -> None:
 def test_the_newest_entry_of_the_changelog_is_short() -> None:
     entry = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
     assert len(entry.split()) < 1000
+
+
+def test_the_table_of_parameters_is_current() -> None:
+    page = parameters_page.PAGE.read_text(encoding="utf-8")
+    assert page == parameters_page.render_page(), "run python -m tests.support.parameters_page"
+
+
+def test_the_table_has_every_parameter_that_a_page_names() -> None:
+    network = system.parameters(parameters_page.build_states()["mainnet"])
+    text = "".join(page.read_text(encoding="utf-8") for page in MANUAL)
+    dotted = re.findall(r"`(block|consensus|fees|market|blobs|disputes)\.(\w+)`", text)
+    named = {f"{group}.{field}" for group, field in dotted if hasattr(getattr(network, group), field)}
+    linked = set(re.findall(r"\[`([\w.]+)`]\([\w./]*parameters\.md", text))
+    assert linked
+    assert named | linked <= {row.name for row in parameters_page.ROWS}
 
 
 def commands() -> Iterator[tuple[str, str]]:
