@@ -3,6 +3,10 @@
 Tasks are submitted one after another, each with its own program and a hundred checkpoints. Most settle, some are
 cancelled, and some solvers cheat and lose a dispute. The chain prunes ended tasks after a hundredth of the default
 week. The state should then stop growing, except for a small record of each settled task.
+
+That record has the task's spec, final state root and model location, and the hash of its settlement. Its name, parent
+tasks and slashed accounts also stay. Nonces of closed accounts are pruned after a week, and referenda and treasury
+payments after a year.
 """
 
 from __future__ import annotations

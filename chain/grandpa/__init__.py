@@ -9,4 +9,11 @@
 - `rounds` and `ballot`: the voting rules, and this voter's signed votes;
 - `voter`: the state machine that validates messages and drives the rounds;
 - `justify`: building justifications. The runtime verifies them (`solvent.runtime.finality`).
+
+A set has at most 1,024 voters, which limits ``RecordGrounds`` to 1.6 MB. Memory holds the previous, current and next
+round, each with one proposal and two votes per voter and stage. Votes waiting for blocks have the same bound, and votes
+of other rounds are dropped. One justification and one catch-up may be pending.
+
+A stalled voter asks for votes once every four gossip times. A peer is penalised only for answers that no honest node
+gives, so not for relaying a wrong block number that it could not check.
 """

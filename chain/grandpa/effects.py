@@ -2,6 +2,13 @@
 
 `RecordGrounds` and `RecordVote` must be on the disk before any later effect leaves the node: a vote that was published
 and then lost could be contradicted after a restart.
+
+The grounds hold more than the voter's own votes:
+
+- The prevotes behind a precommit raise the others' ghost to it.
+- Without the late votes that lowered its estimate, the voter could have prevoted below everyone's lock, and nobody
+  could precommit.
+- The estimate is stored because the round may no longer look completable after pruning. An old one is never too low.
 """
 
 from __future__ import annotations

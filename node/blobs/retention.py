@@ -2,6 +2,16 @@
 
 An upload is *claimed* while an open task needs it, or while it is recent and waits for its task. Only claimed uploads
 count against a quota, and they stay. The rest is finished work, which makes room in the order of `usage.Worth`.
+
+A node evicts copies from peers, then the uploader's finished work, then that of others, and runs' last models last.
+
+- Before a run's last checkpoints are deleted, they get ten idle minutes, or a day in a submitter's newest task.
+- A checkpoint that was uploaded on request may go once it was read, or idle for ten minutes: its solver uploads it
+  again.
+- Only paid work evicts another account's last model.
+- A solver's result or demanded state may evict that solver's requested checkpoints, and unnamed uploads of accounts
+  without an accepted task. A demanded state is exempt from the quota.
+- A private task's manifest is encrypted, so the solver's unnamed uploads during the task count as the task's.
 """
 
 from __future__ import annotations

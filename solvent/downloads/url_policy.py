@@ -7,6 +7,18 @@ private data server or a folder of datasets (`Reach.allowed`).
 
 ``ipfs://CID/path`` becomes a request to the operator's gateway, and ``s3://bucket/key`` one to the operator's S3
 endpoint. The submitter chooses neither.
+
+By default, a download:
+
+- connects only to public addresses, checked at connect time and after each redirect: no loopback, private network or
+  cloud metadata service;
+- uses only ports 80, 443, and 1024 and above;
+- reads no local files, and uses no credentials, cookies or proxies;
+- rejects oversized or compressed HTTP responses;
+- times out after one minute plus one second per 128 KiB (for a checkpoint, 20 seconds plus one per 512 KiB), or before
+  its deadline. Rate limits can add five minutes.
+
+An allowed prefix lifts the rules for addresses, ports and files. S3 requests are anonymous, except under one.
 """
 
 from __future__ import annotations

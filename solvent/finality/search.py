@@ -1,6 +1,10 @@
 """Finding a short finality proof in a node's history: skips by bisection, and single steps where there is none.
 
 Safety does not depend on this module. Its caller verifies each step (`solvent.finality.steps.verify_step`).
+
+The search first tries the latest sets. Otherwise it bisects for the height at which the trusted set's members stopped
+voting, skips there, and takes single steps until it can skip again. It never leaves out the last change. The node needs
+the blocks or the state of the era in which a skip ends.
 """
 
 from __future__ import annotations

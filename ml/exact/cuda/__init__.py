@@ -4,4 +4,13 @@
 They are compiled at run time (`compiler`), and a `machine` runs them through the CUDA driver (`driver`).
 
 ``make test-gpu`` needs no GPU. It runs NVRTC's PTX on a stand-in for the driver, and counts in the machine code.
+
+- Matmuls and convolutions use double-buffered tiles of up to 128 x 64. With few tiles, blocks of 256 terms are computed
+  in parallel and added in order.
+- int8 matmuls use ``mma`` from compute capability 7.5 on, and ``dp4a`` before.
+- Causal attention skips masked tiles, unless the step has a recomputation schedule. A block of terms is skipped only
+  after checking that they are zeros times finite numbers.
+
+Attention in blocks of rows runs one head at a time. Tolerant mode launches the same kernels on PyTorch's tensors for
+fused elementwise operations, SGD and random numbers. Its other operators are PyTorch's, and it uses no graph.
 """

@@ -2,6 +2,12 @@
 
 ``driver.cpp`` is the driver API, ``parser.h`` reads PTX, ``instructions.h`` defines it, ``launch.h`` schedules threads,
 and ``memory.h`` checks accesses. It does not run machine code, and says nothing about speed.
+
+- The stand-in fails on misaligned accesses, data races, reads of uninitialized shared memory, and divergent barriers.
+  It checks the bounds of allocations, not of tensors.
+- It has finite memory, several GPUs that ``CUDA_VISIBLE_DEVICES`` selects from, and contexts that can be lost.
+- Its tensor cores have NVIDIA's fragment layout: a matmul kernel from CUTLASS's examples computes correctly on them,
+  with ``mma`` of both int8 shapes.
 """
 
 from __future__ import annotations

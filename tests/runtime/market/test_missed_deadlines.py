@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -32,14 +34,19 @@ DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "design" / "incentives
 ALONE = replace(SPEC, verifiers=1, price_limit=20_000_000)
 
 
+def name_parameters(group: str) -> SimpleNamespace:
+    """Return a stand-in for a group of parameters, each of which is its own name."""
+    return SimpleNamespace(**{field: f"`{group}.{field}`" for field in getattr(MAINNET, group).__struct_fields__})
+
+
 def table() -> Iterator[str]:
-    """The rows of docs/design/incentives.md, for blocks of a live network."""
-    network = migrate_parameters(MAINNET)
+    """The rows of docs/design/incentives.md, which name the parameter behind each deadline."""
+    names: Any = SimpleNamespace(**{group: name_parameters(group) for group in ("market", "blobs", "disputes")})
     yield "| who | must | within | or loses |"
     yield "|---|---|---|---|"
     for one in (*DUTIES, *DEFENCES):
-        minutes = one.blocks(network) * network.block.slot_milliseconds // 60_000
-        time = " and ".join(filter(None, (f"{minutes} min" if minutes else "", one.besides)))
+        parameter = str(one.blocks(names))
+        time = " and ".join(filter(None, (parameter, one.besides)))
         lost = f"{one.parts(LIVE_MARKET) * 100 // PARTS} % of its fee" if isinstance(one, tasks.Duty) else one.stake
         yield f"| {one.who} | {one.deed} | {time} | {lost} |"
 

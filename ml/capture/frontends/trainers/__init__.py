@@ -1,6 +1,18 @@
 """The front ends for libraries that own the training loop: Transformers, TRL, Sentence Transformers and Lightning.
 
 None of them is imported here unless the user has passed one of its objects.
+
+A callback's *step hook* is one that training calls for each batch or update. `UnsupportedTrainer` refuses:
+
+- before paying, a library's callback that may affect steps (`libraries`), and a step hook whose own code names
+  ``.grad`` (`callers`);
+- before each part, changed weights, batches, loss or schedule, and a new length that ends no part (`loop`);
+- in each update of a paid part, a difference from the recording, writing weights, using gradients, and stopping there
+  (`guards.guard`).
+
+A task file has no replay, so ``task_files.py`` also refuses callbacks that may decide the result. Unsupported training
+arguments are refused in ``libraries/training_arguments.py``, and classes of trainers in
+``libraries/unsupported_trainers.py``.
 """
 
 from __future__ import annotations

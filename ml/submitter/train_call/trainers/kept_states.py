@@ -7,6 +7,10 @@ and writes no checkpoint, which the trainer would delete anyway.
 The evaluation is no part of what identifies a training. So the first evaluated state stays too, and is evaluated in
 every call. If its rows or results differ, or the trainer keeps other checkpoints, the records do not apply, and
 `deleted_states` gets the weights back. That can take days, so the records are kept for a user who undoes the change.
+
+All states stay if the user overrides a ``Trainer``'s logging, evaluating or saving, or has a hook for the evaluation's
+batches. So they do if Lightning validates with the user's ``on_validation_epoch_end``, or the module's
+``on_validation_end`` or ``on_train_epoch_end``.
 """
 
 from __future__ import annotations
