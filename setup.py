@@ -1,18 +1,19 @@
-"""Build script for the C extensions: the training kernels and batched hashing. The rest is in pyproject.toml.
+"""Build script for the list of packages and the C extensions. The rest is in pyproject.toml.
 
-Both are optional. A machine without a C compiler still gets a working node, and workers that compute the same bits with
-NumPy, much more slowly (``solvent.ml.exact.devices`` says so when one starts). SOLVENT_WITHOUT_KERNELS=1 leaves them
-out on purpose, for a wheel that any platform can install.
+Both extensions, the training kernels and batched hashing, are optional. Without a C compiler, Solvent computes the same
+bits with NumPy, much more slowly (``solvent.ml.exact.devices`` warns of that). SOLVENT_WITHOUT_KERNELS=1 leaves them
+out on purpose, for a wheel that any platform can install. So does Windows: they need GNU C and POSIX threads.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from setuptools import Extension, setup
+from setuptools import Extension, find_namespace_packages, setup
 from setuptools.command.build_ext import build_ext
 
 ADVICE = (
@@ -20,6 +21,22 @@ ADVICE = (
     "NumPy, or hash with Python, the same bits, far more slowly. "
     "Install a C compiler (gcc or clang) and run the same pip install command again."
 )
+LINKED = ("bench", "chain", "cli", "examples", "ml", "node", "p2p", "rpc", "runtime")
+"""The folders beside ``solvent`` that symbolic links in it make its subpackages."""
+HAS_LINKS = Path("solvent/ml").is_dir()
+"""Git for Windows checks a link out as a text file."""
+SOURCES = "solvent/" if HAS_LINKS else ""
+
+
+def locate_packages() -> dict[str, Any]:
+    """Return the arguments of `setup` that list the packages, and their folders where no link leads to them."""
+    packages = find_namespace_packages(include=["solvent", "solvent.*"])
+    if HAS_LINKS:
+        return {"packages": packages}
+    folders = {f"solvent.{folder}": folder for folder in LINKED}
+    for package, folder in folders.items():
+        packages += [package, *(f"{package}.{name}" for name in find_namespace_packages(folder))]
+    return {"packages": packages, "package_dir": folders}
 
 
 class BuildKernels(build_ext):
@@ -50,19 +67,20 @@ class BuildKernels(build_ext):
 
 HASHES = Extension(
     "solvent.runtime._blake2b",
-    sources=["solvent/runtime/blake2b.c"],
-    depends=["solvent/runtime/blake2b.h"],
+    sources=[f"{SOURCES}runtime/blake2b.c"],
+    depends=[f"{SOURCES}runtime/blake2b.h"],
     define_macros=[("Py_LIMITED_API", "0x030b0000")],
     extra_compile_args=["-O3"],
     py_limited_api=True,
     optional=True,
 )
 
-if os.environ.get("SOLVENT_WITHOUT_KERNELS") == "1":
-    setup()
+if os.environ.get("SOLVENT_WITHOUT_KERNELS") == "1" or sys.platform == "win32":
+    setup(**locate_packages())
 else:
     setup(
-        cffi_modules=["solvent/ml/exact/kernel_build.py:build"],
+        **locate_packages(),
+        cffi_modules=[f"{SOURCES}ml/exact/kernel_build.py:build"],
         ext_modules=[HASHES],
         cmdclass={"build_ext": BuildKernels},
         options={"bdist_wheel": {"py_limited_api": "cp311"}},

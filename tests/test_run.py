@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -95,9 +96,11 @@ def test_the_tools_are_installed_after_the_demo_and_only_after_asking(run: Run, 
 
 
 @pytest.mark.parametrize("minor", range(10, 16))
-def test_run_accepts_exactly_the_pythons_that_the_package_admits(run: Run, minor: int) -> None:
+def test_run_accepts_exactly_the_pythons_whose_plain_install_gives_a_node(run: Run, minor: int) -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    is_admitted = f"3.{minor}" in SpecifierSet(project["requires-python"])
+    (libp2p,) = (Requirement(line) for line in project["dependencies"] if line.startswith("libp2p"))
+    has_node = libp2p.marker.evaluate({"python_version": f"3.{minor}", "sys_platform": "linux"})
+    is_admitted = has_node and f"3.{minor}" in SpecifierSet(project["requires-python"])
     code, output = run("demo", "--yes", PYTHON="python3", PYTHON3_MINOR=str(minor))
     assert (code == 0, "needs Python 3.11 to 3.13" not in output) == (is_admitted, is_admitted), output
 

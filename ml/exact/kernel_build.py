@@ -99,14 +99,15 @@ def build() -> Any:
 
     folder = Path(__file__).parent / "csrc"
     refresh_header(folder)
+    sources = FOLDER if FOLDER.is_dir() else FOLDER.relative_to("solvent")  # a clone may lack its symbolic links
     ffi = FFI()
     ffi.cdef(declarations((folder / "solvent.h").read_text(encoding="utf-8")))
     ffi.set_source(
         "solvent.ml.exact._kernels",
         '#include "solvent.h"',
-        sources=[str(FOLDER / name) for name in SOURCES],
-        depends=["solvent/ml/exact/kernel_build.py", *sorted(str(FOLDER / path.name) for path in folder.glob("*.h"))],
-        include_dirs=[str(FOLDER)],
+        sources=[str(sources / name) for name in SOURCES],
+        depends=[str(sources.parent / "kernel_build.py"), *sorted(map(str, sources.glob("*.h")))],
+        include_dirs=[str(sources)],
         define_macros=[("SOLVENT_SOURCES", f'"{fingerprint(folder)}"')],
         extra_compile_args=list(FLAGS),
         extra_link_args=["-pthread"],
