@@ -16,6 +16,7 @@ from click.shell_completion import CompletionItem
 
 from solvent.cli.commands import Group
 from solvent.cli.interrupts import interrupted_at_once
+from solvent.cli.node_packages import NODE_MODULES, explain_missing
 from solvent.cli.paths import KEYSTORE_VARIABLE, UserPath
 from solvent.connection.observing import observe_first_answer
 from solvent.node import VERSION
@@ -178,7 +179,7 @@ ML_LIBRARIES = {"torch", "numpy", "safetensors", "cffi", "_cffi_backend"}
 """What ``pip install .`` leaves out and ``pip install '.[ml]'`` brings."""
 ML_ADVICE = (
     "needs Solvent's ML dependencies: run `pip install '.[ml]'` in a clone, or reinstall the wheel or URL with the "
-    "extra [ml]. Without them, solvent dev, node, testnet, tx, query and key work."
+    "extra [ml]."
 )
 ADVICE = {
     **dict.fromkeys(ML_LIBRARIES, ML_ADVICE),
@@ -197,7 +198,10 @@ def run() -> None:
     except SolventError as error:
         sys.exit(printable_message(f"Error: {error}"))
     except ModuleNotFoundError as error:
-        advice = ADVICE.get((error.name or "").partition(".")[0])
+        module = (error.name or "").partition(".")[0]
+        if module in NODE_MODULES:
+            sys.exit(f"Error: {explain_missing(module)}")
+        advice = ADVICE.get(module)
         if advice is None:
             raise
         sys.exit(f"Error: this command {advice} (Missing module: {error.name}.)")

@@ -19,8 +19,6 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-import plyvel
-
 from solvent.runtime.errors import SolventError
 
 Batch = dict[bytes, "bytes | None"]
@@ -119,6 +117,9 @@ class Database:
 
     def __init__(self, path: Path, create: bool = True, remedy: str = _CHAIN_REMEDY) -> None:
         """Open ``path``. Raises a `DatabaseError` that says what to do: for a corrupted database, ``remedy``."""
+        import plyvel  # only here, since clients import this module on platforms that lack it
+
+        self._leveldb_error: type[Exception] = plyvel.Error
         self.path = path
         self._remedy = remedy
         self._failure: DatabaseError | None = None
@@ -138,7 +139,7 @@ class Database:
                 bloom_filter_bits=_BLOOM_BITS,
                 paranoid_checks=True,
             )
-        except (plyvel.Error, OSError) as error:
+        except (self._leveldb_error, OSError) as error:
             raise self._on_error(error) from None
         try:
             self._count = self._synced = int.from_bytes(self.get(_COUNTER) or b"", "big")
@@ -158,7 +159,7 @@ class Database:
             pass
         try:
             value: bytes | None = self._db.get(key, verify_checksums=True)
-        except plyvel.Error as error:
+        except self._leveldb_error as error:
             raise self._on_error(error) from None
         self._memory.put(key, value)
         return value
@@ -171,7 +172,7 @@ class Database:
                 start=max(start, prefix), stop=stop, reverse=reverse, verify_checksums=True
             ) as pairs:
                 yield from pairs
-        except plyvel.Error as error:
+        except self._leveldb_error as error:
             raise self._on_error(error) from None
 
     def descend(self, prefix: bytes, before: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
@@ -181,7 +182,7 @@ class Database:
                 start=prefix, stop=before or _next_prefix(prefix), reverse=True, verify_checksums=True
             ) as pairs:
                 yield from pairs
-        except plyvel.Error as error:
+        except self._leveldb_error as error:
             raise self._on_error(error) from None
 
     def write(self, batch: Mapping[bytes, bytes | None], sync: bool = True) -> None:
@@ -199,7 +200,7 @@ class Database:
                     else:
                         writes.put(key, value)
                 writes.put(_COUNTER, (self._count + 1).to_bytes(8, "big"))
-        except (plyvel.Error, OSError) as error:
+        except (self._leveldb_error, OSError) as error:
             self._failure = self._on_error(error)
             raise self._failure from None
         self._count += 1
@@ -258,6 +259,8 @@ def _corrupt(path: Path, reason: str, remedy: str) -> DatabaseCorrupt:
 
 def _explain(error: Exception, path: Path, remedy: str = _CHAIN_REMEDY) -> DatabaseError:
     """Turn LevelDB's error text into the typed error that says what to do."""
+    import plyvel
+
     text = str(error)
     lowered = text.lower()
     if str(path / "LOCK") in text:

@@ -19,6 +19,7 @@ import click
 from solvent.cli.commands import Command
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_disputes, show_leaf, show_moves
 from solvent.cli.node.temporary_chains import temporary_chain
+from solvent.cli.node_packages import require_node
 from solvent.cli.options import option_with_default, renamed_option
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.paths import UserPath
@@ -89,6 +90,7 @@ def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, kee
     if not story:
         print_table("", ["scenario", "what happens"], list(STORIES.items()))
         return
+    require_node(has_peers=False)
     printer = Printer(stderr=as_json)
     INTERRUPTED.clear()
     signal.signal(signal.SIGTERM, interrupt)

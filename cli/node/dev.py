@@ -17,6 +17,7 @@ from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import SERVING_SECTIONS, Serving, serving_options
 from solvent.cli.node.temporary_chains import keep_chain, temporary_chain
 from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
+from solvent.cli.node_packages import require_node
 from solvent.cli.options import option_with_default
 from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
@@ -161,6 +162,7 @@ def run_development(
     threads: int = 0,
 ) -> None:
     """Run the one node of a development chain until it is told to stop, and workers if they get ``threads``."""
+    require_node(has_peers=False)
     if workers := threads > 0:
         require_workers()
     if serving.faucet is None and genesis.get("preset") == "dev":

@@ -20,6 +20,7 @@ from solvent.cli.node.joining import Joining, expand_address_lists, joining_opti
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import SERVING_SECTIONS
 from solvent.cli.node.status_lines import StatusLines, describe_sync
+from solvent.cli.node_packages import require_node
 from solvent.cli.options import JSON, combine, option_with_default
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
@@ -117,6 +118,7 @@ def command(
         is_temporary = temporary or (dev and base_path is None)
         run_development(genesis, base_path, is_temporary, quiet=False, serving=joining.serving)
         return
+    require_node(has_peers=True)
     validate_startable(genesis)
     if known is not None and genesis["id"] not in ("local", "testnet"):
         raise click.UsageError(f"--{known.lower()} is a validator of --chain local or testnet only")

@@ -22,6 +22,7 @@ from solvent.cli.node.accounts import secret_of, write_accounts
 from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.temporary_chains import keep_chain, temporary_chain
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
+from solvent.cli.node_packages import require_node
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ChildProcesses, interrupt
@@ -268,6 +269,7 @@ def command(
         raise click.UsageError("specify a folder with --out DIR, or add --run for a temporary network")
     if workers and not start:
         raise click.UsageError("--workers requires --run")
+    require_node(has_peers=True)
     if workers:
         require_workers()
     is_there = out is not None and out.exists() and any(out.iterdir())

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from solvent.cli.commands import Group
+from solvent.cli.node_packages import refuse_windows
 from solvent.cli.options import (
     IP_ADDRESS,
     JSON,
@@ -468,6 +469,7 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is stopped. Logs the error and exits with 1 if it cannot continue."""
+    refuse_windows()
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence

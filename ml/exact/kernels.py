@@ -14,6 +14,7 @@ of memory for all values of a program.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Sequence
 from importlib import import_module
 from pathlib import Path
@@ -38,9 +39,11 @@ class KernelsStale(SolventError):
 try:
     _kernels: Any = import_module("solvent.ml.exact._kernels")
 except ImportError as error:
+    if sys.platform == "win32":
+        raise KernelsMissing("the compiled kernels do not build on Windows, only under WSL2") from None
     raise KernelsMissing(
-        f"the compiled kernels cannot be loaded ({error}): install a C compiler and run `pip install '.[ml]'`, "
-        f"or `{REBUILD}` in a source checkout"
+        f"the compiled kernels cannot be loaded ({error}): install a C compiler and reinstall Solvent from source, "
+        f"or run `{REBUILD}` in a source checkout"
     ) from None
 
 ffi: Any = _kernels.ffi

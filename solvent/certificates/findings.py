@@ -116,7 +116,8 @@ class Findings:
         try:
             yield
         except ModuleNotFoundError as error:
-            self.doubt(WEIGHTS, f"What you asked for needs the module {error.name}. Install the extra [ml].")
+            extra = "[replay], or [ml] for --task and --spot-check" if error.name == "numpy" else "[ml]"
+            self.doubt(WEIGHTS, f"What you asked for needs the module {error.name}. Install the extra {extra}.")
         except Exception as error:
             if isinstance(error, InvalidCertificate) and not isinstance(error, NotChecked):
                 raise
