@@ -8,6 +8,7 @@ A command exits with 0 on success, with 1 and one line on stderr on failure, and
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -141,7 +142,9 @@ def print_table(
 
 def print_json(document: Any, indent: int | None = 2) -> None:
     """Print one JSON document on stdout; on one line if ``indent`` is None."""
-    click.echo(printable_json(document, indent))
+    # JSON is UTF-8. In another encoding, such as that of a pipe on Windows, only ASCII has the same bytes.
+    is_utf8 = (sys.stdout.encoding or "utf-8").lower() == "utf-8"
+    click.echo(printable_json(document, indent) if is_utf8 else json.dumps(document, indent=indent))
 
 
 def print_document(text: str) -> None:

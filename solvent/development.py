@@ -358,4 +358,5 @@ def _disown_all() -> None:
         _close_input(process)
 
 
-os.register_at_fork(after_in_child=_disown_all)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_all)

@@ -358,14 +358,18 @@ def _list_doubts(
 
     base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
     name = posixpath.normpath(base)
-    if base and not name.startswith(("/", "..")) and os.path.lexists(folder / name):
+    if base and not Path(name).anchor and not name.startswith("..") and os.path.lexists(folder / name):
         yield name, f"A loader that runs in this folder takes its entry {quote(name)} for the adapter's base model."
     elif INPUTS_FOLDER in re.split(r"[/\\]", name.lower()) or _is_below(base, folder):
         yield name, f"The adapter's base model {quote(name)} may be files of this folder that nothing covers."
 
 
 def _is_below(path: str, folder: Path) -> bool:
-    return os.path.lexists(path) and folder.resolve() in Path(os.path.realpath(path)).parents
+    place = Path(path).absolute()
+    # On Windows, looking at another drive could connect to a server that the publisher has named.
+    if not path or place.drive.lower() not in (folder.absolute().drive.lower(), folder.resolve().drive.lower()):
+        return False
+    return os.path.lexists(place) and folder.resolve() in Path(os.path.realpath(place)).parents
 
 
 def _inspect_settings(folder: Path, name: str) -> Iterator[str]:

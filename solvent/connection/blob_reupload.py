@@ -7,10 +7,12 @@ copy. Beyond `HELD_FILES` and `HELD_BYTES` the oldest are closed, and are republ
 from __future__ import annotations
 
 import os
+import shutil
+import sys
 import tempfile
 import threading
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
@@ -100,12 +102,25 @@ class Uploads:
                 if (upload := self._uploads.get(root)) is None:
                     return
                 source = upload.source
-                if upload.file is not None:
-                    descriptor = os.dup(upload.file.fileno())
-                    stack.callback(os.close, descriptor)
-                    source = Path(f"/proc/self/fd/{descriptor}")
+                held = upload.file and stack.enter_context(os.fdopen(os.dup(upload.file.fileno()), "rb"))
+            if held is not None:
+                source = stack.enter_context(_naming(held))
             if isinstance(source, bytes) or (source is not None and source.exists()):
                 self._put(source, upload.secret_key, root)
+
+
+@contextmanager
+def _naming(file: IO[bytes]) -> Iterator[Path]:
+    """Yield a path to the content of an open file, which may have been deleted. Only Linux needs no copy for that."""
+    if sys.platform == "linux":
+        yield Path(f"/proc/self/fd/{file.fileno()}")
+        return
+    with tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+        path = Path(folder, "blob")
+        file.seek(0)
+        with path.open("wb") as copy:
+            shutil.copyfileobj(file, copy)
+        yield path
 
 
 def _hold(data: bytes | Path, secret_key: bytes) -> _Upload:
@@ -113,7 +128,8 @@ def _hold(data: bytes | Path, secret_key: bytes) -> _Upload:
     if size <= SMALL_BYTES:
         return _Upload(secret_key, size, data.read_bytes() if isinstance(data, Path) else data)
     if isinstance(data, Path):
-        return _Upload(secret_key, size, data.absolute(), data.open("rb") if size <= HELD_BYTES else None)
+        is_held = size <= HELD_BYTES and sys.platform != "win32"  # there its owner could not delete an open file
+        return _Upload(secret_key, size, data.absolute(), data.open("rb") if is_held else None)
     file = tempfile.TemporaryFile()  # noqa: SIM115 - `_Upload.release` closes it
     file.write(data)
     file.flush()

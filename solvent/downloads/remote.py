@@ -55,7 +55,7 @@ BUSY = (429, 502, 503, 504)
 """HTTP statuses after which a request is retried."""
 RATE_WINDOW_SECONDS = 310.0
 """The longest that one download waits for a rate limit, in all. The Hugging Face Hub counts in five-minute windows."""
-_DIRECT = getattr(os, "O_DIRECT", 0)  # macOS has none
+_DIRECT = getattr(os, "O_DIRECT", 0)  # macOS and Windows have none
 
 
 class HttpError(FetchFailed):
@@ -393,7 +393,7 @@ def _read_file(path: Path, max_bytes: int) -> memoryview:
         _require_fit(url, size, max_bytes)
         # Direct I/O needs whole, aligned pages. These take memory only once bytes are read into them.
         pages = size // mmap.PAGESIZE + 1
-        buffer = memoryview(mmap.mmap(-1, pages * mmap.PAGESIZE, flags=mmap.MAP_PRIVATE))
+        buffer = memoryview(mmap.mmap(-1, pages * mmap.PAGESIZE, access=mmap.ACCESS_COPY))
         try:
             count = _read_into(buffer, path, size, _DIRECT)
         except OSError as error:

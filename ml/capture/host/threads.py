@@ -17,7 +17,8 @@ def using_idle_cores() -> Iterator[None]:
 
     Its threads spin while they wait for each other: on shared cores, two take three times as long as one.
     """
-    free = min(count_cores(), (os.cpu_count() or 1) - os.getloadavg()[0])
+    load = os.getloadavg()[0] if hasattr(os, "getloadavg") else 0.0
+    free = min(count_cores(), (os.cpu_count() or 1) - load)
     with using_threads(max(1, min(torch.get_num_threads(), round(free)))):
         yield
 

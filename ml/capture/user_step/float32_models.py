@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import mmap
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -68,12 +69,19 @@ def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
     tensor.grad = gradient
 
 
+def map_zeros(size: int) -> mmap.mmap:
+    """Return zeros that take memory only where they are written."""
+    if sys.platform == "linux":
+        return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
+    return mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
+
+
 def _make_stand_ins(tensors: Iterable[Tensor], seen: FoundWrappers) -> dict[int, Tensor]:
     """Return what replaces some of the tensors, by their identity."""
     tensors = list(tensors)
     stand_ins = {}
     unknown = max((tensor.numel() * 8 for tensor in tensors if tensor.is_meta), default=0)
-    unreserved = mmap.mmap(-1, max(unknown, 8), flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
+    unreserved = map_zeros(max(unknown, 8))
     zeros = torch.frombuffer(unreserved, dtype=torch.uint8)  # never written, so it takes no memory
     for own in tensors:
         is_frozen = isinstance(own, nn.Parameter) and not own.requires_grad

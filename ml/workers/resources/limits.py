@@ -11,8 +11,8 @@ can still be disputed, and are slower only while the system has to page them.
 
 from __future__ import annotations
 
-import resource
 import shutil
+import sys
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -369,6 +369,10 @@ def _mib(count: int) -> str:
 def hold_memory(limit: int) -> None:
     """Have the system refuse this process more than the limit and `PROGRAM_BYTES`: a task that needs more than it was
     counted with fails with ``MemoryError``, instead of making the machine swap or stop others."""
+    if sys.platform != "linux":  # macOS counts reserved addresses too, and refuses a limit below them
+        return
+    import resource
+
     _, hard_limit = resource.getrlimit(resource.RLIMIT_DATA)
     soft_limit = limit + PROGRAM_BYTES
     if hard_limit >= 0:  # negative means unlimited

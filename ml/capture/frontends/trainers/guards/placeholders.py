@@ -28,7 +28,7 @@ from torch.utils._pytree import tree_leaves, tree_map_only
 from solvent.ml.capture.frontends.trainers.callers import list_frames
 from solvent.ml.capture.frontends.trainers.guards.checksums import hex_digest
 from solvent.ml.capture.host.user_code import get_module, is_users
-from solvent.ml.capture.user_step.float32_models import MAP_NORESERVE
+from solvent.ml.capture.user_step.float32_models import map_zeros
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.side_effects import UNREAD_NAN
 
@@ -65,14 +65,14 @@ class Placeholders:
     """Makes placeholders, and remembers the layouts of operators' results. Mutable."""
 
     def __init__(self) -> None:
-        self._zeros = _map_zeros(mmap.PAGESIZE)
+        self._zeros = map_zeros(mmap.PAGESIZE)
         self._results: dict[str, Any] = {}
 
     def make(self, layout: Layout) -> Tensor:
         """Return a tensor with a storage of its own. All storages are the same unwritten pages, and take no memory."""
         count = 1 + sum(max(size - 1, 0) * step for size, step in zip(layout.shape, layout.stride, strict=True))
         if count * layout.dtype.itemsize > len(self._zeros):
-            self._zeros = _map_zeros(2 * count * layout.dtype.itemsize)
+            self._zeros = map_zeros(2 * count * layout.dtype.itemsize)
         return torch.frombuffer(self._zeros, dtype=layout.dtype, count=count).as_strided_(layout.shape, layout.stride)
 
     def make_contiguous(self, dtype: torch.dtype, shape: Sequence[int]) -> Tensor:
@@ -102,10 +102,6 @@ class _Argument(NamedTuple):
     """The result of an operator that works in place."""
 
     position: int
-
-
-def _map_zeros(size: int) -> mmap.mmap:
-    return mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
 
 
 def _infer_results(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
