@@ -37,14 +37,13 @@ install: $(DEV)  ## Install Solvent and its development tools into .venv
 
 install-all: $(DEV) $(DOCS) $(GPU) $(CLUSTER) $(FINETUNING)  ## Also install what the documentation and all other tests need
 
-$(SOLVENT): pyproject.toml setup.py constraints.txt solvent/version.py ml/exact/kernel_build.py $(KERNEL_SOURCES)
+$(SOLVENT): pyproject.toml setup.py constraints.txt solvent/version.py solvent/moved.py ml/exact/kernel_build.py $(KERNEL_SOURCES)
 	@{ test -x $(BIN)/pip && $(BIN)/python $(IS_SUPPORTED); } || { $(PYTHON) $(IS_SUPPORTED) && $(PYTHON) -m venv --clear $(VENV); } || \
 		{ echo "Solvent needs Python 3.11 to 3.13 with its venv module. ./run install finds one, or says how to get it."; exit 1; }
 	@echo "Installing into $(VENV) takes some minutes, once. pip's output goes to $(VENV)/install.log."
 	@$(INSTALL) PyTorch torch
 	@$(INSTALL) "Solvent and its kernels" --editable '.[ml]'
 	@rm -rf $(VENV)/lib/python3*/site-packages/trio-stubs  # libp2p brings stubs of an old trio, which would hide trio's own types
-	@cp deploy/solvent.pth $(VENV)/lib/python3*/site-packages/  # pip leaves it out of editable installations
 	@touch $@
 
 $(DEV): $(SOLVENT)
@@ -255,4 +254,4 @@ wheel: $(DEV)  ## Build wheels into dist/, and test them in empty environments
 	@deploy/wheels.sh $(BIN)/python
 
 clean:  ## Remove .venv and everything built
-	rm -rf $(VENV) build dist *.egg-info ml/exact/_kernels*.so ml/exact/_kernels.c runtime/_blake2b*.so
+	rm -rf $(VENV) .editable build dist *.egg-info ml/exact/_kernels*.so ml/exact/_kernels.c runtime/_blake2b*.so

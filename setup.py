@@ -1,4 +1,4 @@
-"""Build script for the list of packages and the C extensions. The rest is in pyproject.toml.
+"""Build script for the list of packages, the C extensions and the start-up files. The rest is in pyproject.toml.
 
 Both extensions, the training kernels and batched hashing, are optional. Without a C compiler, Solvent computes the same
 bits with NumPy, much more slowly (``solvent.ml.exact.devices`` warns of that). SOLVENT_WITHOUT_KERNELS=1 leaves them
@@ -8,12 +8,14 @@ out on purpose, for a wheel that any platform can install. So does Windows: they
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from setuptools import Extension, find_namespace_packages, setup
+from setuptools import Command, Extension, find_namespace_packages, setup
+from setuptools.command.build import build
 from setuptools.command.build_ext import build_ext
 
 ADVICE = (
@@ -65,6 +67,47 @@ class BuildKernels(build_ext):
         return [Path(self.get_ext_fullpath(extension.name)) for extension in self.extensions]
 
 
+class BuildStartupFiles(Command):
+    """Puts the hook of ``solvent/moved.py`` beside the package, and an editable installation on Python's path."""
+
+    FILES = {"deploy/solvent.pth": "solvent.pth", "solvent/moved.py": "_solvent_moved.py"}
+
+    def initialize_options(self) -> None:
+        self.editable_mode = False
+        self.build_lib = None
+
+    def finalize_options(self) -> None:
+        self.set_undefined_options("build", ("build_lib", "build_lib"))
+
+    def get_source_files(self) -> list[str]:
+        return list(self.FILES)
+
+    def run(self) -> None:
+        # An editable wheel ignores `build_lib`, and is packed from `install_lib`.
+        site = Path(self.get_finalized_command("install").install_lib if self.editable_mode else self.build_lib)
+        for source, name in self.FILES.items():
+            shutil.copyfile(source, site / name)
+        if self.editable_mode and Path("solvent/ml").is_symlink():  # a clone without links may be unable to make one
+            (site / "solvent-editable.pth").write_bytes(os.fsencode(self._link_package()))
+
+    def _link_package(self) -> Path:
+        """Return a folder that holds only a link to the package.
+
+        Setuptools installs an import hook, which type checkers do not run, and which any folder named ``solvent``
+        beside a script hides. The clone itself must stay off the path, or every program would find its ``tests``.
+        """
+        link = Path(".editable/solvent").absolute()
+        link.parent.mkdir(exist_ok=True)
+        if not link.is_symlink():
+            link.symlink_to("../solvent", target_is_directory=True)
+        return link.parent
+
+
+class Build(build):
+    sub_commands = [*build.sub_commands, ("build_startup_files", None)]
+
+
+COMMANDS = {"build": Build, "build_ext": BuildKernels, "build_startup_files": BuildStartupFiles}
 HASHES = Extension(
     "solvent.runtime._blake2b",
     sources=[f"{SOURCES}runtime/blake2b.c"],
@@ -76,12 +119,12 @@ HASHES = Extension(
 )
 
 if os.environ.get("SOLVENT_WITHOUT_KERNELS") == "1" or sys.platform == "win32":
-    setup(**locate_packages())
+    setup(**locate_packages(), cmdclass=COMMANDS)
 else:
     setup(
         **locate_packages(),
         cffi_modules=[f"{SOURCES}ml/exact/kernel_build.py:build"],
         ext_modules=[HASHES],
-        cmdclass={"build_ext": BuildKernels},
+        cmdclass=COMMANDS,
         options={"bdist_wheel": {"py_limited_api": "cp311"}},
     )

@@ -1,37 +1,103 @@
-"""The entry point of ``solvent.pth``, which offers the top-level packages of release 0.1.0, such as ``runtime``.
+"""The start-up hook that offers the top-level packages of release 0.1.0, such as ``runtime``.
 
-A program may import those without importing `solvent`, so that file passes their nine names to `find` from the start of
-the interpreter. Installed copies of it name this module. `solvent.compat.importer` does the loading.
+A program may import those without importing `solvent`. So an installation has a copy of this file beside the package,
+``_solvent_moved.py``, which ``solvent.pth`` imports in every program of the environment. That is why it loads no other
+module until it knows that a name is Solvent's. Up to 0.6.0, ``solvent.pth`` called `find` in this module.
 """
+
+# Python has loaded `os` when it starts, but not `pathlib` or `typing`.
+# ruff: noqa: PTH110, PTH112, PTH118
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import Sequence
-from importlib.machinery import ModuleSpec
-from importlib.util import find_spec
-from pathlib import Path
 
-from solvent.compat.importer import build_moved_spec, new_name
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from importlib.machinery import ModuleSpec
 
-FINDER = "SolventsOldNames"
-"""The class that ``solvent.pth`` makes. It may exist twice: a virtual environment can have two names for a folder."""
+_OLD_PACKAGES = ("runtime", "chain", "p2p", "rpc", "node", "ml", "cli", "bench", "examples")
+_MODULE_SUFFIXES = (".py", ".pyc", ".so", ".pyd")
+
+
+class SolventsOldNames:
+    """The finder that ``solvent.pth`` puts on `sys.meta_path`."""
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        return find(name, path) if name.partition(".")[0] in _OLD_PACKAGES else None
+
+
+FINDER = SolventsOldNames.__name__
+"""The finder may be there twice: Python reads the ``.pth`` files of a virtual environment more than once."""
 
 
 def find(old: str, path: Sequence[str] | None) -> ModuleSpec | None:
-    """Return the spec for a module name of 0.1.0, unless another package provides that name."""
-    others = (finder.find_spec(old, path) for finder in sys.meta_path if getattr(finder, "__name__", "") != FINDER)
-    theirs = next((spec for spec in others if spec), None)
+    """Return the spec for a module name of 0.1.0, unless the program has its own module or package of that name."""
+    theirs = _ask_later_finders(old, path)
     if theirs and not is_ours(theirs):
         return None
-    package = sys.modules.get(old.rpartition(".")[0])
-    if not theirs and path and getattr(package, "__file__", None):
-        return None  # somebody else's package, which has no such module
+    package, _, submodule = old.partition(".")
+    if submodule and _is_programs_package(package):
+        return None
+    if _locate_solvent() is None:
+        return None
+
+    from importlib.util import find_spec
+
+    from solvent.compat.importer import build_moved_spec, new_name
+
     new = find_spec(new_name(old))
     return build_moved_spec(old, is_package=new.submodule_search_locations is not None) if new else None
 
 
 def is_ours(spec: ModuleSpec) -> bool:
     """Return whether a spec is a folder of the checkout that `solvent` links to."""
-    linked = Path(__file__).parent / spec.name / "__init__.py"
-    return spec.has_location and linked.exists() and linked.samefile(str(spec.origin))
+    folder = _locate_solvent()
+    if folder is None or spec.origin is None:
+        return False
+    linked = os.path.join(folder, spec.name, "__init__.py")
+    return os.path.realpath(linked) == os.path.realpath(spec.origin)
+
+
+def _ask_later_finders(name: str, path: Sequence[str] | None) -> ModuleSpec | None:
+    """Return what Python would find without this hook. An earlier finder has declined, or is asking the hook itself."""
+    after_hooks = [index + 1 for index, finder in enumerate(sys.meta_path) if getattr(finder, "__name__", "") == FINDER]
+    for finder in sys.meta_path[max(after_hooks, default=0) :]:
+        # Python 3.11 still accepts finders that have only `find_module`.
+        if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, None)):
+            return spec
+    return None
+
+
+def _locate_solvent() -> str | None:
+    """Return Solvent's folder without importing it; None if the program has a `solvent` of its own."""
+    spec = _get_loaded_spec("solvent") or _ask_later_finders("solvent", None)
+    if spec is None or not spec.submodule_search_locations:
+        return None
+    folder = spec.submodule_search_locations[0]
+    return folder if os.path.exists(os.path.join(folder, "compat", "modules.txt")) else None
+
+
+def _is_programs_package(name: str) -> bool:
+    """Return whether an imported package is the program's own.
+
+    Python takes any folder for a namespace package. One without modules, such as a node's data, hid nothing of 0.1.0.
+    """
+    spec = _get_loaded_spec(name)
+    if spec is None:  # made by hand
+        return name in sys.modules
+    if type(spec.loader).__name__ == "NamespaceLoader":
+        return not all(map(_is_data_folder, spec.submodule_search_locations or ()))
+    return type(spec.loader).__module__ != "solvent.compat.importer"
+
+
+def _is_data_folder(path: str) -> bool:
+    names = (name for _, _, files in os.walk(path) for name in files)
+    return os.path.isdir(path) and not any(name.endswith(_MODULE_SUFFIXES) for name in names)
+
+
+def _get_loaded_spec(name: str) -> ModuleSpec | None:
+    return getattr(sys.modules.get(name), "__spec__", None)

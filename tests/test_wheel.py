@@ -1,4 +1,4 @@
-"""The wheel, built from the source distribution: every file is in it, and it works beside a user's own `ml`."""
+"""The wheel, built from the source distribution, and the editable one: their files, and what a user's project sees."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import os
 import shutil
 import subprocess
 import sys
+import venv
 import zipfile
 from pathlib import Path
 
 import pytest
 
+import solvent
 from tests.support.archives import extract_tar
 from tests.support.node import running_node
 
@@ -46,6 +48,15 @@ assert cli.MINE and runtime.MINE
 with Client(sys.argv[1]) as client:
     print(sys.modules["solvent"].__file__, client.finalized_number())
 """
+VERSIONS = """
+from importlib.metadata import version
+import solvent
+print(solvent.__version__, version("solvent"))
+"""
+FOLDERS_OF_THE_CLONE = """
+from importlib.machinery import PathFinder
+print(*filter(PathFinder.find_spec, ["cli", "ml", "tests", "docs", "setup", "solvent"]))
+"""
 
 
 def tracked_files() -> list[str]:
@@ -63,13 +74,19 @@ def build(folder: Path, what: str, out: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Built as from a clean checkout of the files as they are."""
-    folder = tmp_path_factory.mktemp("wheel")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A clean checkout of the files as they are, under the name that ``git clone`` gives it."""
+    folder = tmp_path_factory.mktemp("home") / "solvent"
     for name in tracked_files():
-        (folder / "checkout" / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(ROOT / name, folder / "checkout" / name, follow_symlinks=False)
-    archive = build(folder / "checkout", "build_sdist", folder)
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(ROOT / name, folder / name, follow_symlinks=False)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def wheel(clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("wheel")
+    archive = build(clone, "build_sdist", folder)
     extract_tar(archive, folder)
     return build(folder / archive.name.removesuffix(".tar.gz"), "build_wheel", folder)
 
@@ -85,6 +102,25 @@ def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.fixture(scope="module", params=["wheel", "editable"])
+def python(request: pytest.FixtureRequest, clone: Path, wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The interpreter of a virtual environment that has only Solvent."""
+    folder = tmp_path_factory.mktemp("environment")
+    venv.create(folder, symlinks=True)
+    [packages] = folder.glob("lib/*/site-packages")
+    with zipfile.ZipFile(build(clone, "build_editable", folder) if request.param == "editable" else wheel) as files:
+        files.extractall(packages)
+    return folder / "bin" / "python"
+
+
+def run_script(python: Path, folder: Path, source: str) -> list[str]:
+    """Return the words that a script in a folder prints."""
+    (folder / "script.py").write_text(source)
+    done = subprocess.run([python, "-E", "script.py"], cwd=folder, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.split()
+
+
 def run(site: Path, folder: Path, *arguments: str) -> str:
     """What Python prints in a folder, with the wheel's `solvent` before the checkout's."""
     command, environment = [sys.executable, *arguments], {**os.environ, "PYTHONPATH": str(site)}
@@ -93,17 +129,54 @@ def run(site: Path, folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
-def test_the_wheel_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
+def test_the_wheel_holds_every_file_of_the_packages_and_takes_only_its_own_names(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
-        held = {name.partition(".data/purelib/")[2] or name for name in files.namelist()}
+        held = set(files.namelist())
     expected = {f"solvent/{name}" for name in tracked_files() if name.split("/")[0] in PACKAGES}
     expected |= {name for name in tracked_files() if name.startswith("solvent/") and not (ROOT / name).is_symlink()}
     assert not expected - held
     assert {name.split("/")[0] for name in held} == {
         "solvent",
         "solvent.pth",
+        "_solvent_moved.py",
         wheel.name.split("-py3")[0] + ".dist-info",
     }
+
+
+def test_a_script_beside_the_clone_finds_solvent_and_its_version(python: Path, clone: Path) -> None:
+    assert run_script(python, clone.parent, VERSIONS) == [solvent.__version__] * 2
+
+
+def test_no_other_folder_of_the_clone_is_on_the_path(python: Path, tmp_path: Path) -> None:
+    assert run_script(python, tmp_path, FOLDERS_OF_THE_CLONE) == ["solvent"]
+
+
+def test_an_installation_offers_the_old_top_level_names(python: Path, clone: Path) -> None:
+    assert run_script(python, clone.parent, "import runtime.errors as e; print(e.__name__)") == [
+        "solvent.runtime.errors"
+    ]
+
+
+def test_an_installation_leaves_other_programs_alone(python: Path, tmp_path: Path) -> None:
+    (tmp_path / "solvent.py").write_text("print('executed')")
+    (tmp_path / "cli.py").write_text("VALUE = 42")
+    assert run_script(python, tmp_path, "import cli; print(cli.VALUE)") == ["42"]
+
+
+def test_a_users_mypy_sees_the_type_of_every_exported_name(python: Path, clone: Path, tmp_path: Path) -> None:
+    # Reading all the modules that these import would take half a minute.
+    homes = ",".join(["solvent", *{getattr(solvent, name).__module__ for name in solvent.__all__}])
+    settings = tmp_path / "mypy.ini"
+    settings.write_text(f"[mypy]\n[mypy-solvent.*]\nfollow_imports = skip\n[mypy-{homes}]\nfollow_imports = normal")
+    lines = ["import solvent", *(f"reveal_type(solvent.{name})" for name in solvent.__all__), "solvent.Client(9944)"]
+    command = [sys.executable, "-m", "mypy", "--config-file", settings, "--python-executable", python]
+    command += ["-c", "\n".join(lines)]
+    environment = os.environ | {"PYTHONPATH": ""}
+    done = subprocess.run(command, cwd=clone.parent, env=environment, capture_output=True, text=True, check=False)
+    assert done.stdout.count("Revealed type is") == len(solvent.__all__), done.stdout + done.stderr
+    assert 'Revealed type is "Any"' not in done.stdout
+    [error] = [line for line in done.stdout.splitlines() if ": error:" in line]
+    assert 'Argument 1 to "Client" has incompatible type "int"' in error
 
 
 def test_the_wheel_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
