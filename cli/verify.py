@@ -4,54 +4,39 @@ from __future__ import annotations
 
 import shlex
 import sys
-from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import click
 from click.core import ParameterSource
 
-from solvent.certificates import InvalidCertificate, NotChecked, Unconfirmed, Verified, verify_folder
-from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, decide_verdict, render_claim
+from solvent.certificates import Unconfirmed, Verified
+from solvent.certificates.claims import decide_verdict, render_claim
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings
-from solvent.certificates.folder import INPUTS_FOLDER
 from solvent.certificates.pools import render_drawn
 from solvent.certificates.redirects import is_hub_name
 from solvent.certificates.report import format_claims, format_list, format_summary
 from solvent.certificates.scores import count_texts, render_score
-from solvent.certificates.standings import has_training, is_fine_tuned
-from solvent.certificates.verifying import verify_unanchored
 from solvent.cli.commands import Command
 from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
-from solvent.client import Client
-from solvent.errors import BadAddress, ClientError
+from solvent.cli.verification import FILE_HINT, TITLES, Verification, has_rows, list_further_options, run_verification
+from solvent.errors import BadAddress
 from solvent.machine.resources import count_cores
-from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import tasks
+from solvent.ml.certificates.reader_inputs import Options
 
 MAX_THREADS = 256
 FAILED_EXIT_CODE = 1
 UNCONFIRMED_EXIT_CODE = 3
 """Not 2, which is click's code for wrong usage."""
 UNCHECKED_EXIT_CODE = 4
-FILE_HINT = (
-    "FILE is the publisher's script; some folders include it in reproduce/. Read it first: --task runs its code."
-)
 EXIT_CODES = {
     "verified": 0,
     "failed": FAILED_EXIT_CODE,
     "unconfirmed": UNCONFIRMED_EXIT_CODE,
     "unchecked": UNCHECKED_EXIT_CODE,
 }
-FIRST_LINES = {
-    "verified": "Verified {folder}",
-    "failed": "Failed {folder}",
-    "unconfirmed": "Not confirmed {folder}: its weights are certified, but not all that it has or that you asked for",
-    "unchecked": "Not checked {folder}",
-}
-UNANCHORED_LINE = "Not confirmed {folder}: you named no chain that you trust"
 
 
 class BaseType(UserPath):
@@ -161,59 +146,58 @@ def command(
     _validate_inputs(**inputs)
     if inputs["replay"] and click.get_current_context().get_parameter_source("threads") is ParameterSource.DEFAULT:
         inputs["threads"] = min(count_cores(), MAX_THREADS)
-    findings = Findings()
+    options = Options(allowed={Path(name).as_posix() for name in allow}, **inputs)
+
+    def announce(work: object) -> None:
+        say(f"Replaying {work}, on {count(options.threads, 'thread')}.", err=True)
+
     try:
-        if is_anchored:
-            with Client(url) if url else nullcontext() as client:
-                verified = verify_folder(folder, genesis, checkpoint, client, allow=allow, accept_unconfirmed=True)
-        else:
-            verified = verify_unanchored(folder, allow)
-        findings = verified.findings
-        measured = _answer_options(verified, allow, inputs)
+        outcome = run_verification(folder, options, genesis, checkpoint, url, on_plan=announce)
     except BadAddress as error:
         raise click.BadParameter(str(error), param_hint="--url") from None
-    except (NotChecked, ClientError) as error:
-        _exit_without_result(folder, Findings(), error, as_json)
-    except SolventError as error:
-        findings.refute(error if isinstance(error, InvalidCertificate) else InvalidCertificate(str(error)))
-        _exit_without_result(folder, findings, error, as_json)
 
-    verdict = decide_verdict(findings.claims)
-    if as_json:
-        print_json(build_document(verified) | measured)
+    verified = outcome.verified
+    if verified is None:
+        _print_error(folder, outcome, as_json)
+    elif as_json:
+        print_json({**build_document(verified), **outcome.measured})
     else:
         trusted = {"--genesis": genesis and show_hash(genesis), "--checkpoint": checkpoint and show_hash(checkpoint)}
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]
         given = given or ["--genesis", "HASH"]
         given += [word for name in allow for word in ("--allow", name)]
-        further = _list_further_options(verified, **inputs)
+        further = list_further_options(verified, options)
         source = inputs["source"]
         if inputs["arguments"] and str(source) in further:
             further += ["--", *inputs["arguments"]]
-        first_line = FIRST_LINES[verdict] if is_anchored else UNANCHORED_LINE
         command_line = shlex.join(["solvent", "verify", str(folder), *given, *further])
         say(
-            first_line.format(folder=folder),
-            *format_summary(findings),
-            *(_format_details(findings) if verbose else []),
+            _format_verdict(folder, outcome),
+            *format_summary(outcome.findings),
+            *(_format_details(outcome.findings) if verbose else []),
             *(format_list("Published rows", _show_rows(verified)) if verbose else []),
             *(["", f"To check more: {command_line}"] if further else []),
             *([FILE_HINT] if "FILE" in further and not (source and source.is_file()) else []),
         )
-    sys.exit(EXIT_CODES[verdict])
+    sys.exit(EXIT_CODES[outcome.verdict])
 
 
-def _exit_without_result(folder: Path, findings: Findings, error: SolventError, as_json: bool) -> NoReturn:
+def _format_verdict(folder: Path, outcome: Verification) -> str:
+    line = f"{TITLES[outcome.verdict]} {folder}"
+    return f"{line}: {outcome.reservation}" if outcome.reservation else line
+
+
+def _print_error(folder: Path, outcome: Verification, as_json: bool) -> None:
     """Report a false claim beside those that were checked before it, or that there is no claim."""
-    claims = findings.claims
-    verdict = decide_verdict(claims)
+    claims = outcome.findings.claims
     if as_json:
-        print_json({"ok": False, "verdict": verdict, "error": str(error), "claims": [*map(render_claim, claims)]})
+        print_json(
+            {"ok": False, "verdict": outcome.verdict, "error": outcome.error, "claims": [*map(render_claim, claims)]}
+        )
     else:
-        table = [*format_claims(claims), *format_list("Not confirmed", findings.unconfirmed)]
-        say(FIRST_LINES[verdict].format(folder=folder), *(["", *table, ""] if claims else []))
-        say(f"Error: {error}", err=True)
-    sys.exit(EXIT_CODES[verdict])
+        table = [*format_claims(claims), *format_list("Not confirmed", outcome.findings.unconfirmed)]
+        say(_format_verdict(folder, outcome), *(["", *table, ""] if claims else []))
+        say(f"Error: {outcome.error}", err=True)
 
 
 def _validate_inputs(
@@ -225,27 +209,8 @@ def _validate_inputs(
         raise click.UsageError("--spot-check needs the rows: pass --task, or --data without --replay")
 
 
-def _answer_options(verified: Verified, allow: tuple[str, ...], inputs: dict[str, Any]) -> dict[str, float]:
-    """Run the checks with the reader's inputs. One that cannot run leaves the weights certified."""
-    if not (inputs["source"] or inputs["replay"] or inputs["spot_check"]):
-        return {}
-    with verified.findings.doubting_errors():
-        from solvent.ml.certificates.options import answer_options
-        from solvent.ml.certificates.reader_inputs import Options
-
-        options = Options(allowed={Path(name).as_posix() for name in allow}, **inputs)
-        threads = count(options.threads, "thread")
-        return answer_options(verified, options, lambda work: say(f"Replaying {work}, on {threads}.", err=True))
-    return {}
-
-
-def _has_rows(verified: Verified) -> bool:
-    """Return whether a folder seems to publish rows. Reading them needs NumPy."""
-    return any((verified.folder / INPUTS_FOLDER).glob("inputs/data-*.safetensors"))
-
-
 def _show_rows(verified: Verified) -> list[str]:
-    if not _has_rows(verified):
+    if not has_rows(verified):
         return []
     try:
         from solvent.ml.certificates.shown_rows import show_rows
@@ -253,35 +218,6 @@ def _show_rows(verified: Verified) -> list[str]:
         return list(show_rows(verified))
     except (ImportError, MemoryError, OSError) as error:
         return [f"This machine cannot show them: {quote(repr(error))}."]
-
-
-def _list_further_options(
-    verified: Verified, source: Path | None, replay: str | None, data: Path | None, base: Path | None, **inputs: Any
-) -> list[str]:
-    """Return the options that check all that a reader can; none if these did."""
-    is_open = {claim.subject for claim in verified.claims if claim.standing is not Standing.CHECKED}
-    has_open_score = any(score.path in is_open and not score.is_of_harness for score in verified.scores)
-    is_trained = has_training(verified.certified)
-    is_exact = all(task.spec.mode == tasks.EXACT for task in verified.certified.lineage.values())
-    needs_base = is_fine_tuned(verified.certified)
-    start = ["--base", str(base or "STATE")] if needs_base else []
-    has_task_file = source is not None and source.is_file()
-    if not source and replay != "all" and is_exact and _has_rows(verified):
-        return ["--replay", "all", *(["--base", str(base)] if base else [])]
-
-    needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open))
-    needs_replay = is_trained and is_exact and COMPUTATION in is_open and replay != "all"
-    needs_all_rows = has_open_score and inputs["spot_check"] is not None
-    if not (needs_file or needs_replay or needs_all_rows):
-        return []
-    describes_training = is_trained and (TRAINING not in is_open or needs_base)
-    task = str(source) if source and not needs_file and (describes_training or not needs_replay) else "FILE"
-    if needs_replay:
-        # A replay takes no test rows as --data, so the scores that they have confirmed are left out.
-        has_rows = data is not None and not replay
-        done = [word for score in verified.scores if score.path not in is_open for word in ("--allow", score.path)]
-        return ["--task", task, "--replay", "all", *start, *(done if has_rows else [])]
-    return ["--task", task, *start, *(["--data", str(data)] if data and not replay else [])]
 
 
 def _format_details(findings: Findings) -> list[str]:

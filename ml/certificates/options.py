@@ -11,17 +11,21 @@ from solvent.certificates.claims import TRAINING, WEIGHTS, examining
 from solvent.certificates.standings import is_fine_tuned
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
-from solvent.ml.certificates.replaying import replay_folder
+from solvent.ml.certificates.replaying import Loss, replay_folder
 from solvent.ml.certificates.segments import CannotReplay, Work
 from solvent.ml.certificates.start_tensors import TensorFinder
 
 
 def answer_options(
-    verified: Verified, options: Options, on_plan: Callable[[Work], object] | None = None
+    verified: Verified,
+    options: Options,
+    on_plan: Callable[[Work], object] | None = None,
+    on_loss: Callable[[Loss], object] | None = None,
 ) -> dict[str, float]:
     """Run the checks that the options ask for, and add to the findings. Return what was measured.
 
     :param on_plan: Called with the work of a replay, before it starts.
+    :param on_loss: Called with the loss of each training step that is replayed.
     :raises InvalidCertificate: A claim is false.
     """
     outcome = TaskOutcome()
@@ -35,7 +39,7 @@ def answer_options(
             return {}
         measured = dict(outcome.measured)
         if options.replay:
-            if replayed := replay_folder(verified, options, outcome, on_plan):
+            if replayed := replay_folder(verified, options, outcome, on_plan, on_loss=on_loss):
                 measured["replayed"] = replayed
         elif options.base and not (outcome.training and is_fine_tuned(verified.certified)):
             _confirm_base(verified, TensorFinder(verified, options, outcome))

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cached_property, partial
 from itertools import count as count_from
+from typing import NamedTuple
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, examining
@@ -27,6 +28,7 @@ from solvent.ml.certificates.retraining import Retraining, plan_training, report
 from solvent.ml.certificates.score_replays import build_first_state, plan_score, report_score
 from solvent.ml.certificates.segments import (
     CannotReplay,
+    StepListener,
     TaskReplay,
     Work,
     measure_work,
@@ -42,18 +44,28 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
+class Loss(NamedTuple):
+    """The loss that this machine computed at a training ``step``. All the ``steps`` that it replays count from 1."""
+
+    step: int
+    steps: int
+    value: float
+
+
 def replay_folder(
     verified: Verified,
     options: Options,
     outcome: TaskOutcome | None = None,
     on_plan: Callable[[Work], object] | None = None,
     on_progress: Listener | None = None,
+    on_loss: Callable[[Loss], object] | None = None,
 ) -> int:
     """Replay what ``options.replay`` asks for, and add to the findings.
 
     :param outcome: What the reader's task gave.
     :param on_plan: Called with the work ahead, before any weights are loaded.
     :param on_progress: Called in this thread as the work advances. Default: a thread shows that on stderr.
+    :param on_loss: Called after each training step whose program reports a loss.
     :returns: The segments that matched: the training's, or if there is none, the scores'.
     :raises InvalidCertificate: A result is false, or a published input contradicts the certificate.
     """
@@ -64,7 +76,7 @@ def replay_folder(
             on_plan(replay.work)
         with stage("replaying", replay.work.steps, "steps") as advance:
             steps = count_from(1)
-            return replay.run(lambda: advance(next(steps)))
+            return replay.run(lambda _: advance(next(steps)), on_loss)
 
 
 class _FolderReplay:
@@ -107,12 +119,13 @@ class _FolderReplay:
                 self.work += measure_work([replay], self._backend)
                 self._scores.append((score, replay))
 
-    def run(self, on_step: Callable[[], object]) -> int:
+    def run(self, on_step: StepListener, on_loss: Callable[[Loss], object] | None) -> int:
         """Run what was planned, and return what `replay_folder` does."""
         trained = 0
         if self._training is not None:
             with _explaining(self._doubt_training):
-                self._run_training(self._training, on_step)
+                listener = _pass_losses(self._training.steps, on_step, on_loss) if on_loss else on_step
+                self._run_training(self._training, listener)
                 trained = self._training.segments
         elif self._is_trained and not self._has_training_inputs:
             with suppress(CannotReplay):  # a folder without rows still shows whose its first weights are
@@ -132,7 +145,7 @@ class _FolderReplay:
             self._findings.record(COMPUTATION, Standing.CHECKED, how)
         return sum(scored)
 
-    def _run_training(self, training: Retraining, on_step: Callable[[], object]) -> None:
+    def _run_training(self, training: Retraining, on_step: StepListener) -> None:
         starts = self._find_starts(training.first_tasks)
         with examining(COMPUTATION):
             end = retrain(training, starts, self._backend, on_step)
@@ -179,7 +192,7 @@ class _FolderReplay:
             measure_work([replay], self._backend)
             start = self._tensors.find(self._tensors.list_start(task))
             with examining(COMPUTATION):
-                self._tensors.add_computed(wanted, run_segments(replay, start, self._backend, lambda: None))
+                self._tensors.add_computed(wanted, run_segments(replay, start, self._backend, lambda _: None))
 
     def _list_open_scores(self) -> list[Score]:
         return [
@@ -210,6 +223,17 @@ class _FolderReplay:
             self._findings.doubt(score.path, f"{reason} To leave it out, pass --allow {score.path}.")
         elif not any(doubt.subject == score.path for doubt in self._findings.doubts):
             self._findings.warnings.append(reason)
+
+
+def _pass_losses(steps: int, on_step: StepListener, on_loss: Callable[[Loss], object]) -> StepListener:
+    numbers = count_from(1)
+
+    def listen(metrics: Tensors) -> None:
+        if "loss" in metrics and metrics["loss"].size == 1:
+            on_loss(Loss(next(numbers), steps, float(metrics["loss"].item())))
+        on_step(metrics)
+
+    return listen
 
 
 @contextmanager

@@ -18,11 +18,12 @@ from solvent.certificates.records import Certified, SettledTask, list_bases
 from solvent.certificates.standings import check_computation
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts
 from solvent.ml.certificates.replay_inputs import InputFinder
-from solvent.ml.certificates.segments import CannotReplay, TaskReplay, require_replayable, run_segments
+from solvent.ml.certificates.segments import CannotReplay, StepListener, TaskReplay, require_replayable, run_segments
 from solvent.ml.exact.backend import Backend
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensors import Tensors
+from solvent.runtime.pallets.tasks.spec import segment_steps
 
 
 @dataclass(frozen=True)
@@ -40,6 +41,16 @@ class Retraining:
     def segments(self) -> int:
         """How many segments it runs."""
         return sum(len(replay.segments) for replay in self.replays)
+
+    @property
+    def steps(self) -> int:
+        """How many steps it runs, without the initializations."""
+        return sum(
+            segment_steps(replay.task.spec, segment)
+            for replay in self.replays
+            for segment in replay.segments
+            if segment
+        )
 
     @property
     def first_tasks(self) -> list[SettledTask]:
@@ -134,9 +145,7 @@ def _suggest_base(certified: Certified, task: SettledTask) -> str:
     return f". To leave out that earlier training, pass the state with root {show_hash(parts[0].spec.start)} as --base"
 
 
-def retrain(
-    training: Retraining, starts: Mapping[bytes, Tensors], backend: Backend, on_step: Callable[[], object]
-) -> Tensors:
+def retrain(training: Retraining, starts: Mapping[bytes, Tensors], backend: Backend, on_step: StepListener) -> Tensors:
     """Run a plan from the ``starts`` of its first tasks, and return the last state. Raises as `run_segments`."""
     last_use = {base: replay.task.id for replay in training.replays for base in training.bases[replay.task.id]}
     ends: dict[bytes, Tensors] = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
@@ -24,6 +25,8 @@ from solvent.runtime.vm.job import Job
 
 STATE_COPIES = 3
 """The states that a replay holds besides the executor's: the first one, and a segment's start and end."""
+StepListener = Callable[[Tensors], object]
+"""Takes the metrics of a step that has run."""
 
 
 class CannotReplay(SolventError):
@@ -96,7 +99,8 @@ def measure_work(replays: Sequence[TaskReplay], backend: Backend, kept_states: i
             work += Work(len(segments), steps, steps * program.gas, memory[program.root])
     available = available_memory()
     if work.memory > available:
-        raise CannotReplay(f"it takes {work}, but only {format_size(available)} is available on this machine")
+        where = "in a browser, so run `solvent verify` instead" if sys.platform == "emscripten" else "on this machine"
+        raise CannotReplay(f"it takes {work}, but only {format_size(available)} is available {where}")
     return work
 
 
@@ -106,7 +110,7 @@ def _group_by_program(replay: TaskReplay) -> Iterable[tuple[CheckedProgram, rang
     return [(replay.get_program(group[0]), group) for group in groups if group]
 
 
-def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: Callable[[], object]) -> Tensors:
+def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: StepListener) -> Tensors:
     """Replay segments from ``state``, compare each end with its certified root, and return the last.
 
     :raises InvalidCertificate: A segment ends in another state.
@@ -125,7 +129,7 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
                 del end
                 place = f"segment {segment} of task {show_hash(task.id)}"
                 # Faulty memory at the reader must not accuse the publisher.
-                if compute_state_root(_run_job(runner, job, state, lambda: None)) != root:
+                if compute_state_root(_run_job(runner, job, state, lambda _: None)) != root:
                     raise CannotReplay(f"this machine gave two different results for {place}, so try another")
                 raise InvalidCertificate(f"the replay differs after {place}: the certificate has a false result")
             state = end
@@ -133,9 +137,8 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
     return state
 
 
-def _run_job(runner: StepRunner, job: Job, start: Tensors, on_step: Callable[[], object]) -> Tensors:
+def _run_job(runner: StepRunner, job: Job, start: Tensors, on_step: StepListener) -> Tensors:
     runner.load(start)
     for step in range(job.first_step, job.first_step + job.steps):
-        runner.advance(step)
-        on_step()
+        on_step(runner.advance(step))
     return runner.state(keep_unchanged(runner.checked, start, job.steps))

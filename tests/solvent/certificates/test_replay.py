@@ -21,7 +21,7 @@ from solvent.cli.verify import command
 from solvent.ml.certificates import segments
 from solvent.ml.certificates.provenance import Supplied, report_start
 from solvent.ml.certificates.reader_inputs import Options
-from solvent.ml.certificates.replaying import replay_folder
+from solvent.ml.certificates.replaying import Loss, replay_folder
 from solvent.ml.certificates.shown_rows import Vocabulary, show_row
 from solvent.ml.certificates.start_tensors import BASE, PUBLISHER, HashedState
 from solvent.ml.exact.executor import ExecutorError
@@ -198,6 +198,19 @@ def test_callbacks_get_the_work_and_then_the_progress_without_a_thread(whole: Se
     work, *progress = (event for event in events if getattr(event, "stage", "replaying") == "replaying")
     assert (work.segments, work.steps) == (5, 9)
     assert (progress[0].done, progress[-1].done, progress[-1].total) == (0, 9, 9)
+
+
+def test_each_training_step_reports_its_loss(whole: Settled) -> None:
+    losses: list[Loss] = []
+    advance = StepRunner.advance
+
+    def with_loss(runner: StepRunner, step: int) -> dict[str, np.ndarray]:
+        metrics = advance(runner, step)
+        return metrics | {"loss": np.array(step / 2)} if runner.job.steps > 1 else metrics
+
+    with mock.patch.object(StepRunner, "advance", with_loss):
+        replay_folder(verify_folder(whole.original, whole.site.genesis), Options(replay="all"), on_loss=losses.append)
+    assert losses == [Loss(step + 1, 8, step / 2) for step in range(8)]
 
 
 def test_a_replay_that_exceeds_the_memory_does_not_start(whole: Settled) -> None:

@@ -1,0 +1,127 @@
+"""What ``solvent verify`` finds and suggests, apart from parsing and printing. The verification page runs it too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from solvent.certificates import InvalidCertificate, NotChecked, Verified, verify_folder
+from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, decide_verdict
+from solvent.certificates.findings import Findings
+from solvent.certificates.folder import INPUTS_FOLDER
+from solvent.certificates.standings import has_training, is_fine_tuned
+from solvent.certificates.verifying import verify_unanchored
+from solvent.client import Client
+from solvent.errors import BadAddress, ClientError
+from solvent.ml.certificates.reader_inputs import Options
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+
+if TYPE_CHECKING:
+    from solvent.ml.certificates.replaying import Loss
+    from solvent.ml.certificates.segments import Work
+
+TITLES = {"verified": "Verified", "failed": "Failed", "unconfirmed": "Not confirmed", "unchecked": "Not checked"}
+FILE_HINT = (
+    "FILE is the publisher's script; some folders include it in reproduce/. Read it first: --task runs its code."
+)
+
+
+@dataclass(frozen=True)
+class Verification:
+    """The outcome for a folder. It has either a ``verified`` folder, or the ``error`` that ended the checks."""
+
+    findings: Findings
+    verified: Verified | None = None
+    measured: Mapping[str, float] = field(default_factory=dict)
+    error: str = ""
+
+    @property
+    def verdict(self) -> str:
+        """A key of `TITLES`."""
+        return decide_verdict(self.findings.claims)
+
+    @property
+    def reservation(self) -> str:
+        """What follows the title of a folder that is not confirmed."""
+        if self.verdict != "unconfirmed":
+            return ""
+        if not self.findings.is_anchored:
+            return "you named no chain that you trust"
+        return "its weights are certified, but not all that it has or that you asked for"
+
+
+def run_verification(
+    folder: Path,
+    options: Options,
+    genesis: bytes | None,
+    checkpoint: bytes | None = None,
+    url: str | None = None,
+    *,
+    on_plan: Callable[[Work], object],
+    on_loss: Callable[[Loss], object] | None = None,
+) -> Verification:
+    """Verify a folder's certificate, and run the further checks of ``options``. The callbacks are `replay_folder`'s.
+
+    :raises BadAddress: ``url`` is malformed.
+    """
+    findings = Findings()
+    measured: dict[str, float] = {}
+    try:
+        if genesis or checkpoint or url:
+            with Client(url) if url else nullcontext() as client:
+                verified = verify_folder(
+                    folder, genesis, checkpoint, client, allow=options.allowed, accept_unconfirmed=True
+                )
+        else:
+            verified = verify_unanchored(folder, options.allowed)
+        findings = verified.findings
+        if options.source or options.replay or options.spot_check:
+            with findings.doubting_errors():  # a check that cannot run leaves the weights certified
+                from solvent.ml.certificates.options import answer_options
+
+                measured = answer_options(verified, options, on_plan, on_loss)
+    except BadAddress:
+        raise
+    except (NotChecked, ClientError) as error:
+        return Verification(Findings(), error=str(error))
+    except SolventError as error:
+        findings.refute(error if isinstance(error, InvalidCertificate) else InvalidCertificate(str(error)))
+        return Verification(findings, error=str(error))
+    return Verification(findings, verified, measured)
+
+
+def has_rows(verified: Verified) -> bool:
+    """Return whether a folder seems to publish rows. Reading them needs NumPy."""
+    return any((verified.folder / INPUTS_FOLDER).glob("inputs/data-*.safetensors"))
+
+
+def list_further_options(verified: Verified, options: Options) -> list[str]:
+    """Return the options that check all that a reader can; none if these did."""
+    source = options.source
+    is_open = {claim.subject for claim in verified.claims if claim.standing is not Standing.CHECKED}
+    has_open_score = any(score.path in is_open and not score.is_of_harness for score in verified.scores)
+    is_trained = has_training(verified.certified)
+    is_exact = all(task.spec.mode == tasks.EXACT for task in verified.certified.lineage.values())
+    needs_base = is_fine_tuned(verified.certified)
+    start = ["--base", str(options.base or "STATE")] if needs_base else []
+    has_task_file = source is not None and source.is_file()
+    if not source and options.replay != "all" and is_exact and has_rows(verified):
+        return ["--replay", "all", *(["--base", str(options.base)] if options.base else [])]
+
+    needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open))
+    needs_replay = is_trained and is_exact and COMPUTATION in is_open and options.replay != "all"
+    needs_all_rows = has_open_score and options.spot_check is not None
+    if not (needs_file or needs_replay or needs_all_rows):
+        return []
+    describes_training = is_trained and (TRAINING not in is_open or needs_base)
+    task = str(source) if source and not needs_file and (describes_training or not needs_replay) else "FILE"
+    if needs_replay:
+        # A replay takes no test rows as --data, so the scores that they have confirmed are left out.
+        has_test_rows = options.data is not None and not options.replay
+        done = [word for score in verified.scores if score.path not in is_open for word in ("--allow", score.path)]
+        return ["--task", task, "--replay", "all", *start, *(done if has_test_rows else [])]
+    return ["--task", task, *start, *(["--data", str(options.data)] if options.data and not options.replay else [])]
