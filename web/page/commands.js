@@ -1,0 +1,20 @@
+// The command lines that the page offers to copy.
+
+/** Names come from strangers, and shells quote differently. So a name that any shell could misread is left out. */
+function shellWord(name, placeholder) {
+  if (!/^[\w.][\w./ ()-]*$/.test(name)) return placeholder;
+  return /[ ()]/.test(name) ? `"${name}"` : name;
+}
+
+/** `solvent verify` for a check's inputs, with these options in place of its replay's. */
+export function commandWith({ model, base, genesis, allow }, options) {
+  const words = ["solvent", "verify", shellWord(model.name, "DIR"), "--genesis", genesis || "HASH"];
+  for (const name of allow) words.push("--allow", shellWord(name, "NAME"));
+  for (const word of options) words.push(base && words.at(-1) === "--base" ? shellWord(base.name, "BASE") : word);
+  return words.join(" ");
+}
+
+export function sameCommand(inputs) {
+  const replay = inputs.replay ? ["--replay", inputs.replay] : [];
+  return commandWith(inputs, inputs.base ? [...replay, "--base", "BASE"] : replay);
+}

@@ -1,0 +1,123 @@
+// The reader's inputs: two folders, the genesis hash, and the command's options.
+
+import { FolderField } from "./folder_field.js";
+import { fetchExample, findModel, readDropped, requireWeights } from "./folders.js";
+
+const OWN_HINT = "Anybody can start a chain. Get the hash from its operators, never from the model's folder or card.";
+const EXAMPLE_HINT = "This is the example's development chain. For your own folder, enter a hash that you trust.";
+
+const byId = (id) => document.getElementById(id);
+const readGenesis = () =>
+  byId("genesis")
+    .value.trim()
+    .toLowerCase()
+    .replace(/^(0x)?(?=.)/, "0x");
+
+export class Form {
+  /** While the example is chosen: its `genesis` hash, and what the reader had `typed` before. */
+  #example = null;
+
+  constructor({ onChange, onSubmit }) {
+    const changed = () => {
+      byId("problem").textContent = "";
+      this.#drawHint();
+      onChange();
+    };
+    const modelChanged = () => {
+      this.#swapGenesis();
+      changed();
+    };
+    this.model = new FolderField("model", {
+      prompt: "Drop the folder that has certificate.json",
+      accept: findModel,
+      onChange: modelChanged,
+    });
+    this.base = new FolderField("base", {
+      prompt: "Drop its folder, or a safetensors file",
+      accept: requireWeights,
+      onChange: changed,
+    });
+    byId("form").addEventListener("input", changed);
+    byId("form").addEventListener("submit", (event) => {
+      event.preventDefault();
+      onSubmit(event.submitter === byId("replay"));
+    });
+    this.#acceptDrops();
+    this.#drawHint();
+  }
+
+  lock(isLocked) {
+    byId("inputs").disabled = isLocked;
+  }
+
+  selectAllSegments() {
+    byId("segments").value = "";
+  }
+
+  /** Returns whether the example has loaded. */
+  loadExample() {
+    this.base.clear();
+    this.selectAllSegments();
+    byId("allow").value = "";
+    return this.model.load(fetchExample());
+  }
+
+  /** The inputs of a check, or null after showing what is wrong with them. */
+  read(withReplay) {
+    const refuse = (selector, problem) => {
+      byId("problem").textContent = problem;
+      document.querySelector(selector).focus();
+      return null;
+    };
+    const genesis = readGenesis();
+    const replay = withReplay ? byId("segments").value.trim() || "all" : "";
+    if (this.model.pending || this.base.pending) return refuse("#verify", "A folder is still being read.");
+    if (!this.model.folder) return refuse("#model button", "Choose the model's folder.");
+    if (!genesis && !replay) return refuse("#genesis", "Enter the genesis hash of a network that you trust.");
+    if (genesis && !/^0x[0-9a-f]{64}$/.test(genesis))
+      return refuse("#genesis", "A genesis hash is 0x and 64 hex digits.");
+    if (replay && !/^(all|[1-9]\d{0,8})$/.test(replay)) {
+      byId("options").open = true;
+      return refuse("#segments", "Enter a positive number of segments, or all.");
+    }
+    const allow = byId("allow")
+      .value.split("\n")
+      .map((line) => line.trim())
+      .filter(Boolean);
+    return { model: this.model.folder, base: replay ? this.base.folder : null, genesis, replay, allow };
+  }
+
+  /** Anybody can sign for the example's chain, so its hash must leave with the example. */
+  #swapGenesis() {
+    const field = byId("genesis");
+    if (readGenesis() === this.#example?.genesis) field.value = this.#example.typed;
+    const genesis = this.model.folder?.genesis;
+    this.#example = genesis ? { genesis, typed: field.value } : null;
+    if (genesis) field.value = genesis;
+  }
+
+  #drawHint() {
+    byId("genesis-hint").textContent = readGenesis() === this.#example?.genesis ? EXAMPLE_HINT : OWN_HINT;
+  }
+
+  /** All of the page takes a model, except the base's field. */
+  #acceptDrops() {
+    const highlight = (target) => {
+      for (const field of [this.model, this.base]) field.element.classList.toggle("targeted", field === target);
+    };
+    const claim = (event) => {
+      if (!event.dataTransfer.types.includes("Files")) return null;
+      event.preventDefault(); // or the browser would leave the page, to show the folder
+      const isLocked = byId("inputs").disabled;
+      event.dataTransfer.dropEffect = isLocked ? "none" : "copy";
+      if (isLocked) return null;
+      return this.base.element.parentElement.contains(event.target) ? this.base : this.model;
+    };
+    for (const type of ["dragenter", "dragover"]) addEventListener(type, (event) => highlight(claim(event)));
+    addEventListener("dragleave", () => highlight(null));
+    addEventListener("drop", (event) => {
+      highlight(null);
+      claim(event)?.load(readDropped(event.dataTransfer));
+    });
+  }
+}

@@ -1,0 +1,94 @@
+"""The page's call of ``solvent verify``. It decides nothing, and only turns the command's findings into JSON."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from solvent.certificates.report import name_subject, rests_on_workers
+from solvent.certificates.standings import RETRIES
+from solvent.certificates.trust import read_hash
+from solvent.cli.verification import FILE_HINT, TITLES, Verification, list_further_options, run_verification
+from solvent.ml.certificates.reader_inputs import Options
+from solvent.ml.progress import Progress, reporting
+from solvent.terminal import printable
+
+if TYPE_CHECKING:
+    from solvent.ml.certificates.replaying import Loss
+    from solvent.ml.certificates.segments import Work
+
+MAX_POINTS = 1000
+"""About the most losses that the chart gets. Of a longer training, it gets evenly spaced ones."""
+
+Json = dict[str, Any]
+
+
+def verify(request: Json, emit: Callable[[Json], None]) -> Json:
+    """Return the report on a ``folder``. The request's other keys are options of the command, and may be empty."""
+    options = Options(
+        replay=request["replay"] or None,
+        base=Path(request["base"]) if request["base"] else None,
+        allowed={Path(name).as_posix() for name in request["allow"]},
+    )
+    genesis = read_hash(request["genesis"] or None, "genesis")
+    events = _Events(emit)
+    with reporting(events.on_progress):
+        folder = Path(request["folder"])
+        outcome = run_verification(folder, options, genesis, on_plan=events.on_plan, on_loss=events.on_loss)
+    return _render(outcome, options)
+
+
+class _Events:
+    """Tells the page how a replay advances. Losses wait for the next report of progress. Mutable."""
+
+    def __init__(self, emit: Callable[[Json], None]) -> None:
+        self._emit = emit
+        self._losses: list[Json] = []
+
+    def on_plan(self, work: Work) -> None:
+        self._emit({"work": str(work)})
+
+    def on_loss(self, loss: Loss) -> None:
+        stride = math.ceil(loss.steps / MAX_POINTS)
+        if loss.step % stride == 0 or loss.step in (1, loss.steps):
+            # As text, because JSON has no NaN or infinity.
+            self._losses.append({"step": loss.step, "steps": loss.steps, "loss": json.dumps(loss.value)})
+
+    def on_progress(self, progress: Progress) -> None:
+        state = {"text": printable(str(progress)), "done": progress.done, "total": progress.total}
+        self._emit({"progress": state, "losses": self._losses})
+        self._losses = []
+
+
+def _render(outcome: Verification, options: Options) -> Json:
+    findings = outcome.findings
+    claims = [
+        {
+            "subject": printable(name_subject(claim)),
+            "standing": claim.standing.name.lower(),
+            "label": claim.standing.value,
+            "how": printable(claim.how),
+        }
+        for claim in findings.claims
+    ]
+    report: Json = {
+        "verdict": outcome.verdict,
+        "title": TITLES[outcome.verdict],
+        "reason": printable(outcome.error or outcome.reservation),
+        "claims": claims,
+        "unconfirmed": [*map(printable, findings.unconfirmed)],
+    }
+    if outcome.verified is None:
+        return report
+    further = list_further_options(outcome.verified, options)
+    return report | {
+        "caveat": RETRIES if rests_on_workers(findings.claims) else "",
+        "warnings": [*map(printable, findings.warnings)],
+        "established": [*map(printable, findings.established)],
+        "assumed": [*map(printable, findings.assumed)],
+        "further": further,
+        "hint": FILE_HINT if "FILE" in further else "",
+    }
