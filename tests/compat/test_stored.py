@@ -3,12 +3,12 @@
 ``data/VERSION/`` was made by that release itself, and its ``expected.json`` says what the release found there. Each
 test runs for every folder that has its file. The chains are archives of data folders:
 
-- ``dev``: transfers and tasks on ``solvent dev``. With 0.2.0 the tasks are those of ``notebook.py``, and ``home`` is
-  what `solvent.train` remembered of them.
+- ``dev``: transfers and tasks on ``solvent dev``. From 0.2.0 on, the tasks are those of ``notebook.py``, and ``home`` is
+  what `solvent.train` remembered of them. From 0.4.0 on, ``certified`` is the folder of that notebook's model.
 - ``rehearsed``: a development chain that voted for the rehearsal "version 3".
 - ``upgraded``: the ``dev`` of 0.1.0 after ``solvent upgrade --try --keep``.
 
-Those of 0.2.0 keep the states of their last 16 blocks only, to be small.
+Those of 0.2.0 keep the states of their last 16 blocks only, to be small. `record.py` records a new release.
 """
 
 from __future__ import annotations
@@ -131,6 +131,7 @@ def test_a_validator_keeps_its_signing_history(file: Path, tmp_path: Path) -> No
     assert json.loads((tmp_path / "again.json").read_text()) == json.loads(file.read_text())
 
 
+@pytest.mark.extended(except_cases=["0.1.0/dev.tar.xz", "0.2.0/dev.tar.xz"])
 @each_chain
 def test_the_blocks_of_a_folder_execute_again_to_the_same_results(file: Path, tmp_path: Path) -> None:
     folder = unpack(file, tmp_path)
@@ -165,6 +166,33 @@ def test_a_stored_development_chain_resumes(file: Path, tmp_path: Path) -> None:
 @each("bundle")
 def test_a_compiled_task_trains_to_the_same_bits(file: Path) -> None:
     assert json.loads(solvent("task", "run", file, "--json"))["root"] == "0x" + expected(file)["training root"]
+
+
+def verify(file: Path, folder: Path, *options: object) -> dict[str, Any]:
+    """What ``solvent verify`` reports offline about a folder of the release that made a file."""
+    genesis = "0x" + expected(file)["genesis"]["genesis-dev.json"]
+    words = ("verify", folder, "--genesis", genesis, "--json", *options)
+    return json.loads(CliRunner().invoke(root.solvent, [str(word) for word in words]).stdout)
+
+
+@each("certified.tar.xz")
+def test_a_certified_folder_verifies_unless_a_weight_has_changed(file: Path, tmp_path: Path) -> None:
+    folder = unpack(file, tmp_path)
+    assert verify(file, folder)["verdict"] == "verified"
+    weights = bytearray((folder / "model.safetensors").read_bytes())
+    weights[-1] ^= 1
+    (folder / "model.safetensors").write_bytes(weights)
+    assert verify(file, folder)["verdict"] == "failed"
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0.6.0/certified.tar.xz"])
+@each("certified.tar.xz")
+def test_a_certified_training_replays_from_its_notebook(file: Path, tmp_path: Path) -> None:
+    report = verify(file, unpack(file, tmp_path), "--task", file.with_name("notebook.py"), "--replay", "all")
+    assert report["verdict"] == "verified", report
+    checked = [claim["subject"] for claim in report["claims"] if claim["standing"] == "checked"]
+    assert checked == ["training", "computation"]
 
 
 @pytest.mark.extended
