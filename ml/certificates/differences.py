@@ -7,7 +7,6 @@ script does not even agree with itself.
 
 from __future__ import annotations
 
-import platform
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -19,7 +18,7 @@ from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import TRAINING, examining
 from solvent.certificates.findings import Findings
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.environment import LIBRARIES, Environment
+from solvent.ml.training.environment import LIBRARIES, RUNNING, Environment
 from solvent.ml.training.saved_models.input_files import read_environment
 from solvent.ml.training.tensors import Tensors
 
@@ -128,9 +127,9 @@ def describe_other_libraries(verified: Verified) -> str:
     environment = find_environment(verified)
     stated = environment.versions if environment else {}
     others = []
-    for package in sorted(stated.keys() & {*LIBRARIES.values(), "solvent", "python"}):
+    for package in sorted(stated.keys() & {*LIBRARIES.values(), *RUNNING}):
         with suppress(metadata.PackageNotFoundError):
-            own = platform.python_version() if package == "python" else metadata.version(package)
+            own = RUNNING.get(package) or metadata.version(package)
             if _drop_build(own) != _drop_build(stated[package]):
                 others.append(f"{package} {stated[package]} (you have {own})")
     return f"The publisher names other releases: {', '.join(others)}" if others else ""

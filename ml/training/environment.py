@@ -7,12 +7,11 @@ import platform
 import re
 import sys
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
-from importlib import metadata
 from typing import Any
 
 from solvent.ml.training.tensors import ArtifactError
+from solvent.version import VERSION
 
 LIBRARIES = {
     "PIL": "pillow",
@@ -32,6 +31,8 @@ LIBRARIES = {
     "trl": "trl",
 }
 """The packages whose versions are recorded, by module."""
+RUNNING = {"python": platform.python_version(), "solvent": VERSION}
+"""The versions that run. An editable installation's metadata would name the release that it was installed with."""
 MAX_THREADS = 1024
 MAX_VERSIONS = 64
 WORD = re.compile(r"[\w.+!-]{1,64}", re.ASCII)
@@ -47,9 +48,7 @@ class Environment:
     @classmethod
     def of_process(cls, threads: int) -> Environment:
         """Describe this process, with the libraries that it has imported."""
-        versions = {"python": platform.python_version()}
-        with suppress(metadata.PackageNotFoundError):  # a clone that is not installed
-            versions["solvent"] = metadata.version("solvent")
+        versions = dict(RUNNING)
         for module, package in LIBRARIES.items():
             versions[package] = str(getattr(sys.modules.get(module), "__version__", ""))
         return cls(min(threads, MAX_THREADS), {name: text for name, text in versions.items() if WORD.fullmatch(text)})

@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from importlib.metadata import version
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -22,11 +21,12 @@ from solvent.ml.workers.cluster.connection import ClusterFailed, connect
 from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.storage import Storage
 from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.version import VERSION
 from tests.cluster.conftest import Dask, make_certificate
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.story
-TLS, RELEASE = "distributed.comm.tls", version("solvent")
+TLS = "distributed.comm.tls"
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ def test_the_check_gives_the_remedy_for_what_is_wrong(
     *unfit, (_, remedy) = check(machines.address, "/proc/self/cwd")  # another folder in each process
     assert remedy == command.MACHINES
     assert ["it needs the same folder" in found for found, _ in unfit] == [True] * 2
-    with closing(connect(machines.address, RELEASE)) as client:
+    with closing(connect(machines.address, VERSION)) as client:
         worker = next(iter(client.nthreads()))
     ((found, remedy),) = check(worker, tmp_path)
     assert ("the address of a Dask worker" in found, remedy) == (True, command.SCHEDULER)
@@ -100,7 +100,7 @@ def test_a_scheduler_without_this_release_is_refused(scheduler: Dask, tmp_path: 
         connect(scheduler.address, "0.0.1")
     (tmp_path / "solvent.py").write_text("raise ModuleNotFoundError('no Solvent')")  # in its working directory
     with closing(Dask(tmp_path)) as bare, pytest.raises(ClusterFailed, match="install Solvent there"):
-        connect(bare.address, RELEASE)
+        connect(bare.address, VERSION)
 
 
 def test_a_machine_that_passed_only_another_workers_test_gets_no_work(

@@ -1,7 +1,7 @@
 """Record what a release stores in ``data/RELEASE/``, and its public API unless a seal has done that.
 
 Run it as ``python -m tests.compat.record RELEASE``. The release's own node, workers and client write the data: those of
-its commit in `ALL_COMMITS`, or for a new release those of this checkout. `test_stored.py` describes and opens the files.
+its commit in `ALL_COMMITS`, or for a new release those of this checkout. `test_stored.py` opens the files.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 ``data/VERSION/`` was made by that release itself, and its ``expected.json`` says what the release found there. Each
 test runs for every folder that has its file. The chains are archives of data folders:
 
-- ``dev``: transfers and tasks on ``solvent dev``. From 0.2.0 on, the tasks are those of ``notebook.py``, and ``home`` is
-  what `solvent.train` remembered of them. From 0.4.0 on, ``certified`` is the folder of that notebook's model.
+- ``dev``: transfers and tasks on ``solvent dev``. From 0.2.0 on, the tasks are those of ``notebook.py``, and ``home``
+  is what `solvent.train` remembered of them. From 0.4.0 on, ``certified`` is the folder of that notebook's model.
 - ``rehearsed``: a development chain that voted for the rehearsal "version 3".
 - ``upgraded``: the ``dev`` of 0.1.0 after ``solvent upgrade --try --keep``.
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import cache
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 from unittest.mock import ANY, AsyncMock, Mock, patch
@@ -28,6 +27,7 @@ from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import disputes, workers
 from solvent.runtime.pallets.tasks import segment_job
+from solvent.version import VERSION
 from tests.gpu.stand_in import StandIn
 from tests.scenarios.market import BOND, Market
 from tests.scenarios.tiny import STEPS, tiny_task
@@ -204,7 +204,7 @@ def test_the_option_names_gpus_and_each_gets_one_job() -> None:
 def test_a_machine_of_a_cluster_declares_its_gpu_and_restarts_when_that_is_lost(gpu: StandIn, tmp_path: Path) -> None:
     storage, dask_worker, tiny = Storage(str(tmp_path)), AsyncMock(), tiny_task()
     dask_worker.memory_manager.memory_limit, dask_worker.state.total_resources, dask_worker.loop = 300, {}, Mock()
-    setup, job = machine.Setup(version("solvent"), "cuda", 1), segment_job(tiny.spec, (), 0)
+    setup, job = machine.Setup(VERSION, "cuda", 1), segment_job(tiny.spec, (), 0)
     runner = StepRunner(tiny.init_program, job, tiny.inputs)
     with (
         patch.object(machine, "_measure", lambda _: 1.0),

@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
-from importlib.metadata import version
 from typing import Any, NamedTuple, TypeVar, cast
 from uuid import uuid4
 from weakref import WeakKeyDictionary
@@ -34,6 +33,7 @@ from solvent.ml.workers.resources.gpus import measure_reservation
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
+from solvent.version import VERSION
 
 T = TypeVar("T")
 LOOK_SECONDS = 1.0
@@ -72,7 +72,7 @@ class Cluster(Compute):
         self.address = address
         self.storage = storage
         self.log = log
-        self.setup = Setup(version("solvent"), device, threads)
+        self.setup = Setup(VERSION, device, threads)
         self.mark = f"solvent-tested-{uuid4().hex[:12]}"
         """The Dask resource of the machines that have passed this worker's test."""
         self.is_storage_failing = False
@@ -161,7 +161,7 @@ class Cluster(Compute):
 
     def _survey(self) -> dict[str, Machine]:
         if self.client is None or self.client.status == "closed":
-            self.client = connect(self.address, version("solvent"))
+            self.client = connect(self.address, VERSION)
         workers = self._list_workers()
         now = time.monotonic()
         self._speeds = {

@@ -7,7 +7,6 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, partial
-from importlib.metadata import version
 from typing import Any, NamedTuple
 
 from solvent.machine.resources import count_cores, total_memory
@@ -25,6 +24,7 @@ from solvent.ml.workers.resources.gpus import Gpus, open_compute
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
+from solvent.version import VERSION
 
 MEMORY = "solvent-memory"
 """The Dask resource for bytes of memory. A machine gets it when it has passed `prepare`."""
@@ -86,8 +86,8 @@ def _open(device: str) -> Compute:
 
 def require_release(release: str) -> None:
     """Raise `MachineUnfit` unless this process runs the worker's release."""
-    if version("solvent") != release:
-        raise MachineUnfit(f"it runs Solvent {version('solvent')}, and the worker {release}: install the same")
+    if release != VERSION:
+        raise MachineUnfit(f"it runs Solvent {VERSION}, and the worker {release}: install the same")
 
 
 def _test(setup: Setup, url: str, probe: Elsewhere) -> tuple[float, dict[str, int]]:
