@@ -149,7 +149,7 @@ def seal() -> None:
             path.write_bytes(data)
         raise
     print(f"Sealed runtime version {version}: {len(sources)} modules, digest {digest}.")
-    print(f"This is release {release}. Stage, review and test it, then commit (CONTRIBUTING.md, Making a release).")
+    print(f"This is release {release}. Record, review and test it, then commit (CONTRIBUTING.md, Making a release).")
 
 
 if __name__ == "__main__":
