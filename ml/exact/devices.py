@@ -7,9 +7,6 @@ import re
 from functools import cache
 
 from solvent.ml.exact.backend import Backend, KernelsMissing
-from solvent.ml.exact.cuda.compiler import CudaCompilerError
-from solvent.ml.exact.cuda.driver import CudaDevice, CudaError
-from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.numpy.backend import NAME as NUMPY
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.runtime.errors import SolventError
@@ -41,7 +38,11 @@ def gpu_number(device: str) -> int | None:
 
 @cache
 def _card(number: int) -> Backend:
-    """Open a GPU, once per process."""
+    """Open a GPU, once per process. The imports need cffi, which a browser lacks."""
+    from solvent.ml.exact.cuda.compiler import CudaCompilerError
+    from solvent.ml.exact.cuda.driver import CudaDevice, CudaError
+    from solvent.ml.exact.cuda.machine import CudaBackend
+
     try:
         return CudaBackend(CudaDevice(number))
     except (CudaError, CudaCompilerError) as error:
