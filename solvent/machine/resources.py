@@ -33,8 +33,11 @@ def count_cores() -> int:
 
 
 def total_memory() -> int:
-    """Return the bytes of memory that this process may use."""
-    return min([_measure_physical_memory(), *(limit for limit, _ in _list_memory_limits())])
+    """Return the bytes of memory that this process may use.
+
+    With 32-bit pointers, as in a browser, that is at most 2 GiB: the size of the largest array.
+    """
+    return min([sys.maxsize, _measure_physical_memory(), *(limit for limit, _ in _list_memory_limits())])
 
 
 def _measure_physical_memory() -> int:
