@@ -1,0 +1,1 @@
+"""The build of the page into a folder of static files."""
