@@ -113,5 +113,5 @@ def _compare_with_training(verified: Verified, saved: SavedModel) -> bool:
         findings.doubt(CONFIGURATION, f"Your model is not the folder's: {error}.")
         return False
     if is_same and undescribed:
-        findings.record(CONFIGURATION, Standing.PUBLISHER, "the task file has the same model, but no tokenizer")
+        findings.record(CONFIGURATION, Standing.PUBLISHER, "your file has the same model, but no tokenizer")
     return is_same and not undescribed

@@ -169,7 +169,7 @@ def with_certified_weights(verified: Verified, model: nn.Module) -> nn.Module:
     shapes = {(name, tensor.shape) for name, tensor in targets.items() if name not in omitted}
     differing = shapes ^ {(name, tensor.shape) for name, tensor in certified.items()}
     if differing:
-        raise CannotLoad(f"the task file's model has other tensors: {show_some(sorted(dict(differing)))}")
+        raise CannotLoad(f"your file's model has other tensors: {show_some(sorted(dict(differing)))}")
     with torch.no_grad():
         for name, tensor in certified.items():
             targets[name].copy_(tensor)

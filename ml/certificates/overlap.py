@@ -36,12 +36,12 @@ def warn_of_overlap(findings: Findings, config: EvaluationConfig, file: Evaluati
         )
     elif overlap:
         findings.warnings.append(
-            f"Of the {count(len(config.rows), 'row')} of {owner}, {overlap:,} are also among the task file's training "
+            f"Of the {count(len(config.rows), 'row')} of {owner}, {overlap:,} are also among your file's training "
             "rows, and so are not held out."
         )
     else:
         findings.established.append(
-            f"No row of {owner} has the inputs of a training row of the task file, value for value. One that was "
+            f"No row of {owner} has the inputs of a training row of your file, value for value. One that was "
             "preprocessed in another way would not be recognized."
         )
 

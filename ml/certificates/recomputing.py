@@ -86,7 +86,7 @@ def compute_tables(verified: Verified, config: EvaluationConfig, bundle: Bundle,
     needed = {name: kind for name, kind in layout.items() if name.startswith(MODEL_PREFIX)}
     differing = sorted({name.removeprefix(MODEL_PREFIX) for name, _ in needed.items() ^ layout_of(weights).items()})
     if differing:
-        raise CannotLoad(f"the task file's model has other tensors, or another base: {show_some(differing)}")
+        raise CannotLoad(f"your file's model has other tensors, or another base: {show_some(differing)}")
     return run_scoring(config, bundle, weights, threads)
 
 

@@ -102,7 +102,7 @@ def confirm_scores(verified: Verified, check: ScoreCheck) -> bool:
     for path, contradiction in contradicted.items():
         if not (is_other_model or any(checker.is_same_program.values()) or any(map(checker.has_rows, allowed))):
             raise contradiction
-        findings.doubt(path, f"Your task file may describe another evaluation, and {contradiction}.")
+        findings.doubt(path, f"Your file may describe another evaluation, and {contradiction}.")
     return has_match
 
 
@@ -126,7 +126,7 @@ class _Checker:
         findings = self._verified.findings
         describe = self._from_file or self._from_folder
         if describe is None or not (check.file or check.data):
-            raise CannotLoad("that needs a task file with its test rows, or --spot-check with --data")
+            raise CannotLoad("that needs a script or task file with its test rows, or --spot-check with --data")
         own = describe(score)
         config = with_published_rows(self._verified, score, own)
         if not has_data(score, config):
@@ -163,7 +163,7 @@ class _Checker:
                 return
 
         # Other versions of the libraries have these effects too. The results show whether the score is honest.
-        cause = f"The task file compiles to another program than {name_score(score)} ran."
+        cause = f"Your file compiles to another program than {name_score(score)} ran."
         if foreign:
             cause = describe_foreign(score, foreign)
         needed_rows = min(DECISIVE_ROWS, score.rows)
@@ -180,7 +180,7 @@ class _Checker:
     def _spot_check(self, score: Score, config: EvaluationConfig, row_count: int) -> None:
         verified = self._verified
         if not has_data(score, config):
-            raise CannotLoad("the folder's model reads your rows in another way than the task file's")
+            raise CannotLoad("the folder's model reads your rows in another way than your file's")
         try:
             spot_check(verified, score, config, row_count, OF_LIBRARY if has_library(verified) else OF_FILE)
         except InvalidCertificate:

@@ -22,7 +22,7 @@ from solvent.ml.submitter.evaluate_call.results import order_rows
 TIED_SHARE = 0.01
 """The share of checked rows, besides one, that a tie may excuse. With more, a program could pick the labels."""
 OF_LIBRARY = "that its library loads from this folder"
-OF_FILE = "of the task file"
+OF_FILE = "of your file"
 
 
 def spot_check(verified: Verified, score: Score, config: EvaluationConfig, row_count: int, whose: str) -> None:

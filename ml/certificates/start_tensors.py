@@ -32,7 +32,7 @@ from solvent.runtime.commitments import state_tree
 
 PUBLISHER = "the publisher"
 BASE = "your base"
-TASK_FILE = "the task file"
+READER_TASK = "your --task"
 COMPARED_VALUES = 65_536
 Leaves = Mapping[str, Leaf]
 
@@ -124,7 +124,7 @@ class TensorFinder:
         if self._options.base is not None:
             self._search_base(leaves, self._options.base)
         if source is not None and source.is_file():
-            self._take(leaves, self._task_state.tensors, TASK_FILE)
+            self._take(leaves, self._task_state.tensors, READER_TASK)
         if self._options.base is None:
             for name in list_named_bases(self._verified):
                 self._search_files(leaves, list_cached(name), f"{BASE} {quote(name)}")
