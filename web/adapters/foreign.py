@@ -50,15 +50,18 @@ def _check_range(kind: Any, value: Any) -> Any:
 
 class _CheckedArray:
     _type_: Any
+    _length_: int
+
+    def _validate_index(self, index: int) -> None:
+        if not 0 <= index < self._length_:
+            raise IndexError(f"index {index} is outside an array of {self._length_}")
 
     def __getitem__(self, index: int) -> Any:
-        if index < 0:
-            raise IndexError("negative index")
+        self._validate_index(index)
         return super().__getitem__(index)  # type: ignore[misc]
 
     def __setitem__(self, index: int, value: int) -> None:
-        if index < 0:
-            raise IndexError("negative index")
+        self._validate_index(index)
         super().__setitem__(index, _check_range(self._type_, value))  # type: ignore[misc]
 
 
@@ -149,4 +152,5 @@ def _call(function: Any, parameters: list[_Declarator], *arguments: Any) -> Any:
     if len(arguments) != len(parameters):
         raise TypeError(f"{function.__name__} takes {len(parameters)} arguments, not {len(arguments)}")
     result = function(*map(_Declarator.convert, parameters, arguments))
-    return result or Ffi.NULL if function.restype is ctypes.c_void_p else result
+    is_null = function.restype is ctypes.c_void_p and result is None
+    return Ffi.NULL if is_null else result

@@ -30,6 +30,7 @@ def make_once(folder: Path, fill: Callable[[Path], object]) -> Path:
     """Return a folder of the cache. If it is missing, ``fill`` makes it, under another name until it is complete."""
     if not folder.exists():
         print(f"Preparing {folder.name}", flush=True)
+        folder.parent.mkdir(parents=True, exist_ok=True)
         with TemporaryDirectory(dir=folder.parent) as scratch:
             draft = Path(scratch, "draft")
             draft.mkdir()

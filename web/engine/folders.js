@@ -58,22 +58,27 @@ class ReaderFiles {
   /** Copy part of a file into Python's memory, a piece at a time. Returns the number of bytes. */
   read(node, heap, address, length, position) {
     const part = node.file.slice(position, position + length);
-    try {
-      for (let done = 0; done < part.size; done += PIECE_BYTES) {
-        const piece = part.slice(done, done + PIECE_BYTES);
-        const bytes = new Int8Array(new FileReaderSync().readAsArrayBuffer(piece));
-        if (bytes.length !== piece.size) throw new Error("the file has become shorter");
-        heap.set(bytes, address + done);
-      }
-    } catch (error) {
-      this.refuse("EIO", new EngineError("unreadable", `${node.name}: ${error}`));
+    for (let done = 0; done < part.size; done += PIECE_BYTES) {
+      heap.set(this.readBlob(node, part.slice(done, done + PIECE_BYTES)), address + done);
     }
     return part.size;
+  }
+
+  readBlob(node, blob) {
+    try {
+      const bytes = new Int8Array(new FileReaderSync().readAsArrayBuffer(blob));
+      if (bytes.length !== blob.size) throw new Error("its size has changed");
+      return bytes;
+    } catch (error) {
+      return this.refuse("EIO", new EngineError("unreadable", `${node.name}: ${error}`));
+    }
   }
 
   nodeOps = {
     getattr: (node) => {
       const size = node.file?.size ?? 0;
+      // A file that has been moved since it was chosen seems empty, until it is read.
+      if (node.file && !size) this.readBlob(node, node.file);
       const time = new Date(node.file?.lastModified ?? 0);
       const identity = { dev: 1, ino: node.id, mode: node.mode, nlink: 1, uid: 0, gid: 0, rdev: 0 };
       const blocks = { blksize: BLOCK_BYTES, blocks: Math.ceil(size / 512) };
