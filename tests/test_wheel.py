@@ -15,6 +15,7 @@ import pytest
 
 import solvent
 from tests.support.archives import extract_tar
+from tests.support.checkouts import copy_checkout, tracked_files
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.story  # all in one step, which builds the wheel once
@@ -59,11 +60,6 @@ print(*filter(PathFinder.find_spec, ["cli", "ml", "tests", "docs", "setup", "sol
 """
 
 
-def tracked_files() -> list[str]:
-    listed = subprocess.run(["git", "ls-files", "-z"], cwd=ROOT, capture_output=True, text=True, check=True)
-    return [name for name in listed.stdout.split("\0") if name and (ROOT / name).exists()]
-
-
 def build(folder: Path, what: str, out: Path) -> Path:
     """Let setuptools build in a folder, without compiled kernels; what it says is shown when it fails."""
     environment = {**os.environ, "SOLVENT_WITHOUT_KERNELS": "1"}
@@ -76,11 +72,7 @@ def build(folder: Path, what: str, out: Path) -> Path:
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A clean checkout of the files as they are, under the name that ``git clone`` gives it."""
-    folder = tmp_path_factory.mktemp("home") / "solvent"
-    for name in tracked_files():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(ROOT / name, folder / name, follow_symlinks=False)
-    return folder
+    return copy_checkout(tmp_path_factory.mktemp("home") / "solvent")
 
 
 @pytest.fixture(scope="module")
@@ -177,6 +169,18 @@ def test_a_users_mypy_sees_the_type_of_every_exported_name(python: Path, clone: 
     assert 'Revealed type is "Any"' not in done.stdout
     [error] = [line for line in done.stdout.splitlines() if ": error:" in line]
     assert 'Argument 1 to "Client" has incompatible type "int"' in error
+
+
+@pytest.mark.thorough
+def test_a_clone_without_symbolic_links_builds_the_same_wheel(wheel: Path, tmp_path: Path) -> None:
+    def list_checksums(path: Path) -> dict[str, int]:
+        with zipfile.ZipFile(path) as files:
+            return {file.filename: file.CRC for file in files.infolist()}
+
+    archive = build(copy_checkout(tmp_path / "clone", has_links=False), "build_sdist", tmp_path)
+    extract_tar(archive, tmp_path)
+    built = build(tmp_path / archive.name.removesuffix(".tar.gz"), "build_wheel", tmp_path)
+    assert list_checksums(built) == list_checksums(wheel)
 
 
 def test_the_wheel_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
