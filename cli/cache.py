@@ -27,7 +27,6 @@ from solvent.ml.workers.resources.task_folders import (
     list_task_folders,
     read_end_time,
 )
-from solvent.ml.workers.service.retention import close_ended, find_ended
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import SolventError
@@ -154,6 +153,8 @@ def _close_by_own_chain(worker_folder: Path) -> int:
     open_folders = _list_open(worker_folder)
     if not open_folders or work_dir.name != WORKERS or not has_database(work_dir.parent):
         return 0
+    from solvent.ml.workers.service.retention import close_ended, find_ended  # which needs NumPy
+
     freed = 0
     # A database that is in use or damaged shows no task to have ended.
     with suppress(SolventError), Database(work_dir.parent / "db", create=False) as database:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 import sys
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +27,8 @@ from solvent.cli.verification import FILE_HINT, TITLES, Verification, has_rows, 
 from solvent.errors import BadAddress
 from solvent.machine.resources import count_cores
 from solvent.ml.certificates.reader_inputs import Options
+from solvent.ml.patching import assigning
+from solvent.terminal import printable_message
 
 MAX_THREADS = 256
 FAILED_EXIT_CODE = 1
@@ -133,7 +137,7 @@ def command(
 
     DIR is a folder from `solvent task result --folder`. Name what you trust with --genesis, --checkpoint or --url.
     Without them a replay still runs, but DIR is not confirmed. Only --url and a hub name as --base use the network.
-    --replay needs NumPy, and --task and --spot-check need PyTorch.
+    --replay needs the extra [replay], and --task and --spot-check need [ml].
 
     Exits with 0 if DIR is verified, with 3 if its weights are certified but something that is present or was asked for
     is not confirmed, with 1 if a claim is false, and with 4 if nothing could be checked.
@@ -152,7 +156,8 @@ def command(
         say(f"Replaying {work}, on {count(options.threads, 'thread')}.", err=True)
 
     try:
-        outcome = run_verification(folder, options, genesis, checkpoint, url, on_plan=announce)
+        with assigning(warnings, formatwarning=_format_warning):
+            outcome = run_verification(folder, options, genesis, checkpoint, url, on_plan=announce)
     except BadAddress as error:
         raise click.BadParameter(str(error), param_hint="--url") from None
 
@@ -170,7 +175,8 @@ def command(
         source = inputs["source"]
         if inputs["arguments"] and str(source) in further:
             further += ["--", *inputs["arguments"]]
-        command_line = shlex.join(["solvent", "verify", str(folder), *given, *further])
+        join = subprocess.list2cmdline if sys.platform == "win32" else shlex.join  # cmd.exe has no single quotes
+        command_line = join(["solvent", "verify", str(folder), *given, *further])
         say(
             _format_verdict(folder, outcome),
             *format_summary(outcome.findings),
@@ -198,6 +204,11 @@ def _print_error(folder: Path, outcome: Verification, as_json: bool) -> None:
         table = [*format_claims(claims), *format_list("Not confirmed", outcome.findings.unconfirmed)]
         say(_format_verdict(folder, outcome), *(["", *table, ""] if claims else []))
         say(f"Error: {outcome.error}", err=True)
+
+
+def _format_warning(message: object, *_: object, **__: object) -> str:
+    """Format a warning, such as that of NumPy's kernels, without the line of source that Python would add."""
+    return printable_message(f"Warning: {message}") + "\n"
 
 
 def _validate_inputs(

@@ -51,6 +51,8 @@ def may_compare(record: BundleRecord) -> bool:
 
 def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
     """Run `capture.compile_file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
+    if sys.platform == "win32":  # where a child inherits no descriptors
+        return "task files do not compile on Windows: use WSL2 or Docker"
     command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
     if is_compiling_as_0_5():
         command.append("--as-0-5")
