@@ -28,7 +28,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-finetuning-slow test-oldest-libraries test-newest-libraries test-cluster test-stories test-join test-s3 test-links test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-finetuning-slow test-oldest-libraries test-newest-libraries test-cluster test-stories test-join test-s3 test-links test-platforms test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -174,6 +174,11 @@ test-s3: $(DEV)  ## Test --blob-store with MinIO; installs it from conda-forge
 	@command -v minio >/dev/null || test -x build/minio/bin/minio || $(CONDA) create --quiet --yes --prefix $(CURDIR)/build/minio --channel conda-forge minio-server || \
 		{ echo "No minio, so nothing was tested: put it on the PATH, or install micromamba or conda."; exit 1; }
 	PATH="$$PATH:$(CURDIR)/build/minio/bin" $(PYTEST) tests/s3
+
+test-platforms: $(DEV)  ## Verify and replay in Windows' Python under Wine, and in Python 3.14; installs both from conda-forge
+	@command -v wine >/dev/null && $(CONDA) --version >/dev/null || \
+		{ echo "Nothing was tested: it needs micromamba or conda, and apt-get install wine wine64"; exit 1; }
+	$(PYTEST) tests/platforms
 
 test-links: $(DEV)  ## As root: train a 300 MB task over NAT, delay and rate limits (30 minutes, 6 GB)
 	@$(BIN)/python -c 'from tests.support.internet import is_possible; exit(not is_possible())' || \

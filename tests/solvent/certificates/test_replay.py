@@ -34,6 +34,7 @@ from solvent.runtime import known_answers
 from tests.solvent.certificates.chains import PLAN, Site
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.verifying import list_standings, verify
+from tests.support.other_systems import WITHOUT_NODE, WITHOUT_POSIX
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 HUB_NAME = "owner/base"
@@ -104,6 +105,18 @@ def test_a_replay_needs_no_pytorch_compiler_submitter_process_or_socket(whole: S
     assert done.returncode == 0, done.stdout + done.stderr
     assert "you replayed all 5 segments" in done.stdout
     assert done.stdout.count("- training: `x`") == 3
+
+
+@pytest.mark.extended
+def test_a_replay_needs_only_numpy_and_warns_of_its_speed(tuned: Settled, tmp_path: Path) -> None:
+    main = "sys.modules['solvent.ml.exact._kernels'] = None; from solvent.cli.main import main; main()"
+    solvent = [sys.executable, "-c", WITHOUT_NODE + WITHOUT_POSIX + main]
+    options = ["--genesis", tuned.site.genesis.hex(), "--replay", "all", "--base", save_base(tmp_path / "base")]
+    done = subprocess.run([*solvent, "verify", tuned.original, *options], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "you replayed all 5 segments" in done.stdout
+    assert done.stderr.startswith("Warning: the compiled kernels cannot be loaded")
+    assert done.stderr.count("Falling back to NumPy") == 1
 
 
 @pytest.mark.parametrize("source", ["file", "folder", "name", "cache"])

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -159,7 +160,11 @@ def test_an_extrinsic_whose_nonce_went_to_another_expires(pair: Pair, direct: Cl
 
 @pytest.mark.thorough
 @pytest.mark.extended
-def test_blobs_and_subscriptions_move_to_the_next_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
+def test_blobs_and_subscriptions_move_to_the_next_node(
+    platform: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(blob_reupload, "sys", SimpleNamespace(platform=platform))
     with running_node(tmp_path / "first", **QUIET) as (_, client):
         client.submit_and_wait(ALICE, "system", REMARK)
     shutil.copytree(tmp_path / "first", tmp_path / "second")
