@@ -28,7 +28,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install install-all format check docs screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-finetuning-slow test-oldest-libraries test-newest-libraries test-cluster test-stories test-join test-s3 test-links test-platforms test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install install-all format check docs verifier-page bench-page test-page screenshots seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-finetuning-slow test-oldest-libraries test-newest-libraries test-cluster test-stories test-join test-s3 test-links test-platforms test-slow test-gpu-slow compat compat-fixtures demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -69,11 +69,11 @@ $(FINETUNING): $(SOLVENT)
 
 # Releases of a formatter differ in their output, so both are pinned: clang-format in pyproject.toml.
 PRETTIER := prettier@3.10.3
-HANDWRITTEN_KERNELS := $(filter-out %/operators.h,$(wildcard ml/exact/csrc/*.[ch])) ml/exact/cuda/*.cu ml/exact/cuda/*.cuh
+HANDWRITTEN_KERNELS := $(filter-out %/operators.h,$(wildcard ml/exact/csrc/*.[ch])) ml/exact/cuda/*.cu ml/exact/cuda/*.cuh web/kernels/*.c
 define run_prettier
 	@if command -v node >/dev/null && command -v npx >/dev/null; then \
-		npx --yes --prefer-offline $(PRETTIER) $(1) 'rpc/explorer/**/*.{js,css}'; \
-	else echo "NOT RUN: Prettier on rpc/explorer, because it needs Node.js: apt-get install nodejs npm"; fi
+		npx --yes --prefer-offline $(PRETTIER) $(1) 'rpc/explorer/**/*.{js,css}' 'web/**/*.{js,mjs,css}'; \
+	else echo "NOT RUN: Prettier on rpc/explorer and web, because it needs Node.js: apt-get install nodejs npm"; fi
 endef
 
 format: $(DEV)  ## Format the code, and fix what the linter can
@@ -92,6 +92,10 @@ check: $(DEV)  ## Check lint, formatting and types
 docs: $(DEV) $(DOCS)  ## Build the documentation site into build/site
 	$(BIN)/mkdocs build --strict
 	@echo "To read and search it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
+verifier-page: $(SOLVENT)  ## Build the page that verifies a model in a browser into build/verifier-page; needs Node.js
+	$(AS_USERS) $(BIN)/python -m web.builder build/verifier-page
+	@echo "To try it: python3 -m http.server --bind 127.0.0.1 --directory build/verifier-page"
 
 screenshots: $(DEV)  ## Take the manual's screenshots of the explorer, with Chromium
 	$(AS_USERS) $(BIN)/python -m tests.explorer.screenshots docs/images
@@ -157,6 +161,9 @@ test-newest-libraries: $(DEV) $(FINETUNING)  ## Test the same with the newest re
 test-browser: $(DEV)  ## Test the explorer in Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
 	$(AS_USERS) $(PYTEST) -n 2 -m "not slow$(AND_TIER)" tests/explorer
+
+test-page: $(DEV) $(FINETUNING) verifier-page  ## Test the verification page and its kernels in Chromium
+	$(PYTEST) -n 2 --dist loadfile tests/web
 
 test-clients: $(DEV)  ## Test the JavaScript package and third-party JSON-RPC clients against a node
 	@command -v node >/dev/null && command -v npm >/dev/null || { echo "No Node.js, so nothing in JavaScript was tested: apt-get install nodejs npm"; exit 1; }
@@ -238,6 +245,9 @@ endif
 
 bench: $(DEV)  ## Compare a bit-exact training step with PyTorch's
 	$(BIN)/solvent bench exact
+
+bench-page: $(DEV) verifier-page  ## Compare the verification page's matmul in Chromium with the native one
+	@$(BIN)/python -m web.benchmark build/verifier-page
 
 cuda: $(DEV)  ## On an NVIDIA GPU: check that the kernels match the CPU's bits, and time them
 	@$(INSTALL) "NVIDIA's compiler and disassembler" $(CUDA_TOOLS)
