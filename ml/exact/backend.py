@@ -64,6 +64,10 @@ class KernelsMissing(SolventError):
     """The compiled kernels are missing, or this CPU lacks the requested instruction set."""
 
 
+class DeviceError(SolventError):
+    """A device failed, so the memory of its machines may be gone."""
+
+
 class FpuModeError(SolventError):
     """The calling thread's FPU mode would change results."""
 

@@ -25,8 +25,7 @@ from typing import NamedTuple
 import numpy as np
 
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import DTYPES, Array, Backend, Placement, copy_array
-from solvent.ml.exact.cuda.driver import CudaError
+from solvent.ml.exact.backend import DTYPES, Array, Backend, DeviceError, Placement, copy_array
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.instructions import build_instruction
@@ -224,7 +223,7 @@ class Executor:
             raise ExecutorError("this executor is already running in another thread; give each thread its own")
         try:
             yield
-        except CudaError:
+        except DeviceError:
             self.release()  # its memory may be gone, and the backend may have another place for it
             raise
         finally:

@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 
 from cffi import FFI
 
+from solvent.ml.exact.backend import DeviceError
 from solvent.ml.exact.cuda.compiler import WHEEL, WHEEL_CUDA, choose_target, compile_kernels, version
-from solvent.runtime.errors import SolventError
 
 _DRIVER = """
 typedef int CUdevice;
@@ -83,7 +83,7 @@ CACHES: set[Callable[[], None]] = set()
 """Functions that free GPU memory which another library of this process only caches."""
 
 
-class CudaError(SolventError):
+class CudaError(DeviceError):
     """The CUDA driver is missing, or reports a failure; the message says which."""
 
 
