@@ -30,20 +30,25 @@ from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.weights.base_files import TensorIdentity
 from solvent.ml.training.weights.hub_cache import list_snapshots, search_snapshot
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks import EXACT, TaskSpec
 from solvent.terminal import print_line
 
 CONSENT = "include_data=True or --include-data"
 Warn = Callable[[str], None]
 
 
-def add_training_inputs(folder: Path, state: Tensors, bundle: Bundle | None, include_data: bool, warn: Warn) -> None:
-    """Add the inputs of a folder's task, which ended in ``state``, and of its ancestors. Raises `SolventError`."""
+def add_training_inputs(folder: Path, state: Tensors, bundle: Bundle | None, include_data: bool, warn: Warn) -> bool:
+    """Add the inputs of a folder's task, which ended in ``state``, and of its ancestors. Raises `SolventError`.
+
+    :return: whether the training can be replayed with nothing but the folder.
+    """
     with _updating(folder, state, bundle, include_data, warn) as update:
         certified = update.certified
         # The ancestors of a private task would tell what it was made of.
         for task in [certified.last] if certified.last.is_private else certified.lineage.values():
             update.add(task)
+    is_exact = all(task.spec.mode == EXACT for task in certified.lineage.values())
+    return is_exact and update.has_all_inputs()
 
 
 def add_score_inputs(folder: Path, task_id: bytes, state: Tensors, include_data: bool, warn: Warn) -> None:
@@ -84,6 +89,11 @@ class _Update:
     gone: dict[str, str] = field(default_factory=dict)
     """What could not be found, by the file that should hold it."""
     private_tasks: int = 0
+    may_need_base: bool = False
+
+    def has_all_inputs(self) -> bool:
+        """Return whether the folder is known to hold every input of the added tasks."""
+        return self.include_data and not (self.gone or self.private_tasks or self.may_need_base)
 
     def add(self, task: SettledTask) -> None:
         """Stage a task's inputs."""
@@ -145,6 +155,7 @@ class _Update:
         self.starts.add(path)
         kept = find_start(bundles, spec)
         if kept is None:
+            self.may_need_base = True
             self._leave_start(spec)
             return
         earlier: Tensors = {}
@@ -177,7 +188,9 @@ class _Update:
         if not self.include_data:
             return kept.list_fresh() - saved
         others = {name: leaf for name, leaf in kept.leaves.items() if name not in saved}
-        return others.keys() - _find_on_hub(kept.bundle.repository, others)
+        on_hub = _find_on_hub(kept.bundle.repository, others)
+        self.may_need_base |= bool(on_hub)
+        return others.keys() - on_hub
 
     def _withdraw(self, path: str, is_kept: bool) -> None:
         self.withdrawn.add(path)

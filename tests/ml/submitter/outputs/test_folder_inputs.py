@@ -97,6 +97,26 @@ def test_rows_and_own_weights_are_published_only_while_the_user_consents(
     assert not data_path("replaced").exists()
 
 
+def test_the_printed_command_replays_only_a_folder_that_has_all_inputs(
+    notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def count_replayed_segments() -> int:
+        arguments = capsys.readouterr().out.splitlines()[-1].partition(": solvent ")[2]
+        report = json.loads(CliRunner().invoke(command_line, f"{arguments} --json").stdout)
+        assert report["ok"]
+        return int(report.get("replayed") or 0)
+
+    model = train(notebook)
+    assert not count_replayed_segments()
+    train(notebook, include_data=True)
+    assert count_replayed_segments()
+
+    terms: dict[str, Any] = {"budget": 50, "account": notebook.me, "request": notebook.terms["request"]}
+    solvent.evaluate(model, TEST_ROWS, certify=FOLDER, **terms)  # without its rows
+    train(notebook, include_data=True)
+    assert not count_replayed_segments()
+
+
 def test_a_folder_is_written_with_a_warning_if_inputs_are_gone(notebook: Notebook) -> None:
     train(notebook)
     [(task_id, spec)] = notebook.tasks.items()
