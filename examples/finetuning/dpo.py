@@ -9,10 +9,12 @@ import sys
 
 from datasets import load_dataset
 from peft import LoraConfig
+from transformers import set_seed
 from trl import DPOConfig, DPOTrainer
 
 import solvent
 
+set_seed(0)
 name, path = sys.argv[1:]
 pairs = load_dataset("json", data_files=path, split="train").train_test_split(0.2, seed=0)
 trainer = DPOTrainer(

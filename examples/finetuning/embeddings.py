@@ -10,9 +10,11 @@ import sys
 from datasets import load_dataset
 from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
 from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
+from transformers import set_seed
 
 import solvent
 
+set_seed(0)
 name, path = sys.argv[1:]
 model = SentenceTransformer(name)
 pairs = load_dataset("json", data_files=path, split="train").train_test_split(0.2, seed=0)

@@ -12,10 +12,11 @@ import numpy as np
 import torch
 from datasets import load_dataset
 from PIL import ImageOps
-from transformers import AutoModelForImageClassification, Trainer, TrainingArguments
+from transformers import AutoModelForImageClassification, Trainer, TrainingArguments, set_seed
 
 import solvent
 
+set_seed(0)
 name, path = sys.argv[1:]
 images = load_dataset("imagefolder", data_dir=path, split="train").train_test_split(0.2, seed=0)
 classes = images["train"].features["label"].num_classes

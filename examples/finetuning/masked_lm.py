@@ -19,6 +19,7 @@ from transformers import (
 
 import solvent
 
+set_seed(0)
 name, path = sys.argv[1:]
 tokenizer = AutoTokenizer.from_pretrained(name)
 texts = load_dataset("json", data_files=path, split="train").select_columns("text")

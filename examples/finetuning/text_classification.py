@@ -8,10 +8,11 @@ Each line of the file is ``{"text": ..., "label": 0}``.
 import sys
 
 from datasets import load_dataset
-from transformers import AutoModelForSequenceClassification, AutoTokenizer, Trainer, TrainingArguments
+from transformers import AutoModelForSequenceClassification, AutoTokenizer, Trainer, TrainingArguments, set_seed
 
 import solvent
 
+set_seed(0)
 name, path = sys.argv[1:]
 tokenizer = AutoTokenizer.from_pretrained(name)
 texts = load_dataset("json", data_files=path, split="train")

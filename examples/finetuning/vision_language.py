@@ -9,7 +9,7 @@ import sys
 
 from datasets import load_dataset
 from peft import LoraConfig
-from transformers import AutoProcessor
+from transformers import AutoProcessor, set_seed
 from trl import SFTConfig, SFTTrainer
 
 import solvent
@@ -20,6 +20,7 @@ def as_chat(row):
     return {"messages": messages}
 
 
+set_seed(0)
 name, path = sys.argv[1:]
 chats = load_dataset("imagefolder", data_dir=path, split="train").map(as_chat).train_test_split(0.2, seed=0)
 trainer = SFTTrainer(

@@ -15,7 +15,6 @@ from typing import Any
 
 import datasets
 import pytest
-import transformers
 from huggingface_hub import constants
 
 import solvent
@@ -79,7 +78,9 @@ def assert_has_only_fresh_tensors(folder: Path, notebook: Notebook) -> None:
 
 @pytest.mark.thorough(except_cases=["sft"])
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_script_ends_within_noise_of_pytorch(
+    script: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     arguments, found = [], dict[str, Any]()
     if SCRIPTS[script]:
         build, kind = SCRIPTS[script]
@@ -99,7 +100,6 @@ def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monk
     monkeypatch.setattr(datasets.config, "HF_DATASETS_CACHE", tmp_path / "cache")
 
     def held_out(train: Callable[..., Any]) -> float:
-        transformers.set_seed(0)
         with monkeypatch.context() as patches:
             patches.setattr(solvent, "train", train)
             found.update(runpy.run_path(str(EXAMPLES / f"{script}.py")))
@@ -112,6 +112,7 @@ def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monk
         assert_replays_for_a_stranger(folder, notebook.site.genesis, tmp_path / "base")
         if script not in ("qlora", "lightning_module"):  # the hub has neither one's weights
             assert_has_only_fresh_tensors(folder, notebook)
+            assert "--replay" not in capsys.readouterr().out, "the printed command must work without the base"
         if script == "embeddings":
             loaded, texts = type(found["model"])(str(folder)), ["w1 w2", "w3"]
             assert loaded.encode(texts) == pytest.approx(found["model"].encode(texts), abs=1e-6)
