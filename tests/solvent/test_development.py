@@ -138,9 +138,9 @@ def test_the_readmes_script_resumes_after_a_kill_and_then_pays_nothing_again(
         with running_script(program, tmp_path) as script:
             printed, _ = script.communicate()
         assert "'Sequential' was submitted before" in printed
-        return printed.splitlines()[-2:]
+        return printed.splitlines()[-3:]
 
-    cost, _ = resumed = run_again()
+    cost, *_ = resumed = run_again()
     assert "is trained and loaded. It cost" in cost
     assert run_again() == resumed
 

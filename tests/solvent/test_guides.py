@@ -108,16 +108,17 @@ def test_the_readmes_example_trains_and_replays_a_model(terminals: Terminals) ->
     Path("train.py").write_text(program, "utf-8")
     printed = terminals.run(f"{train.strip()} 2>&1")
     assert_shown(trained, printed)
-    *before, result, last = printed.splitlines()
+    *before, result, included, last = printed.splitlines()
     assert len(before) <= 10
-    assert ("is trained and loaded" in result, "solvent verify" in last) == (True, True)
+    assert "is trained and loaded" in result
+    assert included.startswith("Included")
     assert "probability" not in printed
     assert re.findall(r"accuracy [\d.]+%", printed) == re.findall(r"accuracy [\d.]+%", trained)
-    [command] = re.findall(r"solvent verify .*", printed)
-    assert verify.startswith(command.replace(f"{Path.cwd()}/", ""))
-    assert "workers vouch for it" in terminals.run(command)
+    [command] = re.findall(r"solvent verify .*", last)
+    assert verify.strip() == command.replace(f"{Path.cwd()}/", "")
     another_machine = "XDG_DATA_HOME=$PWD/other SOLVENT_INSTRUCTION_SET=baseline ATEN_CPU_CAPABILITY=default"
     assert_shown(verified, terminals.run(f"env {another_machine} {verify}"))
+    assert re.search("training +you checked it", terminals.run(f"env {another_machine} {command} --task train.py"))
 
     terminals.run("solvent dev --quiet")  # the script has left the folder free, with its chain in it
     assert_shown('tasks.settled … 1\n… "status": "settled",', terminals.run(explore))
