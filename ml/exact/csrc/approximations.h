@@ -159,7 +159,9 @@ INLINE float quick_gelu_one(float x) {
     denominator = denominator * a + 0x1.93a666p+8f;
     denominator = denominator * a + -0x1.33b3bap+9f;
     denominator = denominator * a + 0x1.19acbep+10f;
-    return (x <= 0.0f ? 0.0f : x) - a * quick_tail(a, numerator, denominator);
+    /* Adding +0 turns -0 into +0. So would `x <= 0`, but LLVM compiles that wrongly for WebAssembly. */
+    float positive_part = (x < 0.0f ? 0.0f : x) + 0.0f;
+    return positive_part - a * quick_tail(a, numerator, denominator);
 }
 
 INLINE float quick_gelu_slope_one(float x) {

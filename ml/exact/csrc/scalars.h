@@ -87,8 +87,8 @@ INLINE float uniform_of(uint32_t word, float low, float width) {
  * difference. */
 #define TOLERANCE 0x1p-50
 
-/* a * b + c, fused or not. Use it only where an error bound covers both. */
-#if defined(SOLVENT_FUSED)
+/* a * b + c, fused or not. Use it only where an error bound covers both. WebAssembly has no scalar FMA. */
+#if defined(SOLVENT_FUSED) && !defined(__wasm__)
 #define MULTIPLY_ADD(a, b, c) __builtin_fma(a, b, c)
 #else
 #define MULTIPLY_ADD(a, b, c) ((a) * (b) + (c))

@@ -19,8 +19,8 @@
 #if __FLT_EVAL_METHOD__ != 0
 #error "this target computes floats in a wider format (x87): every operation must round to its own type"
 #endif
-#if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__ || __SIZEOF_POINTER__ != 8
-#error "the kernels need a little-endian 64-bit target"
+#if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__ || (__SIZEOF_POINTER__ != 8 && !defined(__wasm32__))
+#error "the kernels need a little-endian 64-bit target, or WebAssembly"
 #endif
 
 #define SOLVENT_RANK 8
