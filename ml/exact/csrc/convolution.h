@@ -9,15 +9,28 @@
  *   convolve_direct    lanes run over an output row, and read a padded copy of the image
  *   convolve_packed    gemm.h, on panels that window_packing.h packs from the image */
 
-/* Compute a range of output positions (`columns`) and output channels (`rows`) of one group. */
-static void convolve_packed(const struct convolution *c, const float *weights, int64_t group, struct range columns,
-                            struct range rows, float *out, float *scratch) {
-    int64_t positions = c->out_height * c->out_width, inner = c->group_channels * c->kernel_height * c->kernel_width;
-    struct image_group from = {c, group};
-    struct operand p = {weights + (group * c->outputs + rows.first) * inner, rows.last - rows.first, inner, 1};
-    struct output_view to = {out + (group * c->outputs + rows.first) * positions, positions, 1, positions,
-                             c->groups * c->outputs * positions};
-    gemm(p, (struct panel_source){&from, pack_image, NULL, 0}, columns, inner, to, scratch);
+/* The length of an output's sum. */
+INLINE int64_t count_taps(const struct convolution *c) {
+    return c->group_channels * c->kernel_height * c->kernel_width;
+}
+
+/* Compute one group. */
+static void convolve_packed(const struct solvent_instruction *in, int64_t group, struct solvent_team team) {
+    struct convolution c = convolution_of(in);
+    const float *weights = in->in[1];
+    float *out = in->out[0];
+    int64_t positions = c.out_height * c.out_width, inner = count_taps(&c);
+    struct image_group from = {&c, group};
+    struct operand p = {weights + group * c.outputs * inner, c.outputs, inner, 1};
+    struct output_view to = {out + group * c.outputs * positions, positions, 1, positions,
+                             c.groups * c.outputs * positions};
+    gemm(p, (struct panel_source){&from, pack_image, c.images * positions}, inner, to, team);
+}
+
+static void convolve_some_groups(const void *instruction, int part, int parts, float *scratch) {
+    struct range groups = partition(convolution_of(instruction).groups, part, parts);
+    for (int64_t group = groups.first; group < groups.last; group++)
+        convolve_packed(instruction, group, alone(scratch));
 }
 
 /* -- Direct convolution: lanes run over an output row.
@@ -90,8 +103,7 @@ static struct padded_layout padded_layout_of(const struct convolution *c) {
 
 static int fits_direct(const struct convolution *c) {
     int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES;
-    return 2 * c->out_width >= padded_width && c->group_channels * c->kernel_height * c->kernel_width <= MAX_TAPS &&
-           padded_layout_of(c).size <= SCRATCH_FLOATS;
+    return 2 * c->out_width >= padded_width && count_taps(c) <= MAX_TAPS && padded_layout_of(c).size <= SCRATCH_FLOATS;
 }
 
 /* Scatter one row of pixels into its phases, without a division for each pixel. */
@@ -110,10 +122,13 @@ INLINE void pad_row(const struct convolution *c, struct padded_layout s, const f
     }
 }
 
-static void pad_image(const struct convolution *c, struct padded_layout s, int64_t image, int64_t group, float *to) {
+/* Write some channels of the padded image at `to`. */
+static void pad_image(const struct convolution *c, struct padded_layout s, int64_t image, int64_t group,
+                      struct range channels, float *to) {
     const float *from = c->image + (image * c->channels + group * c->group_channels) * c->height * c->width;
-    memset(to, 0, (size_t)s.size * sizeof(float));
-    for (int64_t channel = 0; channel < c->group_channels; channel++)
+    int64_t plane = s.rows * s.row_stride;
+    memset(to + channels.first * plane, 0, (size_t)(length_of(channels) * plane) * sizeof(float));
+    for (int64_t channel = channels.first; channel < channels.last; channel++)
         for (int64_t y = 0; y < c->height; y++) {
             int64_t row = y * c->v.input_dilation + c->v.padding;
             if (row < 0 || row >= s.rows) continue;
@@ -121,9 +136,11 @@ static void pad_image(const struct convolution *c, struct padded_layout s, int64
         }
 }
 
-/* For each k, the offset of its pixel from the first pixel of the window. */
-static void find_tap_offsets(const struct convolution *c, struct padded_layout s, int32_t *tap_offset) {
-    for (int64_t channel = 0; channel < c->group_channels; channel++)
+/* For each k of some channels, the offset of its pixel from the first pixel of the window. */
+static void find_tap_offsets(const struct convolution *c, struct padded_layout s, struct range channels,
+                             int32_t *tap_offset) {
+    tap_offset += channels.first * c->kernel_height * c->kernel_width;
+    for (int64_t channel = channels.first; channel < channels.last; channel++)
         for (int64_t i = 0; i < c->kernel_height; i++)
             for (int64_t j = 0; j < c->kernel_width; j++) {
                 int64_t x = j * c->h.dilation, row = channel * s.rows + i * c->v.dilation;
@@ -132,13 +149,11 @@ static void find_tap_offsets(const struct convolution *c, struct padded_layout s
 }
 
 static void convolve_direct(const struct convolution *c, const float *weights, int64_t image, int64_t group,
-                            struct range rows, float *out, float *scratch) {
+                            const int32_t *tap_offset, float *out, float *scratch) {
     struct padded_layout s = padded_layout_of(c);
-    int32_t tap_offset[MAX_TAPS];
-    int64_t inner = c->group_channels * c->kernel_height * c->kernel_width;
+    int64_t inner = count_taps(c);
     int64_t vectors_per_row = (c->out_width + LANES - 1) / LANES, total = vectors_per_row * c->out_height;
-    find_tap_offsets(c, s, tap_offset);
-    pad_image(c, s, image, group, scratch);
+    pad_image(c, s, image, group, (struct range){0, c->group_channels}, scratch);
     float sums[MR * NR] __attribute__((aligned(64)));
     for (int64_t first = 0; first < total; first += NR_VECTORS) {
         int vectors = total - first < NR_VECTORS ? 1 : NR_VECTORS,
@@ -150,8 +165,8 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
                 from[v] =
                     scratch + index / vectors_per_row * c->v.stride * s.row_stride + index % vectors_per_row * LANES;
             }
-            for (int64_t i = rows.first; i < rows.last; i += MR) {
-                int height = rows.last - i < MR ? (int)(rows.last - i) : MR;
+            for (int64_t i = 0; i < c->outputs; i += MR) {
+                int height = (int)min_i64(c->outputs - i, MR);
                 dispatch_direct(height, vectors, inner, weights + (group * c->outputs + i) * inner, inner, from,
                                 tap_offset, sums);
                 for (int r = 0; r < height; r++)
@@ -169,6 +184,16 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
             }
         }
     }
+}
+
+static void convolve_some_images(const void *instruction, int part, int parts, float *scratch) {
+    const struct solvent_instruction *in = instruction;
+    struct convolution c = convolution_of(in);
+    int32_t tap_offset[MAX_TAPS];
+    find_tap_offsets(&c, padded_layout_of(&c), (struct range){0, c.group_channels}, tap_offset);
+    struct range assigned = partition(c.images * c.groups, part, parts);
+    for (int64_t unit = assigned.first; unit < assigned.last; unit++)
+        convolve_direct(&c, in->in[1], unit / c.groups, unit % c.groups, tap_offset, in->out[0], scratch);
 }
 
 /* -- Lanes run over output channels.
@@ -207,7 +232,7 @@ static __attribute__((noinline)) void dispatch_channels(int rows, int vectors, i
 
 /* The scratch size in floats: packed weights, tap offsets and the padded image. */
 static int64_t channels_scratch(const struct convolution *c) {
-    int64_t inner = c->group_channels * c->kernel_height * c->kernel_width;
+    int64_t inner = count_taps(c);
     int64_t padded_channels = c->outputs <= LANES ? LANES : (c->outputs + NR - 1) / NR * NR;
     return inner * (padded_channels + 1) + LANES + padded_layout_of(c).size;
 }
@@ -220,79 +245,137 @@ static int prefers_channels(const struct convolution *c) {
            channels_scratch(c) <= SCRATCH_FLOATS;
 }
 
-/* Each thread takes consecutive tiles of output positions. The tiles of an image have nearly equal heights. */
-static void convolve_channels(const struct convolution *c, const float *weights, int part, int parts, float *out,
-                              float *scratch) {
-    struct padded_layout s = padded_layout_of(c);
-    int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, positions = c->out_height * c->out_width;
-    int64_t tiles = (positions + MR - 1) / MR, width = c->outputs <= LANES ? LANES : NR;
-    int64_t panels = (c->outputs + width - 1) / width, padded_number = -1;
-    struct range assigned = partition(c->images * tiles, part, parts);
-    if (assigned.first >= assigned.last) return;
-    for (int64_t p = 0; p < panels; p++) {
-        int64_t columns = c->outputs - p * width < width ? c->outputs - p * width : width;
-        const float *from = weights + p * width * inner;
-        float *to = scratch + p * inner * width;
-        if (columns < width) memset(to, 0, (size_t)(inner * width) * sizeof(float));
-        if (width == LANES) pack_transposed(LANES, to, from, columns, inner, inner, 1);
-        else pack_transposed(NR, to, from, columns, inner, inner, 1);
+/* What the threads of convolve_channels prepare together. Panels and offsets lie in the calling thread's scratch. */
+struct channel_panels {
+    const struct solvent_instruction *in;
+    int64_t width;  /* of a panel */
+    float *weights; /* [panel][k][output channel] */
+    int32_t *tap_offset;
+    int64_t free_scratch; /* the first float after both */
+    int64_t unit_tiles;   /* parts are cut at multiples of this many tiles */
+    float *images;        /* all padded images, or NULL if each part pads those that it needs */
+};
+
+/* Prepare what belongs to some input channels. */
+static void pack_channels(const void *context, int part, int parts, float *scratch) {
+    const struct channel_panels *shared = context;
+    struct convolution c = convolution_of(shared->in);
+    struct padded_layout s = padded_layout_of(&c);
+    struct range channels = partition(c.group_channels, part, parts);
+    int64_t inner = count_taps(&c), width = shared->width, area = c.kernel_height * c.kernel_width;
+    int64_t k = channels.first * area, depth = length_of(channels) * area;
+    for (int64_t first = 0; first < c.outputs; first += width) {
+        int64_t columns = min_i64(c.outputs - first, width);
+        const float *from = (const float *)shared->in->in[1] + first * inner + k;
+        float *to = shared->weights + first * inner + k * width;
+        if (columns < width) memset(to, 0, (size_t)(depth * width) * sizeof(float));
+        if (width == LANES) pack_transposed(LANES, to, from, columns, depth, inner, 1);
+        else pack_transposed(NR, to, from, columns, depth, inner, 1);
     }
-    int32_t *tap_offset = (int32_t *)(scratch + panels * width * inner);
-    float *image = scratch + panels * width * inner + (inner + LANES - 1) / LANES * LANES;
+    find_tap_offsets(&c, s, channels, shared->tap_offset);
+    if (shared->images == NULL) return;
+    for (int64_t number = 0; number < c.images; number++)
+        pad_image(&c, s, number, 0, channels, shared->images + number * s.size);
+}
+
+/* Compute consecutive tiles of output positions. The tiles of an image have nearly equal heights. */
+static void convolve_some_tiles(const void *context, int part, int parts, float *scratch) {
+    const struct channel_panels *shared = context;
+    struct convolution c = convolution_of(shared->in);
+    struct padded_layout s = padded_layout_of(&c);
+    int64_t inner = count_taps(&c), width = shared->width;
+    int64_t positions = c.out_height * c.out_width, tiles = ceil_div(positions, MR);
+    float *out = shared->in->out[0];
     float sums[MR * NR] __attribute__((aligned(64)));
-    find_tap_offsets(c, s, tap_offset);
-    for (int64_t unit = assigned.first; unit < assigned.last; unit++) {
-        int64_t number = unit / tiles;
-        struct range rows = partition(positions, (int)(unit % tiles), (int)tiles);
+    struct range assigned = partition_by(shared->unit_tiles, c.images * tiles, part, parts);
+    for (int64_t tile = assigned.first; tile < assigned.last; tile++) {
+        int64_t number = tile / tiles;
+        float *image = scratch + shared->free_scratch;
+        if (shared->images != NULL) image = shared->images + number * s.size;
+        else if (tile == assigned.first || tile % tiles == 0)
+            pad_image(&c, s, number, 0, (struct range){0, c.group_channels}, image);
+        struct range rows = partition(positions, (int)(tile % tiles), (int)tiles);
         const float *from[MR];
-        if (number != padded_number) pad_image(c, s, number, 0, image);
-        padded_number = number;
         for (int64_t i = rows.first; i < rows.last; i++)
-            from[i - rows.first] = image + i / c->out_width * c->v.stride * s.row_stride + i % c->out_width;
-        for (int64_t p = 0; p < panels; p++) {
-            int64_t columns = c->outputs - p * width < width ? c->outputs - p * width : width;
-            dispatch_channels((int)(rows.last - rows.first), (int)(width / LANES), inner, from, tap_offset,
-                              scratch + p * inner * width, sums);
-            for (int64_t i = 0; i < rows.last - rows.first; i++)
+            from[i - rows.first] = image + i / c.out_width * c.v.stride * s.row_stride + i % c.out_width;
+        for (int64_t first = 0; first < c.outputs; first += width) {
+            int64_t columns = min_i64(c.outputs - first, width);
+            dispatch_channels((int)length_of(rows), (int)(width / LANES), inner, from, shared->tap_offset,
+                              shared->weights + first * inner, sums);
+            for (int64_t i = 0; i < length_of(rows); i++)
                 for (int64_t j = 0; j < columns; j++)
-                    out[(number * c->outputs + p * width + j) * positions + rows.first + i] =
-                        canonical(sums[i * NR + j]);
+                    out[(number * c.outputs + first + j) * positions + rows.first + i] = canonical(sums[i * NR + j]);
         }
     }
 }
 
-/* One window per image, as in the weight gradient of a strided 1 x 1 convolution. The windows are the rows of a matmul.
- * They are read in place if they are whole images, and otherwise gathered. */
-static void multiply_windows(const struct convolution *c, const float *weights, int part, int parts, float *out,
-                             float *scratch) {
-    int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, plane = c->height * c->width;
+/* Threads take whole images. If there are too few, they take tiles, and share the padded images if those fit. */
+static void convolve_channels(const struct solvent_instruction *in, struct solvent_team team) {
+    struct convolution c = convolution_of(in);
+    int64_t width = c.outputs <= LANES ? LANES : NR;
+    int64_t tiles = ceil_div(c.out_height * c.out_width, MR);
+    int64_t weight_floats = ceil_div(c.outputs, width) * width * count_taps(&c);
+    int64_t image_floats = c.images * padded_layout_of(&c).size;
+    int has_few_images = c.images < team.parts;
+    int shares_images = has_few_images && image_floats <= (int64_t)team.threads * SHARED_FLOATS;
+    struct channel_panels shared = {
+        .in = in,
+        .width = width,
+        .weights = team.scratch,
+        .tap_offset = (int32_t *)(team.scratch + weight_floats),
+        .free_scratch = weight_floats + ceil_div(count_taps(&c), LANES) * LANES,
+        .unit_tiles = has_few_images ? 1 : tiles,
+        .images = shares_images ? team.shared : NULL,
+    };
+    struct solvent_team packers = team_for_packing(team, weight_floats + (shares_images ? image_floats : 0));
+    run_units(packers, pack_channels, &shared, c.group_channels);
+    if (has_few_images && !shares_images) team.parts = team.threads; /* each further part would pad an image again */
+    run_units(team, convolve_some_tiles, &shared, c.images * tiles);
+}
+
+/* -- One window per image, as in the weight gradient of a strided 1 x 1 convolution.
+ *
+ * The windows are the rows of a matmul. They are read in place if they are whole images, and otherwise gathered. */
+struct gathered_windows {
+    const struct convolution *c;
+    int64_t first, count;
+    float *rows;
+};
+
+static void gather_windows(const void *context, int part, int parts, float *scratch) {
+    const struct gathered_windows *windows = context;
+    const struct convolution *c = windows->c;
+    struct range planes = partition(windows->count * c->channels, part, parts);
+    for (int64_t plane = planes.first; plane < planes.last; plane++) {
+        const float *from = c->image + (windows->first * c->channels + plane) * c->height * c->width;
+        float *to = windows->rows + plane * c->kernel_height * c->kernel_width;
+        for (int64_t i = 0; i < c->kernel_height; i++)
+            copy_taps(c, from, -c->v.padding, -c->h.padding, i, 0, c->kernel_width, to + i * c->kernel_width, 1);
+    }
+}
+
+static void multiply_windows(const struct convolution *c, const float *weights, float *out, struct solvent_team team) {
+    int64_t inner = count_taps(c);
     int whole = c->kernel_height == c->height && c->kernel_width == c->width && c->v.padding == 0 &&
                 c->h.padding == 0 && c->v.input_dilation == 1 && c->h.input_dilation == 1 && c->v.dilation == 1 &&
                 c->h.dilation == 1;
     struct operand right = {weights, c->outputs, inner, 1};
     if (whole) {
-        struct operand left = {c->image, c->images, inner, 1};
-        gemm_part(&(struct matmul){left, right, inner, out, c->outputs}, part, parts, scratch);
+        gemm_oriented((struct operand){c->image, c->images, inner, 1}, right, inner, out, c->outputs, 1, team);
         return;
     }
-    struct range images = partition(c->images, part, parts);
-    float *windows = scratch + GEMM_SCRATCH;
-    for (int64_t first = images.first, count; first < images.last; first += count) {
-        count = (SCRATCH_FLOATS - GEMM_SCRATCH) / inner;
-        if (count > images.last - first) count = images.last - first;
-        for (int64_t n = 0; n < count; n++)
-            for (int64_t row = 0; row < c->group_channels * c->kernel_height; row++)
-                copy_taps(c, c->image + ((first + n) * c->group_channels + row / c->kernel_height) * plane,
-                          -c->v.padding, -c->h.padding, row % c->kernel_height, 0, c->kernel_width,
-                          windows + n * inner + row * c->kernel_width, 1);
-        gemm_oriented((struct operand){windows, count, inner, 1}, right, inner, out + first * c->outputs, c->outputs, 1,
-                      scratch);
+    int64_t most = (SCRATCH_FLOATS - GEMM_SCRATCH) / inner;
+    for (int64_t first = 0; first < c->images; first += most) {
+        struct gathered_windows windows = {c, first, min_i64(c->images - first, most), team.scratch + GEMM_SCRATCH};
+        run_units(team_for_packing(team, windows.count * inner), gather_windows, &windows, windows.count * c->channels);
+        struct operand left = {windows.rows, windows.count, inner, 1};
+        gemm_oriented(left, right, inner, out + first * c->outputs, c->outputs, 1, team);
     }
 }
 
 /* Compare the estimated cycles of packing with those of direct convolution, which wastes lanes at the ends of rows. */
 static int prefers_packing(const struct convolution *c) {
-    int64_t inner = c->group_channels * c->kernel_height * c->kernel_width, products = inner * c->outputs / (2 * LANES);
+    int64_t inner = count_taps(c), products = inner * c->outputs / (2 * LANES);
     int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES,
             phases = c->h.stride > 1 || c->h.input_dilation > 1 ? 2 : 0;
     int64_t direct_cycles =
@@ -300,32 +383,18 @@ static int prefers_packing(const struct convolution *c) {
     return c->kernel_height * c->kernel_width == 1 || c->out_height * c->out_width * (products + inner) < direct_cycles;
 }
 
-static void conv2d(const struct solvent_instruction *in, int part, int parts, float *scratch) {
+static void conv2d(const struct solvent_instruction *in, struct solvent_team team) {
     struct convolution c = convolution_of(in);
-    const float *weights = in->in[1];
-    float *out = in->out[0];
-    int64_t inner = c.group_channels * c.kernel_height * c.kernel_width, total = c.images * c.out_height * c.out_width;
-    if (c.groups == 1 && c.out_height * c.out_width == 1 && inner <= (SCRATCH_FLOATS - GEMM_SCRATCH) / MR) {
-        multiply_windows(&c, weights, part, parts, out, scratch);
-        return;
-    }
-    if (c.kernel_height * c.kernel_width > 1 && prefers_channels(&c)) {
-        convolve_channels(&c, weights, part, parts, out, scratch);
-        return;
-    }
-    if (fits_direct(&c) && c.images * c.groups >= parts && !prefers_packing(&c)) {
-        struct range images = partition(c.images * c.groups, part, parts);
-        for (int64_t unit = images.first; unit < images.last; unit++)
-            convolve_direct(&c, weights, unit / c.groups, unit % c.groups, (struct range){0, c.outputs}, out, scratch);
-        return;
-    }
-    struct range columns = {0, total}, rows = {0, c.outputs};
-    if (total >= c.outputs) {
-        columns = partition((total + NR - 1) / NR, part, parts);
-        columns.first *= NR;
-        columns.last = columns.last * NR < total ? columns.last * NR : total;
+    if (c.groups == 1 && c.out_height * c.out_width == 1 && count_taps(&c) <= (SCRATCH_FLOATS - GEMM_SCRATCH) / MR) {
+        multiply_windows(&c, in->in[1], in->out[0], team);
+    } else if (c.kernel_height * c.kernel_width > 1 && prefers_channels(&c)) {
+        convolve_channels(in, team);
+    } else if (fits_direct(&c) && c.images * c.groups >= team.threads && !prefers_packing(&c)) {
+        run_units(team, convolve_some_images, in, c.images * c.groups);
+    } else if (prefers_whole_items(team, c.groups, in->work)) {
+        run_units(team, convolve_some_groups, in, c.groups);
     } else {
-        rows = partition(c.outputs, part, parts);
+        for (int64_t group = 0; group < c.groups; group++)
+            convolve_packed(in, group, team_for_stage(team, in->work / c.groups));
     }
-    for (int64_t group = 0; group < c.groups; group++) convolve_packed(&c, weights, group, columns, rows, out, scratch);
 }

@@ -74,11 +74,13 @@ static void run_part(const void *context, int part, int parts, float *scratch) {
     call->kernels->run(call->instruction, call->step, part, parts, scratch);
 }
 
-/* An operator gets only one part for each thread if every part packs an operand, or passes over all rows. */
+static int is_matmul(int op) {
+    return op == OP_MATMUL || op == OP_BATCH_MATMUL || op == OP_MATMUL_INT8 || op == OP_CONV2D;
+}
+
+/* An operator gets only one part for each thread if every part passes over all rows. */
 static int count_parts(int op, struct solvent_team team) {
     switch (op) {
-        case OP_CONV2D:
-        case OP_MATMUL_INT8:
         case OP_COL_SUM:
         case OP_SCATTER_ROWS: return team.threads;
         default: return team.parts;
@@ -95,7 +97,7 @@ int solvent_run(struct solvent_pool *pool, int instruction_set, const struct sol
     for (int64_t i = first; i < last; i++) {
         const struct solvent_instruction *in = &plan[i];
         struct solvent_team team = solvent_team_for(pool, in->work);
-        if (in->op == OP_MATMUL || in->op == OP_BATCH_MATMUL) kernels->run_matmul(in, team);
+        if (is_matmul(in->op)) kernels->run_matmul(in, team);
         else solvent_team_run(team, run_part, &(struct call){kernels, in, step}, count_parts(in->op, team));
     }
     return 0;

@@ -13,7 +13,7 @@
  *       for each MC rows of P: pack P into panels of MR rows
  *         for each panel of Q
  *           for each panel of P: the micro-kernel updates an MR x NR tile
- * An operand with little reuse is read in place instead of packed. */
+ * An operand with little reuse is read in place instead of packed. gemm_threads.h has the entry points. */
 enum {
     NR = LANES * NR_VECTORS, /* columns of a register tile; isa_*.c sets MR and NR_VECTORS */
     KC = 256,                /* fixed by the summation order: not a tuning parameter */
@@ -246,6 +246,7 @@ static void pack_q(const void *from, int64_t first, int64_t count, int64_t k, in
 struct panel_source {
     const void *from;
     void (*pack)(const void *from, int64_t first, int64_t count, int64_t start, int64_t depth, float *to);
+    int64_t count;
     const float *data;
     int64_t k_stride;
 };
@@ -305,94 +306,80 @@ static void multiply_panel(struct operand p, int64_t tile_stride, int64_t column
     }
 }
 
-/* Multiply P by a range of Q's columns: the outer loops of the blocking. */
-static void gemm(struct operand p, struct panel_source q, struct range columns, int64_t inner, struct output_view out,
-                 float *scratch) {
-    float *packed_p = scratch + NC * KC;
-    int64_t width = columns.last - columns.first;
-    int p_in_place =
-        p.k_stride == 1 ? width < MIN_PANELS_TO_PACK * NR : p.k_stride <= MAX_UNPACKED_K_STRIDE && width <= 2 * NR;
-    int q_in_place = q.data != NULL && p.count <= 4 * MR;
+/* Some whole blocks of k, `terms`, of P times Q. If `shared_p` or `shared_q` is set, it has that operand's terms packed
+ * already, as [block of k][panel][k][row or column]. */
+struct gemm {
+    struct operand p;
+    struct panel_source q;
+    struct output_view out;
+    int64_t inner;
+    struct range terms;
+    float *shared_p, *shared_q;
+};
+
+INLINE int reads_p_in_place(const struct gemm *g) {
+    if (g->p.k_stride == 1) return g->q.count < MIN_PANELS_TO_PACK * NR;
+    return g->p.k_stride <= MAX_UNPACKED_K_STRIDE && g->q.count <= 2 * NR;
+}
+
+INLINE int reads_q_in_place(const struct gemm *g) { return g->q.data != NULL && g->p.count <= 4 * MR; }
+
+/* The shared panel that begins at a row or column, in the block of `depth` terms that begins at k. */
+INLINE float *shared_p_at(const struct gemm *g, int64_t row, int64_t k, int64_t depth) {
+    return g->shared_p + ((k - g->terms.first) * ceil_div(g->p.count, MR) + row / MR * depth) * PACK_MR;
+}
+INLINE float *shared_q_at(const struct gemm *g, int64_t column, int64_t k, int64_t depth) {
+    return g->shared_q + ((k - g->terms.first) * ceil_div(g->q.count, NR) + column / NR * depth) * NR;
+}
+
+static void pack_p(const struct operand *p, struct range rows, int64_t k, int64_t depth, float *to) {
+    const float *from = p->data + rows.first * p->row_stride + k * p->k_stride;
+    pack_panels(MR, PACK_MR, to, from, length_of(rows), depth, p->row_stride, p->k_stride);
+}
+
+/* A block of P as the micro-kernel reads it: in place, in the shared panels, or else packed into `room`. */
+INLINE struct operand prepare_p(const struct gemm *g, struct range rows, int64_t k, int64_t depth, float *room) {
+    const struct operand *p = &g->p;
+    int64_t diagonal = rows.first - (p->triangle == MASKED ? 0 : k);
+    struct operand block = {room, length_of(rows), 1, PACK_MR, p->triangle, diagonal};
+    if (reads_p_in_place(g)) {
+        block.data = p->data + rows.first * p->row_stride + k * p->k_stride;
+        block.row_stride = p->row_stride;
+        block.k_stride = p->k_stride;
+    } else if (g->shared_p != NULL) {
+        block.data = shared_p_at(g, rows.first, k, depth);
+    } else {
+        pack_p(p, rows, k, depth, room);
+    }
+    return block;
+}
+
+/* Update some rows and columns of the output, which begin at a panel: the outer loops of the blocking. */
+static void multiply_blocks(const struct gemm *g, struct range rows, struct range columns, float *scratch) {
+    struct panel_source q = g->q;
     for (int64_t jc = columns.first; jc < columns.last; jc += NC) {
-        int64_t end = columns.last - jc < NC ? columns.last : jc + NC;
-        for (int64_t k = 0; k < inner || k == 0; k += KC) {
-            int64_t depth = count_block_terms(k, inner, p.repeated_terms);
-            int first = k == 0, last = k + KC >= inner;
-            int64_t packed = !q_in_place ? jc : (end - jc) % LANES == 0 ? end : end - (end - jc) % NR;
-            if (packed < end) q.pack(q.from, packed, end - packed, k, depth, scratch + (packed - jc) * depth);
-            for (int64_t ic = 0; ic < p.count; ic += MC) {
-                int64_t ic_end = p.count - ic < MC ? p.count : ic + MC;
-                if (!p_in_place)
-                    pack_panels(MR, PACK_MR, packed_p, p.data + ic * p.row_stride + k * p.k_stride, ic_end - ic, depth,
-                                p.row_stride, p.k_stride);
-                int64_t diagonal = p.diagonal + ic - (p.triangle == MASKED ? 0 : k);
-                struct operand rows = {packed_p, ic_end - ic, 1, PACK_MR, p.triangle, diagonal};
-                if (p_in_place)
-                    rows.data = p.data + ic * p.row_stride + k * p.k_stride, rows.row_stride = p.row_stride,
-                    rows.k_stride = p.k_stride;
-                struct output_view to = out;
-                to.data += ic * out.row_stride;
+        int64_t end = min_i64(jc + NC, columns.last);
+        int64_t first_packed = jc;
+        if (reads_q_in_place(g)) first_packed = end % LANES == 0 ? end : end - end % NR;
+        for (int64_t k = g->terms.first; k < g->terms.last || k == 0; k += KC) {
+            int64_t depth = count_block_terms(k, g->inner, g->p.repeated_terms);
+            int64_t tile_stride = reads_p_in_place(g) ? MR * g->p.row_stride : PACK_MR * depth;
+            int first = k == 0, last = k + KC >= g->inner;
+            float *panels = scratch;
+            if (g->shared_q != NULL) panels = shared_q_at(g, jc, k, depth);
+            else if (first_packed < end) q.pack(q.from, first_packed, end - first_packed, k, depth, panels);
+            for (int64_t ic = rows.first; ic < rows.last; ic += MC) {
+                struct range block_rows = {ic, min_i64(ic + MC, rows.last)};
+                struct operand block = prepare_p(g, block_rows, k, depth, scratch + NC * KC);
+                struct output_view to = g->out;
+                to.data += ic * to.row_stride;
                 for (int64_t j = jc; j < end; j += NR) {
-                    const float *panel = j < packed ? q.data + j + k * q.k_stride : scratch + (j - jc) * depth;
-                    multiply_panel(rows, p_in_place ? MR * p.row_stride : PACK_MR * depth, end - j < NR ? end - j : NR,
-                                   depth, panel, j < packed ? q.k_stride : NR, to, j, first, last);
+                    int is_packed = j >= first_packed;
+                    const float *panel = is_packed ? panels + (j - first_packed) * depth : q.data + j + k * q.k_stride;
+                    multiply_panel(block, tile_stride, min_i64(end - j, NR), depth, panel, is_packed ? NR : q.k_stride,
+                                   to, j, first, last);
                 }
             }
         }
     }
-}
-
-/* Estimate the cycles for this choice of P and Q. `transposed`: whether the output is then stored transposed. */
-static int64_t estimate_cycles(struct operand p, struct operand q, int64_t inner, int transposed) {
-    int64_t vectors = (q.count + LANES - 1) / LANES, blocks = (inner + KC - 1) / KC;
-    int64_t packing = q.row_stride == 1 ? vectors * inner : q.count * inner;
-    return vectors * p.count * inner / 2 + packing + (transposed ? 2 * blocks * p.count * q.count : 0);
-}
-
-/* Multiply A by B, with the cheaper one as Q. */
-static void gemm_oriented(struct operand a, struct operand b, int64_t inner, float *out, int64_t row_stride,
-                          int64_t column_stride, float *scratch) {
-    int swap = a.triangle == DENSE && estimate_cycles(b, a, inner, 1) < estimate_cycles(a, b, inner, 0);
-    struct operand p = swap ? b : a, q = swap ? a : b;
-    struct output_view to = {out, swap ? column_stride : row_stride, swap ? row_stride : column_stride, q.count, 0};
-    struct panel_source q_source = {&q, pack_q, q.row_stride == 1 ? q.data : NULL, q.k_stride};
-    gemm(p, q_source, (struct range){0, q.count}, inner, to, scratch);
-}
-
-/* One thread's rows of an operand, split at multiples of `unit`. Sets *first to the first of them. */
-INLINE struct operand partition_operand(struct operand whole, int64_t unit, int part, int parts, int64_t *first) {
-    struct range assigned = partition_by(unit, whole.count, part, parts);
-    *first = assigned.first;
-    struct operand operand = whole;
-    operand.data += *first * whole.row_stride;
-    operand.count = assigned.last - assigned.first;
-    if (assigned.last < whole.count) operand.repeated_rows = 0;
-    return operand;
-}
-
-/* A times B, into the rows of `out`. If `b_bf16` is set, B's elements are the bfloat16 there, not those of `b.data`. */
-struct matmul {
-    struct operand a, b;
-    int64_t inner;
-    float *out;
-    int64_t out_stride;
-    const char *b_bf16;
-};
-
-/* Fill some columns of the output's repeated rows, once the last distinct row has them. */
-static void repeat_last_row(const struct matmul *m, struct range columns) {
-    float *last_row = m->out + (m->a.count - 1) * m->out_stride;
-    repeat_row(last_row + columns.first, columns.last - columns.first, m->out_stride, m->a.repeated_rows);
-}
-
-/* One thread's part of a `struct matmul` of f32. Threads split the longer dimension of the output. */
-static void gemm_part(const void *whole, int part, int parts, float *scratch) {
-    struct matmul m = *(const struct matmul *)whole;
-    int64_t row = 0, column = 0;
-    if (m.b.count >= m.a.count) m.b = partition_operand(m.b, NR, part, parts, &column);
-    else m.a = partition_operand(m.a, NR, part, parts, &row);
-    if (m.a.count <= 0 || m.b.count <= 0) return;
-    m.out += row * m.out_stride + column;
-    gemm_oriented(m.a, m.b, m.inner, m.out, m.out_stride, 1, scratch);
-    repeat_last_row(&m, (struct range){0, m.b.count});
 }

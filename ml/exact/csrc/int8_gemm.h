@@ -6,6 +6,9 @@
  * Blocking: a block of B, of about INT8_BLOCK_BYTES and at most INT8_KC terms, is unpacked once and multiplied by each
  * panel of A. Lanes run over rows of B, and words of A are broadcast.
  *
+ * Threads unpack a block together, and then take panels of A. If B has many blocks, or A few panels, each thread takes
+ * blocks of its own instead.
+ *
  * The including file sets:
  *   INT8_TERMS               terms in a 32-bit word: 4 bytes, 2 int16, or 1 float (exact, as sums stay below 2^24)
  *   INT8_DOT(sum, a, b)      sum plus the products of the terms in each lane; not needed for floats
@@ -140,35 +143,85 @@ static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct 
     }
 }
 
-/* size: m, n, padded k. Threads split the longer dimension of the output. */
-static void matmul_int8(const struct solvent_instruction *in, int part, int parts, float *scratch) {
-    const float *a_scales = in->in[0], *a_words = in->in[1], *b_scales = in->in[2], *b_words = in->in[3];
-    int64_t m = in->size[0], n = in->size[1], inner = in->size[2], groups = ceil_div(inner, INT8_GROUP);
-    struct range row_panels = {0, ceil_div(m, PANEL)}, column_tiles = {0, ceil_div(n, TILE_COLUMNS)};
-    if (n >= m) column_tiles = partition(column_tiles.last, part, parts);
-    else row_panels = partition(row_panels.last, part, parts);
-    if (row_panels.first == row_panels.last) return;
-    int64_t step = ceil_div(groups, ceil_div(inner, INT8_KC)) * INT8_GROUP, stride = step / INT8_GROUP * UNPACKED_GROUP;
-    int64_t tiles = ceil_div(INT8_BLOCK_BYTES, stride * TILE_PANELS * (int64_t)sizeof(float));
-    float *block = scratch + stride;
-    for (int64_t tile = column_tiles.first; tile < column_tiles.last; tile += tiles) {
-        int64_t first = tile * TILE_PANELS,
-                last = min_i64(min_i64(tile + tiles, column_tiles.last) * TILE_PANELS, ceil_div(n, PANEL));
-        for (int64_t k = 0; k < inner; k += step) {
-            int64_t depth = min_i64(step, inner - k), group = k / INT8_GROUP;
-            for (int64_t q = first; q < last; q++)
-                unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * stride);
-            for (int64_t p = row_panels.first; p < row_panels.last; p++) {
-                unpack_panel(0, a_words + (p * inner + k) * 4, depth, scratch);
-                struct unpacked a = {scratch, a_scales + (p * groups + group) * PANEL, 0, 0};
-                for (int64_t q = first; q < last; q += TILE_PANELS) {
-                    int64_t has_next = q + 1 < last; /* or else a tile of two panels repeats this one */
-                    struct unpacked b = {block + (q - first) * stride, b_scales + (q * groups + group) * PANEL,
-                                         has_next * stride, has_next * groups * PANEL};
-                    multiply_panels(a, b, depth, k == 0, (float *)in->out[0] + (p * n + q) * PANEL, n,
-                                    min_i64(PANEL, m - p * PANEL), min_i64(TILE_COLUMNS, n - q * PANEL));
-                }
-            }
+/* Some panels and terms of B, unpacked into `words` with `stride` words for each panel. */
+struct int8_block {
+    const struct solvent_instruction *in;
+    struct range panels, terms;
+    int64_t stride;
+    float *words;
+};
+
+static void unpack_block(const void *context, int part, int parts, float *scratch) {
+    const struct int8_block *block = context;
+    const float *b_words = block->in->in[3];
+    int64_t inner = block->in->size[2];
+    struct range assigned = partition(length_of(block->panels), part, parts);
+    for (int64_t q = assigned.first; q < assigned.last; q++) {
+        const float *from = b_words + ((block->panels.first + q) * inner + block->terms.first) * 4;
+        unpack_panel(1, from, length_of(block->terms), block->words + q * block->stride);
+    }
+}
+
+/* Multiply some panels of A by a block. Each is unpacked into the first `stride` floats of the scratch. */
+static void multiply_by_block(const void *context, int part, int parts, float *scratch) {
+    const struct int8_block *block = context;
+    const struct solvent_instruction *in = block->in;
+    const float *a_scales = in->in[0], *a_words = in->in[1], *b_scales = in->in[2];
+    int64_t m = in->size[0], n = in->size[1], inner = in->size[2];
+    int64_t k = block->terms.first, depth = length_of(block->terms);
+    int64_t group = k / INT8_GROUP, groups = ceil_div(inner, INT8_GROUP);
+    struct range assigned = partition(ceil_div(m, PANEL), part, parts);
+    for (int64_t p = assigned.first; p < assigned.last; p++) {
+        unpack_panel(0, a_words + (p * inner + k) * 4, depth, scratch);
+        struct unpacked a = {scratch, a_scales + (p * groups + group) * PANEL, 0, 0};
+        for (int64_t q = block->panels.first; q < block->panels.last; q += TILE_PANELS) {
+            int64_t has_next = q + 1 < block->panels.last; /* or else a tile of two panels repeats this one */
+            struct unpacked b = {block->words + (q - block->panels.first) * block->stride,
+                                 b_scales + (q * groups + group) * PANEL, has_next * block->stride,
+                                 has_next * groups * PANEL};
+            multiply_panels(a, b, depth, k == 0, (float *)in->out[0] + (p * n + q) * PANEL, n,
+                            min_i64(PANEL, m - p * PANEL), min_i64(TILE_COLUMNS, n - q * PANEL));
         }
     }
+}
+
+/* The groups of terms in a block. */
+INLINE int64_t count_block_groups(int64_t inner) {
+    return ceil_div(ceil_div(inner, INT8_GROUP), ceil_div(inner, INT8_KC));
+}
+
+INLINE int64_t count_block_panels(int64_t inner) {
+    int64_t tile_bytes = count_block_groups(inner) * UNPACKED_GROUP * TILE_PANELS * (int64_t)sizeof(float);
+    return ceil_div(INT8_BLOCK_BYTES, tile_bytes) * TILE_PANELS;
+}
+
+/* Multiply A by some panels of B. The block lies in the calling thread's scratch, after its panel of A. */
+static void multiply_int8_blocks(const struct solvent_instruction *in, struct range panels, struct solvent_team team) {
+    int64_t inner = in->size[2];
+    int64_t width = count_block_panels(inner);
+    int64_t depth = count_block_groups(inner) * INT8_GROUP;
+    int64_t stride = count_block_groups(inner) * UNPACKED_GROUP;
+    for (int64_t q = panels.first; q < panels.last; q += width) {
+        int64_t count = min_i64(panels.last - q, width);
+        for (int64_t k = 0; k < inner; k += depth) {
+            struct int8_block block = {
+                in, {q, q + count}, {k, min_i64(k + depth, inner)}, stride, team.scratch + stride};
+            run_units(team_for_packing(team, count * stride), unpack_block, &block, count);
+            run_units(team, multiply_by_block, &block, ceil_div(in->size[0], PANEL));
+        }
+    }
+}
+
+static void multiply_own_blocks(const void *instruction, int part, int parts, float *scratch) {
+    const struct solvent_instruction *in = instruction;
+    multiply_int8_blocks(in, partition_by(TILE_PANELS, ceil_div(in->size[1], PANEL), part, parts), alone(scratch));
+}
+
+/* size: m, n, padded k. */
+static void matmul_int8(const struct solvent_instruction *in, struct solvent_team team) {
+    int64_t a_panels = ceil_div(in->size[0], PANEL), b_panels = ceil_div(in->size[1], PANEL);
+    int64_t tiles = ceil_div(b_panels, TILE_PANELS);
+    int has_many_blocks = b_panels >= team.parts * count_block_panels(in->size[2]);
+    if (has_many_blocks || a_panels < min_i64(team.parts, tiles)) run_units(team, multiply_own_blocks, in, tiles);
+    else multiply_int8_blocks(in, (struct range){0, b_panels}, team);
 }

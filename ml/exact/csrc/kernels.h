@@ -3,7 +3,9 @@
 #include "solvent.h"
 #include "vectors.h"
 #include "operations.h"
+#include "teams.h"
 #include "gemm.h"
+#include "gemm_threads.h"
 #include "wide_packing.h"
 #include "wide_gemm.h"
 #include "thin_gemm.h"
@@ -49,7 +51,6 @@
 static void run(const struct solvent_instruction *in, uint32_t step, int part, int parts, float *scratch) {
     switch (in->op) {
         case OP_QUANTIZE_INT8: quantize_int8(in, part, parts, scratch); break;
-        case OP_MATMUL_INT8: matmul_int8(in, part, parts, scratch); break;
         case OP_ADD:
         case OP_SUB:
         case OP_MUL:
@@ -100,12 +101,19 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_ATTENTION: attention(in, part, parts, scratch); break;
         case OP_LAYER_NORM: layer_norm(in, part, parts); break;
         case OP_LAYER_NORM_BACKWARD: layer_norm_backward(in, part, parts); break;
-        case OP_CONV2D: conv2d(in, part, parts, scratch); break;
         case OP_MAX_POOL: max_pool(in, part, parts); break;
         case OP_MAX_POOL_BACKWARD: max_pool_backward(in, part, parts); break;
         ELEMENTS(ELEMENT_LOOP)
         default: break;
     }
+}
+
+static void run_matmul(const struct solvent_instruction *in, struct solvent_team team) {
+    if (in->op == OP_CONV2D) conv2d(in, team);
+    else if (in->op == OP_MATMUL_INT8) matmul_int8(in, team);
+    else if (in->op == OP_MATMUL) matmul(in, team);
+    else if (in->inputs == 3) multiply_labelled_rows(in, team);
+    else batch_matmul(in, team);
 }
 
 const struct solvent_kernels KERNELS = {SET_NAME, run, run_matmul};

@@ -12,33 +12,29 @@ INLINE int suits_thin(struct operand p, struct operand q, int64_t inner) {
     return p.count >= THIN_MR && p.count <= MAX_THIN && q.row_stride == 1 && is_large;
 }
 
-INLINE int suits_wide(const struct matmul *m, int threads) {
+INLINE int suits_wide(const struct matmul *m) {
     int64_t rows = m->a.count, columns = m->b.count;
     if (rows < 64 || m->a.repeated_terms > 0) return 0;
     if (m->a.k_stride != 1) {
-        /* A is copied for each chunk. That pays if chunks are large, or if gemm.h's threads would repeat more. */
-        int copying_pays = m->a.row_stride == 1 && (LANES == 16 || threads > 2);
+        /* A is copied for each chunk. That pays if chunks are large. */
+        int copying_pays = m->a.row_stride == 1 && LANES == 16;
         return copying_pays && rows >= 256 && columns >= 128 && m->inner >= 64;
     }
     if (columns < LANES) return columns >= LANES / 2; /* gemm.h writes partial tiles once for each block of k */
     return rows >= 512 ? columns >= 128 : columns >= 256 && m->inner >= 64;
 }
 
-static enum matmul_kernel choose_kernel(const struct matmul *m, int threads) {
+static enum matmul_kernel choose_kernel(const struct matmul *m) {
     if (m->b_bf16 != NULL) return WIDE_KERNEL;
     if (m->a.triangle != DENSE) return GENERAL_KERNEL;
     if (m->a.repeated_rows == 0 && suits_thin(m->a, m->b, m->inner)) return THIN_A_KERNEL;
     if (m->a.repeated_rows == 0 && suits_thin(m->b, m->a, m->inner)) return THIN_B_KERNEL;
-    return suits_wide(m, threads) ? WIDE_KERNEL : GENERAL_KERNEL;
+    return suits_wide(m) ? WIDE_KERNEL : GENERAL_KERNEL;
 }
 
-/* The team of a thread that already has its part. */
-INLINE struct solvent_team alone(float *scratch) { return (struct solvent_team){1, 1, scratch}; }
-
-/* Compute a matmul. A triangular one needs a team of one thread. */
 static void multiply(const struct matmul *m, struct solvent_team team) {
-    switch (choose_kernel(m, team.threads)) {
-        case GENERAL_KERNEL: solvent_team_run(team, gemm_part, m, team.threads); break;
+    switch (choose_kernel(m)) {
+        case GENERAL_KERNEL: general_gemm(m, team); break;
         case WIDE_KERNEL: wide_gemm(m, team); break;
         case THIN_A_KERNEL: {
             struct thin_matmul thin = {m->a, m->b, m->inner, m->out, m->out_stride, 1};
@@ -104,31 +100,16 @@ static void multiply_matrices(const void *instruction, int part, int parts, floa
     }
 }
 
-/* Compute some rows of each matrix of a batch_matmul of f32. */
-static void multiply_rows_of_matrices(const void *instruction, int part, int parts, float *scratch) {
-    const struct solvent_instruction *in = instruction;
-    for (int64_t index = 0; index < in->size[0] * in->size[1]; index++) {
-        struct matmul m = matrix_of_batch(in, index);
-        int64_t row;
-        struct operand a = partition_operand(m.a, 1, part, parts, &row);
-        a.diagonal = row;
-        if (a.count > 0) gemm_oriented(a, m.b, m.inner, m.out + row * m.out_stride, m.out_stride, 1, scratch);
-    }
-}
-
 /* Threads take whole matrices. If there are too few, they share each. */
 static void batch_matmul(const struct solvent_instruction *in, struct solvent_team team) {
     int64_t count = in->size[0] * in->size[1];
-    struct matmul m = matrix_of_batch(in, 0);
-    if (count >= team.threads) {
-        solvent_team_run(team, multiply_matrices, in, team.parts);
-    } else if (choose_kernel(&m, team.threads) == GENERAL_KERNEL) {
-        solvent_team_run(team, multiply_rows_of_matrices, in, team.threads);
-    } else {
-        for (int64_t index = 0; index < count; index++) {
-            m = matrix_of_batch(in, index);
-            multiply(&m, solvent_team_for(team.pool, in->work / count));
-        }
+    if (count >= team.threads || prefers_whole_items(team, count, in->work)) {
+        run_units(team, multiply_matrices, in, count);
+        return;
+    }
+    for (int64_t index = 0; index < count; index++) {
+        struct matmul m = matrix_of_batch(in, index);
+        multiply(&m, team_for_stage(team, in->work / count));
     }
 }
 
@@ -145,10 +126,4 @@ static void multiply_labelled_rows(const struct solvent_instruction *in, struct 
         multiply(&m, team);
         row = labelled.last;
     }
-}
-
-static void run_matmul(const struct solvent_instruction *in, struct solvent_team team) {
-    if (in->op == OP_MATMUL) matmul(in, team);
-    else if (in->inputs == 3) multiply_labelled_rows(in, team);
-    else batch_matmul(in, team);
 }

@@ -120,16 +120,13 @@ void solvent_pool_close(struct solvent_pool *pool) {
     free_pool(pool);
 }
 
-enum {
-    MIN_PARALLEL_NANOSECONDS = 24000, /* below this, waking a sleeping thread costs more than it saves */
-    MAX_PARTS_PER_THREAD = 4,
-};
+enum { MAX_PARTS_PER_THREAD = 4 };
 
 /* The team for work that would take one core about that long. */
 struct solvent_team solvent_team_for(struct solvent_pool *pool, int64_t nanoseconds) {
     float *scratch = pool->workers[0].scratch;
-    if (pool->threads == 1 || nanoseconds < MIN_PARALLEL_NANOSECONDS) return (struct solvent_team){1, 1, scratch};
-    int64_t parts_per_thread = 1 + nanoseconds / pool->threads / (2 * MIN_PARALLEL_NANOSECONDS);
+    if (pool->threads == 1 || nanoseconds < WAKE_NANOSECONDS) return (struct solvent_team){1, 1, scratch};
+    int64_t parts_per_thread = 1 + nanoseconds / pool->threads / (2 * WAKE_NANOSECONDS);
     if (parts_per_thread > MAX_PARTS_PER_THREAD) parts_per_thread = MAX_PARTS_PER_THREAD;
     return (struct solvent_team){pool->threads, pool->threads * (int)parts_per_thread, scratch, pool->shared, pool};
 }

@@ -56,7 +56,7 @@ struct solvent_instruction {
 /* The threads that work on one instruction: all of a pool's, or only the calling one.
  *
  * parts    how many parts the work is worth. With more parts than threads, a fast core takes more than a slow one
- * scratch  the calling thread's SCRATCH_FLOATS floats
+ * scratch  the calling thread's SCRATCH_FLOATS floats. The others may use what the parts leave free of it
  * shared   with several threads, threads * SHARED_FLOATS floats that all may use */
 struct solvent_team {
     int threads, parts;
@@ -64,10 +64,13 @@ struct solvent_team {
     struct solvent_pool *pool;
 };
 
+/* For shorter work, waking a sleeping thread costs more than it saves. */
+#define WAKE_NANOSECONDS 24000
+
 /* Do part `part` of `parts` of some work. `scratch` is that of the thread which takes the part. */
 typedef void solvent_task(const void *context, int part, int parts, float *scratch);
 
-/* What an instruction set provides. `run` computes one part of an instruction. matmul and batch_matmul go to
+/* What an instruction set provides. `run` computes one part of an instruction. Matmuls and conv2d go to
  * `run_matmul`, which divides the work itself, since its threads share what they pack. */
 struct solvent_kernels {
     const char *name;

@@ -78,5 +78,6 @@ static void thin_gemm_part(const void *matmul, int part, int parts, float *scrat
     struct operand rest = m->q;
     rest.data += end;
     rest.count -= end;
-    gemm_oriented(m->p, rest, m->inner, m->out + end * m->column_stride, m->row_stride, m->column_stride, scratch);
+    gemm_oriented(m->p, rest, m->inner, m->out + end * m->column_stride, m->row_stride, m->column_stride,
+                  alone(scratch));
 }

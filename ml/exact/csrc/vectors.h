@@ -32,6 +32,7 @@ INLINE int64_t min_i64(int64_t x, int64_t limit) { return x < limit ? x : limit;
 struct range {
     int64_t first, last;
 };
+INLINE int64_t length_of(struct range range) { return range.last - range.first; }
 INLINE struct range partition(int64_t count, int part, int parts) {
     return (struct range){count * part / parts, count * (part + 1) / parts};
 }

@@ -43,8 +43,6 @@ struct wide_block {
     float *panels;
 };
 
-INLINE int64_t length_of(struct range range) { return range.last - range.first; }
-
 /* Update a tile of whole vectors with all terms of a block. */
 static __attribute__((noinline)) void wide_tile(const struct wide_block *block, int vectors, const float *a,
                                                 int64_t a_stride, const float *panel, float *to, int64_t to_stride) {

@@ -10,9 +10,11 @@ from hypothesis import strategies as st
 
 from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
+from solvent.ml.exact.selftest import SPECIALS
 from solvent.runtime.errors import ProgramError
 from tests.ml.exact.kernel_cases import execute, one_operator
 from tests.ml.exact.operands import assert_defined, floats, labels, seeds
+from tests.ml.exact.single_instructions import assert_same_as_numpy
 
 few = st.integers(1, 3)
 Pair = tuple[int, int]
@@ -91,6 +93,58 @@ def test_every_way_to_convolve_gives_the_same_bits(
     checked = one_operator("conv2d", (*stride, *sides, *spread, *apart, 1), arrays)
     backends = [CpuBackend(threads, name) for name in INSTRUCTION_SETS for threads in (1, 3)]
     assert len({tuple(execute(checked, arrays, backend=one)) for one in [*backends, NumpyBackend()]}) == 1
+
+
+DIVIDED_SHAPES = {
+    "whole images": ((30, 3, 5, 5), (48, 3, 3, 3)),
+    "shared images": ((3, 50, 21, 9), (14, 50, 5, 7)),
+    "images too large to share": ((7, 120, 160, 1), (3, 120, 2, 1)),
+    "direct": ((5, 4, 6, 34), (10, 2, 3, 3)),
+    "shared weights": ((3, 270, 11, 11), (21, 270, 1, 1)),
+    "shared pixels": ((2, 300, 7, 5), (140, 150, 3, 3)),
+    "whole groups": ((2, 17, 4, 3), (34, 1, 3, 3)),
+    "windows in place": ((70, 9, 13, 13), (41, 9, 13, 13)),
+}
+"""The shapes of an image and of weights, by what threads take or share."""
+
+
+def draw_image(shape: tuple[int, ...], seed: int) -> np.ndarray:
+    """Special values stay within the first sample, so that NaN hides few wrong sums."""
+    random = np.random.default_rng(seed)
+    image = random.standard_normal(shape, np.float32)
+    image.view(np.uint32).flat[random.integers(image[0].size, size=3)] = random.choice(SPECIALS, 3)
+    return image
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["whole images", "shared images", "direct", "whole groups"])
+@pytest.mark.parametrize("name", DIVIDED_SHAPES)
+def test_every_division_of_a_convolution_among_threads_gives_the_defined_bits(name: str) -> None:
+    image, weight = DIVIDED_SHAPES[name]
+    attributes = (*ONCE, 0, 0, 0, 0, *ONCE, *ONCE, image[1] // weight[1])
+    assert_same_as_numpy("conv2d", attributes, [draw_image(image, 1), floats(weight, 2, False)])
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_threads_gather_more_windows_than_their_scratch_holds() -> None:
+    arrays = [draw_image((800, 20, 7, 6), 1), floats((3, 20, 7, 7), 2, False)]
+    assert_same_as_numpy("conv2d", (*ONCE, 0, 0, 1, 0, *ONCE, *ONCE, 1), arrays)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", range(40))
+def test_generated_convolutions_give_the_defined_bits_on_any_number_of_threads(seed: int) -> None:
+    random = np.random.default_rng(seed)
+    images, channels, outputs, height, width = random.integers((1, 1, 1, 7, 7), (10, 12, 36, 9, 18)).tolist()
+    groups = int(random.choice([1, 1, 1, 2, 3]))
+    kernel = random.integers(1, 4, 2).tolist()
+    stride, spread, apart = random.choice([1, 1, 2], (3, 2)).tolist()
+    sides = random.integers(-1, 3, 4).tolist()
+    image = draw_image((images, groups * channels, height, width), seed)
+    weight = floats((groups * outputs, channels, *kernel), seed, False)
+    assert_same_as_numpy("conv2d", (*stride, *sides, *spread, *apart, groups), [image, weight])
 
 
 @pytest.mark.extended

@@ -13,6 +13,7 @@ from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.ml.training.hashing import compute_state_root
 from tests.ml.exact.kernel_cases import BACKENDS, execute, one_operator
 from tests.ml.exact.operands import assert_defined, floats, packed
+from tests.ml.exact.single_instructions import assert_same_as_numpy
 
 
 def assert_as_numpy(op: str, attributes: tuple[int, ...], arrays: list[np.ndarray]) -> None:
@@ -57,6 +58,22 @@ def test_quantization_is_right_at_the_edges_of_panels_and_groups(shape: tuple[in
 def test_matmul_is_right_at_the_edges_of_tiles_and_blocks(size: tuple[int, int, int]) -> None:
     rows, columns, inner = size
     assert_as_numpy("matmul_int8", (rows, columns), [*packed(rows, inner, 4), *packed(columns, inner, 5)])
+
+
+DIVIDED_SIZES = {
+    "a shared block": (131, 70, 192),
+    "shared blocks in several passes": (200, 530, 4096),
+    "few rows": (20, 300, 192),
+    "many blocks": (130, 2500, 2048),
+}
+
+
+@pytest.mark.extended(except_cases=["a shared block", "few rows"])
+@pytest.mark.thorough(except_cases=["a shared block", "few rows"])
+@pytest.mark.parametrize("name", DIVIDED_SIZES)
+def test_every_division_of_a_matmul_among_threads_gives_the_defined_bits(name: str) -> None:
+    rows, columns, inner = DIVIDED_SIZES[name]
+    assert_same_as_numpy("matmul_int8", (rows, columns), [*packed(rows, inner, 4), *packed(columns, inner, 5)])
 
 
 @pytest.mark.parametrize("among", [(-128,), (127,), (-128, 127), (-65, -64, 64, 65), (-128, -1, 0, 1, 2, 127), (0,)])

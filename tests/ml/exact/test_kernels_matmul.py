@@ -1,4 +1,4 @@
-"""The wide and thin matmul kernels against the NumPy backend, on both sides of each limit of ``csrc/matmul.h``."""
+"""The matmul kernels against the NumPy backend, on both sides of each limit of ``csrc/matmul.h``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 import pytest
 
-from solvent.ml.exact.backend import Instruction
+from solvent.ml.exact.backend import Backend, Instruction
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.ml.exact.selftest import SPECIALS
 from tests.ml.exact.single_instructions import MUCH_WORK, each_cpu_backend, run_instruction
@@ -80,10 +80,16 @@ SHAPES = {
     "bfloat16, several chunks": Shape(9, 310, 790, b_transposed=1, b_is_bf16=1),
     "bfloat16, shared panels": Shape(45, 53, 790, b_is_bf16=1),
     "bfloat16, one element": Shape(1, 1, 1, b_is_bf16=1),
+    "general, shared P": Shape(43, 331, 270),
+    "general, shared Q": Shape(101, 45, 270, a_transposed=1),
     "thin A": Shape(8, 1061, 270, a_transposed=1),
     "thin B": Shape(499, 9, 530, a_transposed=1),
 }
 LARGE_SHAPES = {
+    "general, P is shared in several passes": Shape(61, 99, 3400, a_transposed=1),
+    "general, Q is shared in several passes": Shape(99, 61, 3400, b_transposed=1),
+    "general, a shared Q of several blocks": Shape(1070, 1061, 3, a_transposed=1),
+    "general, too large for two threads to share": Shape(2060, 2051, 2, a_transposed=1),
     "several shared chunks": Shape(125, 250, 700, b_is_bf16=1),
     "the shared panels are packed twice": Shape(29, 17, 24_100, b_transposed=1, b_is_bf16=1),
     "transposed A in several passes": Shape(257, 129, 769, a_transposed=1, b_transposed=1),
@@ -109,6 +115,8 @@ LIMITS = (
     Shape(512, 128, 8),
     Shape(256, 128, 64, a_transposed=1),
     Shape(64, 4, 768),
+    Shape(32, 320, 256),
+    Shape(64, 64, 512, a_transposed=1),
     Shape(64, 14, 256),
     Shape(8, 1024, 256, a_transposed=1),
     Shape(8, 256, 1024),
@@ -146,3 +154,20 @@ def test_batches_of_strided_views_give_the_defined_bits(seed: int) -> None:
     strides = (a_strides, b_strides)
     plain = Instruction("batch_matmul", sizes, (0, 1), (2,), (joins_heads, 0), strides, MUCH_WORK, offsets=(1, 3))
     assert_same_bits(plain, a, b, shape.b_is_bf16, [2, 3 + seed % 5])
+
+
+@pytest.mark.parametrize(("size", "inner"), [(77, 20), (45, 270)])
+def test_threads_that_share_a_masked_matrix_compute_its_lower_triangle(size: int, inner: int) -> None:
+    random = np.random.default_rng(0)
+    operands = [draw_operand(random, size, inner, tiny) for tiny in (-(2**-100), 2**-100)]
+    strides = ((0, 0, inner, 1), (0, 0, 1, inner))
+    sizes = (1, 1, size, size, inner)
+    masked = Instruction("batch_matmul", sizes, (0, 1), (2,), (0, 1), strides, MUCH_WORK, offsets=(0, 0))
+
+    def compute_triangle(backend: Backend) -> np.ndarray:
+        result = run_instruction(backend, masked, operands, size * size)
+        return np.tril(np.frombuffer(result, np.uint32).reshape(size, size))
+
+    expected = compute_triangle(NumpyBackend())
+    for backend, threads in each_cpu_backend(ALL_THREADS):
+        assert np.array_equal(compute_triangle(backend), expected), (backend.name, threads)
