@@ -2,6 +2,11 @@
 
 docs/design/finality.md, "Skipping sets", has the safety argument. The records are part of the certificate format, and
 never change.
+
+A skip needs all three of its conditions there. Without the first, a forger could present a block that honest members of
+the trusted set precommitted as a minority, on a fork that was then abandoned. Without the second, it could present a
+set of its own. Without the third, it could pair that abandoned block with an invented or abandoned set change that
+gives those members a quorum.
 """
 
 from __future__ import annotations
