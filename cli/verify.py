@@ -25,12 +25,11 @@ from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.cli.verification import FILE_HINT, TITLES, Verification, has_rows, list_further_options, run_verification
 from solvent.errors import BadAddress
-from solvent.machine.resources import count_cores
+from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.patching import assigning
 from solvent.terminal import printable_message
 
-MAX_THREADS = 256
 FAILED_EXIT_CODE = 1
 UNCONFIRMED_EXIT_CODE = 3
 """Not 2, which is click's code for wrong usage."""

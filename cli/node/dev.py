@@ -23,7 +23,7 @@ from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import ChildProcesses
 from solvent.cli.service import Service
-from solvent.machine.resources import count_cores
+from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
     DEVELOPMENT_BALANCE,
@@ -102,7 +102,7 @@ SECTIONS = {
 @click.option("--workers", is_flag=True, help="Also run a solver, a verifier and a whistleblower.")
 @click.option(
     "--threads",
-    type=click.IntRange(1, 256),
+    type=click.IntRange(1, MAX_THREADS),
     help="With --workers: let each worker use this many CPU cores per job. Default: all that this process may use.",
 )
 @click.option("--quiet", is_flag=True, help="Do not print a line per block. Implied by --workers.")
@@ -130,7 +130,7 @@ def command(
     """
     if options["threads"] and not workers:
         raise click.UsageError("--threads is for the workers: add --workers")
-    threads = (options["threads"] or min(count_cores(), 256)) if workers else 0
+    threads = (options["threads"] or min(count_cores(), MAX_THREADS)) if workers else 0
     run_development(load_chain(chain), base_path, temporary, quiet, serving, options["block_time"], threads)
 
 

@@ -26,6 +26,7 @@ from solvent.cli.url_options import take_url_policy, url_options
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.machine.directories import expand_home
+from solvent.machine.resources import MAX_THREADS
 from solvent.ml.progress import reporting
 from solvent.ml.submitter import Hosting, Request, Start, option_declarations
 from solvent.ml.submitter.accounting.task_names import TASK_ID, find_task
@@ -236,7 +237,7 @@ JSON = option("--json", "as_json", is_flag=True, callback=_hide_progress, help="
 STEPS = option("--steps", type=COUNT, help="Train for this many steps. Default: the file's STEPS.")
 BATCH_SIZE = option("--batch-size", type=COUNT, help="Use this many samples per step. Default: the file's BATCH_SIZE.")
 model_option = partial(option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
-threads_option = partial(option, "--threads", default=2, show_default=True, type=click.IntRange(1, 256))
+threads_option = partial(option, "--threads", default=2, show_default=True, type=click.IntRange(1, MAX_THREADS))
 task_command = combine(TASK_ARGUMENT, NODE_URL, JSON)
 """The parameters of a command about one task on chain."""
 model_command = combine(click.argument("name", metavar="TASK", type=TaskType(for_weights=True)), NODE_URL, JSON)

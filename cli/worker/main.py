@@ -36,7 +36,7 @@ from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
 from solvent.machine.directories import data_path
-from solvent.machine.resources import count_cores, total_memory
+from solvent.machine.resources import MAX_THREADS, count_cores, total_memory
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.node.signals import get_stop_signals
 from solvent.runtime.errors import SolventError
@@ -111,7 +111,7 @@ _options = combine(
         help="Compute on the CPU or on NVIDIA GPUs: cuda is the first, and cuda:0,cuda:1 are two, numbered among those "
         "in CUDA_VISIBLE_DEVICES. Exact tasks give the same bits on all.",
     ),
-    option_with_default("--threads", 1, click.IntRange(1, 256), "Use this many CPU cores per job."),
+    option_with_default("--threads", 1, click.IntRange(1, MAX_THREADS), "Use this many CPU cores per job."),
     click.option(
         "--jobs",
         type=click.IntRange(1, 256),

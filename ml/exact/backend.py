@@ -27,9 +27,6 @@ Array = np.ndarray
 At = tuple[int, int]
 """A buffer, and a byte in it."""
 
-MAX_THREADS = 256
-"""The most threads that the C kernels can use."""
-
 FLOAT_OPCODES = {
     "add": Opcode.ADD_F32,
     "sub": Opcode.SUB_F32,

@@ -22,8 +22,9 @@ from typing import Any
 
 import numpy as np
 
+from solvent.machine.resources import MAX_THREADS
 from solvent.ml.exact import operator_header
-from solvent.ml.exact.backend import MAX_THREADS, FpuModeError, Instruction, KernelsMissing, Placement
+from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placement
 from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
 from solvent.ml.exact.record import code_words, fill_record

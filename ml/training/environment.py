@@ -33,7 +33,7 @@ LIBRARIES = {
 """The packages whose versions are recorded, by module."""
 RUNNING = {"python": platform.python_version(), "solvent": VERSION}
 """The versions that run. An editable installation's metadata would name the release that it was installed with."""
-MAX_THREADS = 1024
+MAX_TORCH_THREADS = 1024
 MAX_VERSIONS = 64
 WORD = re.compile(r"[\w.+!-]{1,64}", re.ASCII)
 
@@ -51,14 +51,16 @@ class Environment:
         versions = dict(RUNNING)
         for module, package in LIBRARIES.items():
             versions[package] = str(getattr(sys.modules.get(module), "__version__", ""))
-        return cls(min(threads, MAX_THREADS), {name: text for name, text in versions.items() if WORD.fullmatch(text)})
+        return cls(
+            min(threads, MAX_TORCH_THREADS), {name: text for name, text in versions.items() if WORD.fullmatch(text)}
+        )
 
     @classmethod
     def parse(cls, document: Mapping[str, Any]) -> Environment:
         """Read an untrusted JSON object, in which later releases may have more fields. Raises `ArtifactError`."""
         threads = document.get("threads")
-        if type(threads) is not int or not 1 <= threads <= MAX_THREADS:
-            raise ArtifactError(f"`threads` must be an integer from 1 to {MAX_THREADS:,}")
+        if type(threads) is not int or not 1 <= threads <= MAX_TORCH_THREADS:
+            raise ArtifactError(f"`threads` must be an integer from 1 to {MAX_TORCH_THREADS:,}")
         versions = document.get("versions")
         if not isinstance(versions, dict) or len(versions) > MAX_VERSIONS:
             raise ArtifactError(f"`versions` must be an object with at most {MAX_VERSIONS} entries")

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
+MAX_THREADS = 256
+"""The most threads that the C kernels can use."""
 PROC = Path("/proc")
 _MEMORY_FILES = (
     ("memory.max", "memory.current", "inactive_file"),

@@ -36,7 +36,7 @@ from torch import Tensor
 
 from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
-from solvent.machine.resources import count_cores
+from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.capture.init.lazy_weights import (
     as_state_array,
     find_stored,
@@ -50,7 +50,6 @@ from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
-from solvent.ml.exact.backend import MAX_THREADS
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import Advance, stage
 from solvent.ml.training.atomic_files import write_atomically

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.formats.state_files import StoredState
-from solvent.machine.resources import count_cores
+from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.exact.executor import Executor
 from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.progress import stage, transferring
@@ -168,7 +168,7 @@ class TaskCheckpoints:
         program = check_bytes(record.train)
         if (program.root, record.data_root) != (self._spec.program, self._spec.data.root):
             raise NoResult(NOT_KEPT.format(task=self._task_id.hex()))
-        return Executor(program, count_cores())
+        return Executor(program, min(count_cores(), MAX_THREADS))
 
     @cached_property
     def _replay_inputs(self) -> JobInputs:
