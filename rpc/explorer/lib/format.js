@@ -174,7 +174,8 @@ export const isoTime = (milliseconds) => {
 };
 
 // eslint-disable-next-line no-control-regex
-const UNSAFE = /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]/gu;
+const UNSAFE =
+  /[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ud800-\udfff]/gu;
 
 /** Truncate untrusted text, and replace control, bidirectional and invisible characters with a visible mark. */
 export function sanitize(text, limit = 400) {
