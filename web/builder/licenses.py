@@ -31,6 +31,7 @@ def add_licenses(site: Path, cache: Path) -> None:
 
 def _list_licenses(cache: Path) -> Iterator[tuple[str, str]]:
     yield "Solvent", (ROOT / "LICENSE").read_text("utf-8")
+    yield "The example's rows", (ROOT / "ml" / "training" / "digits" / "NOTICE").read_text("utf-8")
     yield f"{PYODIDE.name} {PYODIDE.version}", PYODIDE_NOTICE
     folders = {LIBSODIUM: fetch_npm_package(LIBSODIUM, cache)} | {wheel: fetch_wheel(wheel, cache) for wheel in WHEELS}
     for package, folder in folders.items():
