@@ -66,12 +66,7 @@ def judge(lab: Lab, case: Case, has_claims: bool = True) -> Judgement:
     truth = Truth(world, case)
     lab.patches.setenv("XDG_DATA_HOME", str(lab.folder / "reader"))
     with TemporaryDirectory() as scratch, chdir(lab.place(truth.script)):
-        folder = shutil.copytree(world.folder, Path(scratch, "model"))
-        if case.edit:
-            edits.edit_folder(world, folder, case.edit)
-        if case.forged not in ("", SIDE_CHAIN):
-            edits.forge_record(folder / (world.scores[0].path if case.forges_score else edits.CERTIFICATE), case.forged)
-
+        folder = publish(world, case, Path(scratch, "model"))
         output = _verify(truth, folder, "--json")
         faults = [*_judge_output(truth, output, has_claims), *_judge_honest(truth, output, has_claims)]
         if case.reads_text and has_claims:
@@ -82,6 +77,16 @@ def judge(lab: Lab, case: Case, has_claims: bool = True) -> Judgement:
             after = _verify(reduced, folder, "--json")
             faults += [*_judge_output(reduced, after, has_claims), *_judge_removal(case, output, after)]
     return Judgement(output, list(dict.fromkeys(faults)))
+
+
+def publish(world: World, case: Case, folder: Path) -> Path:
+    """Write a world's folder with a case's edit and forgery."""
+    shutil.copytree(world.folder, folder)
+    if case.edit:
+        edits.edit_folder(world, folder, case.edit)
+    if case.forged not in ("", SIDE_CHAIN):
+        edits.forge_record(folder / (world.scores[0].path if case.forges_score else edits.CERTIFICATE), case.forged)
+    return folder
 
 
 # -- The command line -------------------------------------------------------------------------------------------------
@@ -95,13 +100,13 @@ def _verify(truth: Truth, folder: Path, *more: str) -> Output:
     trusted = ["--url", URL] if node else ["--genesis", world.site.genesis.hex()]
     if case.options.node == UNANCHORED:
         trusted = []
-    allowed = [word for name in _list_allowed(world, case) for word in ("--allow", name)]
+    allowed = [word for name in list_allowed(world, case) for word in ("--allow", name)]
     arguments = [folder, *trusted, *allowed, *_list_inputs(truth), "--threads", 1, *more]
     seed_generators(str(case.seed))
     return run_verify([str(argument) for argument in arguments], node, case.seed)
 
 
-def _list_allowed(world: World, case: Case) -> Iterator[str]:
+def list_allowed(world: World, case: Case) -> Iterator[str]:
     allow = case.options.allow
     if "card" in allow:
         yield edits.CARD

@@ -1,0 +1,199 @@
+"""What a reader does on the page, and what it shows."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from selenium.webdriver.common.keys import Keys
+
+from tests.web.folders import Inputs, flip_last_bit
+from tests.web.page import Page
+from web.browser import open_chromium, serve
+
+pytestmark = pytest.mark.thorough
+
+REPLAYED = ["checked", "you replayed all 12 segments, bit for bit"]
+OTHER_GENESIS = "0x" + "12" * 32
+HOSTILE = "<img src=x onerror=alert(1)>$(id)\u202e\u061cgnp\x1b\n"
+STOP_AT_FIRST_LOSS = """
+new MutationObserver((_, observer) => {
+  if (!document.getElementById("loss-curve")) return;
+  observer.disconnect();
+  window.shownPercent = document.querySelector("[role=progressbar]").ariaValueNow;
+  document.getElementById("stop").click();
+}).observe(document.body, { childList: true, subtree: true });
+"""
+
+
+def test_the_example_replays_and_takes_its_genesis_hash_along(page: Page, example: Inputs) -> None:
+    report = page.run("#example")
+    assert report["verdict"] == "verified"
+    assert REPLAYED in report["claims"]
+    assert "at step 625" in page.one("#output").text
+
+    page.pick("model", example.folder)
+    assert page.one("#genesis").get_property("value") == ""
+    page.click("#verify")
+    assert page.one("#problem").text == "Enter the genesis hash of a network that you trust."
+    assert not page.all("#verdict")
+
+
+def test_a_verified_folder_offers_its_replay(page: Page, example: Inputs) -> None:
+    assert REPLAYED not in page.check_as_command(example)["claims"]
+    assert REPLAYED in page.run("#replay-all")["claims"]
+    start = f"solvent verify model --genesis {example.genesis}"
+    assert [command.text for command in page.all(".command")] == [f"{start} --replay all", f"{start} --task FILE"]
+
+
+def test_a_lora_replays_with_the_losses_of_its_trainer(page: Page, lora_and_losses: tuple[Inputs, list[float]]) -> None:
+    lora, losses = lora_and_losses
+    assert page.check_as_command(lora)["verdict"] == "verified"
+    shown = []
+    for key in (Keys.HOME, *[Keys.RIGHT] * 7):
+        page.one("#loss-curve > svg").send_keys(key)
+        shown.append(float(page.one(".reading").text.split()[-1]))
+    assert shown == pytest.approx(losses, abs=1e-4)
+    # The engine has just seen the base.
+    assert page.check_as_command(replace(lora, base=None))["verdict"] == "unconfirmed"
+
+
+@pytest.mark.parametrize("pattern", ["model.safetensors", "reproduce/inputs/data-*"])
+def test_a_flipped_bit_fails_in_a_file_that_has_just_passed(page: Page, example: Inputs, pattern: str) -> None:
+    inputs = replace(example, replay="1")
+    assert page.check(inputs)["verdict"] == "verified"
+    path = next(example.folder.glob(pattern))
+    before = path.stat()
+    path.write_bytes(flip_last_bit(path.read_bytes()))
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert page.check_as_command(inputs)["verdict"] == "failed"
+
+
+def test_only_the_readers_genesis_hash_counts(page: Page, lora: Inputs) -> None:
+    assert page.check_as_command(replace(lora, genesis=OTHER_GENESIS))["verdict"] == "failed"
+    assert page.check_as_command(replace(lora, genesis=""))["reason"] == "you named no chain that you trust"
+    page.one("#genesis").send_keys("0x12", Keys.ENTER)
+    assert page.one("#problem").text == "A genesis hash is 0x and 64 hex digits."
+
+
+def test_any_change_of_an_input_removes_the_verdict(page: Page, lora: Inputs) -> None:
+    page.enter(lora)
+    changes = (
+        lambda: page.one("#genesis").send_keys(" "),
+        lambda: page.fill(allow="notes.json"),
+        lambda: page.click("#base [aria-label=Remove]"),
+        lambda: page.drop("model", lora.folder),
+        lambda: page.drop("model", lora.folder / "certificate.json"),
+    )
+    for change in changes:
+        assert page.run("#verify")["verdict"] == "verified"
+        change()
+        assert not page.all("#verdict")
+    assert "That is a file" in page.one("#model").text
+
+
+@pytest.mark.parametrize("gesture", ["pick", "drop"])
+def test_a_parent_folder_is_opened_only_if_it_has_nothing_else(page: Page, example: Inputs, gesture: str) -> None:
+    parent = example.folder.parent
+    (parent / "__MACOSX" / "model").mkdir(parents=True)
+    for name in (".DS_Store", "__MACOSX/model/._certificate.json", "model/.DS_Store", "model/Thumbs.db"):
+        (parent / name).write_bytes(b"\0\5\26\7")
+    getattr(page, gesture)("model", parent)
+    page.fill(genesis=example.genesis)
+    assert page.run("#verify")["verdict"] == "verified"
+
+    (parent / "model.safetensors").write_text("other weights")
+    getattr(page, gesture)("model", parent)
+    assert f"such as {parent.name}/model" in page.one("#model [role=alert]").text
+    assert not page.all("#model.filled")
+
+
+def test_a_drop_has_every_file_and_empty_folder(page: Page, example: Inputs) -> None:
+    for number in range(150):  # a browser lists 100 at a time
+        (example.folder / f"{number}.json").touch()
+    (example.folder / "tokenizer.model").mkdir()
+    page.drop("model", example.folder)
+    page.fill(genesis=example.genesis)
+    assert page.run("#verify")["unconfirmed"] == example.run_command()["unconfirmed"] != []
+
+
+def link_as_snapshot(folder: Path, repository: Path) -> Path:
+    """Lay a folder out as the Hugging Face cache does."""
+    snapshot = shutil.copytree(folder, repository / "snapshots" / ("a" * 40))
+    (repository / "blobs").mkdir()
+    for number, path in enumerate([path for path in snapshot.rglob("*") if path.is_file()]):
+        blob = path.rename(repository / "blobs" / str(number))
+        path.symlink_to(os.path.relpath(blob, path.parent))
+    return snapshot
+
+
+def test_snapshots_of_the_hub_cache_replay(page: Page, lora: Inputs, tmp_path: Path) -> None:
+    assert lora.base
+    base = link_as_snapshot(lora.base, tmp_path / "models--owner--base")
+    adapter = link_as_snapshot(lora.folder, tmp_path / "models--owner--adapter")
+    assert page.check(replace(lora, folder=adapter, base=base))["verdict"] == "verified"
+    page.drop("base", base)
+    assert "use Choose" in page.one("#base").text
+    page.drop("base", base / "model.safetensors")
+    assert page.run("#replay")["verdict"] == "verified"
+
+
+def test_the_text_of_a_folder_stays_text(page: Page, example: Inputs, tmp_path: Path) -> None:
+    inputs = example.copy_to(tmp_path / (HOSTILE + "W" * 150))
+    (inputs.folder / f"{HOSTILE}.json").touch()
+    assert "<img src=x" in page.check_as_command(inputs)["unconfirmed"][0]
+    assert not page.all("img")
+    assert not {"\u202e", "\u061c", "\x1b"} & set(page.script("return document.body.textContent"))
+    assert page.one(".command").text.startswith("solvent verify DIR ")
+    for width in (390, 1280):
+        page.resize(width)
+        assert page.script("return document.documentElement.scrollWidth") <= width
+
+
+def test_stop_claims_nothing_and_the_page_works_afterwards(page: Page, example: Inputs) -> None:
+    page.script(STOP_AT_FIRST_LOSS)
+    report = page.check(replace(example, replay="all"))
+    assert (report["verdict"], report["claims"]) == ("stopped", [])
+    assert 0 <= int(page.script("return shownPercent")) <= 100
+    assert page.run("#verify")["verdict"] == "verified"
+
+
+def test_a_model_that_is_too_large_gets_the_command_and_no_blame(page: Page, example: Inputs) -> None:
+    os.truncate(example.folder / "model.safetensors", 2**31)
+    report = page.check(example)
+    assert (report["verdict"], report["claims"]) == ("unchecked", [])
+    assert "only files under 2 GiB" in report["reason"]
+    assert page.one(".command").text == f"solvent verify model --genesis {example.genesis}"
+
+
+def test_the_policy_refuses_another_server(page: Page, tmp_path: Path, requests: list[str]) -> None:
+    with serve(tmp_path) as other:
+        assert page.script("return fetch(arguments[0], { mode: 'no-cors' }).then(() => false, () => true)", other)
+    assert f"GET {other}" not in requests
+    assert "Content Security Policy" in str(page.driver.get_log("browser"))
+
+
+def test_a_browser_without_fused_multiply_add_only_verifies(site: Path, example: Inputs) -> None:
+    with serve(site) as url, open_chromium("--js-flags=--no-enable-fma3") as driver:
+        page = Page(driver, url)
+        assert page.check_as_command(example)["verdict"] == "verified"
+        assert not page.all("#replay-all")
+        report = page.run("#replay")
+        assert report["verdict"] == "unconfirmed"
+        assert "multiply-add" in page.one(".notice").text
+        assert page.one(".command").text.endswith("--replay all")
+
+
+def test_a_page_that_cannot_start_says_what_to_do(site: Path, example: Inputs, tmp_path: Path) -> None:
+    incomplete = shutil.copytree(site, tmp_path / "site", ignore=shutil.ignore_patterns("worker.js"))
+    with serve(incomplete) as url, open_chromium() as driver:
+        page = Page(driver, (site / "index.html").as_uri())
+        assert "python3 -m http.server" in page.one("main").text
+        assert not page.one("form").is_displayed()
+
+        page = Page(driver, url)
+        assert page.check(example)["verdict"] == "unchecked"
+        assert page.one(".command").text.startswith("solvent verify model")

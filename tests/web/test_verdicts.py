@@ -1,0 +1,56 @@
+"""The page says what the command says, sentence for sentence. One engine checks all the folders."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.solvent.certificates.chains import rewrite_digests
+from tests.web import folders
+from tests.web.folders import CASES, MALFORMATIONS, Inputs
+from tests.web.page import Page
+
+pytestmark = pytest.mark.thorough
+
+
+@pytest.fixture(scope="module")
+def generated(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Inputs]:
+    return folders.generate_claims(tmp_path_factory.mktemp("claims"))
+
+
+def spoil(path: Path, malformation: str) -> None:
+    path.write_bytes(MALFORMATIONS[malformation](path.read_bytes()))
+
+
+def test_the_generated_folders_have_every_verdict_on_a_claim(generated: dict[int, Inputs]) -> None:
+    assert len(generated) >= 50
+    assert {inputs.run_command()["verdict"] for inputs in generated.values()} == {"verified", "unconfirmed", "failed"}
+
+
+@pytest.mark.parametrize("seed", [case.seed for case in CASES])
+def test_a_generated_folder_gets_the_report_of_the_command(page: Page, generated: dict[int, Inputs], seed: int) -> None:
+    page.check_as_command(generated[seed])
+
+
+@pytest.mark.parametrize("malformation", MALFORMATIONS)
+def test_malformed_weights_fail_as_in_the_command(page: Page, lora: Inputs, malformation: str) -> None:
+    spoil(lora.folder / "adapter_model.safetensors", malformation)
+    rewrite_digests(lora.folder)
+    assert page.check_as_command(lora)["verdict"] == ("unchecked" if "LFS" in malformation else "failed")
+
+
+@pytest.mark.parametrize("malformation", MALFORMATIONS)
+def test_malformed_rows_get_the_report_of_the_command(page: Page, lora: Inputs, malformation: str) -> None:
+    spoil(next(lora.folder.glob("reproduce/inputs/data-*")), malformation)
+    page.check_as_command(lora)
+
+
+@pytest.mark.parametrize("malformation", MALFORMATIONS)
+def test_a_malformed_base_accuses_nobody(page: Page, lora: Inputs, tmp_path: Path, malformation: str) -> None:
+    assert lora.base
+    base = shutil.copytree(lora.base, tmp_path / "base")
+    spoil(base / "model.safetensors", malformation)
+    assert page.check_as_command(replace(lora, base=base))["verdict"] != "failed"
