@@ -113,7 +113,7 @@ def main() -> None:
         build = Build(unpack_release(release, Path(folder, "sources"))) if release in ALL_COMMITS else CURRENT
         version = build.read_version()
         if version != release:
-            parser.error(f"the sources have version {version}, not {release}: set solvent.__version__ first")
+            parser.error(f"the sources have version {version}, not {release}: set it in solvent/version.py")
         expected = write_data(build)
         if not (target / SURFACE_FILE).exists():
             build.python("-m", "tests.compat.surface", "--record", release)

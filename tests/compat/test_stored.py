@@ -196,6 +196,13 @@ def test_a_certified_training_replays_from_its_notebook(file: Path, tmp_path: Pa
 
 
 @pytest.mark.extended
+def test_a_folder_with_its_data_replays_without_the_notebook(tmp_path: Path) -> None:
+    file = DATA / "0.6.1" / "certified.tar.xz"
+    report = verify(file, unpack(file, tmp_path), "--replay", "all")
+    assert (report["verdict"], report["replayed"]) == ("verified", 4), report
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("is_changed", [False, True], ids=["today", "with a new field and another compiler"])
 @each("notebook.py")
 def test_a_notebook_loads_its_models_and_pays_nothing(
