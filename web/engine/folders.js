@@ -97,14 +97,14 @@ class ReaderFiles {
         this.refuse("EFBIG", new EngineError("memory", "", message));
       }
     },
-    read: ({ node }, heap, address, length, position) => this.read(node, heap, address >>> 0, length, position),
+    read: ({ node }, heap, address, length, position) => this.read(node, heap, address, length, position),
     llseek: (stream, offset, whence) => {
       const position = offset + [0, stream.position, stream.node.file?.size ?? 0][whence];
       return position >= 0 ? position : this.refuse("EINVAL");
     },
     // WebAssembly has no virtual memory, so a mapping is a copy. munmap frees it.
     mmap: ({ node }, length, position) => {
-      const address = this.emscripten.mmapAlloc(length) >>> 0;
+      const address = this.emscripten.mmapAlloc(length);
       if (!address) this.refuse("ENOMEM", new EngineError("memory", `${node.name}: ${length} bytes`));
       this.read(node, this.emscripten.HEAP8, address, length, position);
       return { ptr: address, allocated: true };

@@ -6,6 +6,8 @@ import { loadPyodide } from "./vendor/pyodide.js";
 
 const ARCHIVES = ["python.bin", "libraries.bin", "solvent.bin"];
 const TAR_BLOCK = 512;
+const PAGE_BYTES = 64 * 1024;
+const MAX_MEMORY_BYTES = 2 ** 31 - PAGE_BYTES;
 
 /** Fetch a file of the build. They are compressed there, since not every server compresses. */
 async function download(name) {
@@ -51,6 +53,18 @@ function startInterpreter(files) {
   });
 }
 
+/**
+ * Make allocations fail at 2 GiB. Pyodide would grow to 4 GiB, but some of its JavaScript takes higher addresses for
+ * negative ones, and silently reads zeros there.
+ */
+function limitMemory() {
+  const grow = WebAssembly.Memory.prototype.grow;
+  WebAssembly.Memory.prototype.grow = function (pages) {
+    if (this.buffer.byteLength + pages * PAGE_BYTES > MAX_MEMORY_BYTES) throw new RangeError("out of memory");
+    return grow.call(this, pages);
+  };
+}
+
 function install(FS, folder, files) {
   for (const [name, content] of files) {
     const path = `${folder}/${name}`;
@@ -63,6 +77,7 @@ export async function startPython(onStage) {
   onStage("download");
   const [interpreter, ...packages] = (await Promise.all(ARCHIVES.map(download))).map(readArchive);
   onStage("python");
+  limitMemory();
   const pyodide = await startInterpreter(new Map(interpreter));
   const sitePackages = pyodide.runPython("import site; site.getsitepackages()[0]");
   for (const files of packages) install(pyodide.FS, sitePackages, files);
