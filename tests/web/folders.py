@@ -15,7 +15,9 @@ import pytest
 from click.testing import CliRunner
 
 import solvent
+from solvent.certificates.verifying import verify_unanchored
 from solvent.cli.verify import command
+from solvent.ml.training.saved_models import input_files
 from tests.finetuning.claims.cases import CYCLE, HONEST, PLAIN, UNANCHORED, Case
 
 WORLDS = (
@@ -114,8 +116,19 @@ def train_lora(home: Path) -> tuple[Inputs, list[float]]:
             data_collator=transformers.DataCollatorForLanguageModeling(tokenizer, mlm=False),
         )
         solvent.train(trainer, certify="adapter", include_data=True, **notebook.terms)
+    _leave_out_base(home / "adapter")
     losses = [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
     return Inputs(home / "adapter", notebook.site.genesis.hex(), "all", home / "base"), losses
+
+
+def _leave_out_base(folder: Path) -> None:
+    """A folder includes a local base. Make it like one whose base is on the hub."""
+    spec = verify_unanchored(folder).certified.last.spec
+    leaves = input_files.read_start_leaves(folder, spec)
+    assert leaves is not None
+    tensors = input_files.read_start_tensors(folder, spec, leaves)
+    fresh = {name: tensor for name, tensor in tensors.items() if "lora_" in name or "inv_freq" in name}
+    input_files.write_start(folder, spec, leaves, fresh)
 
 
 def flip_last_bit(content: bytes) -> bytes:

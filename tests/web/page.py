@@ -103,7 +103,7 @@ class Page:
     def run(self, button: str) -> dict[str, Any]:
         """Press a button, and return the report that it leads to."""
         self.click(button)
-        self.one("#verdict, [role=alert]:not(:empty)")
+        self.one("#verdict, #problem:not(:empty)")
         assert self.all("#verdict"), self.one("form").text
         report: dict[str, Any] = self.script(READ_REPORT, [*LISTS, "unconfirmed"])
         return report

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.thorough
 
 REPLAYED = ["checked", "you replayed all 12 segments, bit for bit"]
 OTHER_GENESIS = "0x" + "12" * 32
-HOSTILE = "<img src=x onerror=alert(1)>$(id)\u202e\u061cgnp\x1b\n"
+HOSTILE = "<img src=x onerror=alert(1)>$(id)\u202e\u061cgnp\x1b"
 STOP_AT_FIRST_LOSS = """
 new MutationObserver((_, observer) => {
   if (!document.getElementById("loss-curve")) return;
@@ -125,25 +125,32 @@ def link_as_snapshot(folder: Path, repository: Path) -> Path:
     snapshot = shutil.copytree(folder, repository / "snapshots" / ("a" * 40))
     (repository / "blobs").mkdir()
     for number, path in enumerate([path for path in snapshot.rglob("*") if path.is_file()]):
-        blob = path.rename(repository / "blobs" / str(number))
+        blob = path.rename(repository / "blobs" / f"{number:064x}")
         path.symlink_to(os.path.relpath(blob, path.parent))
     return snapshot
 
 
-def test_snapshots_of_the_hub_cache_replay(page: Page, lora: Inputs, tmp_path: Path) -> None:
+def test_a_base_is_read_from_the_hub_cache_although_links_are_hidden(page: Page, lora: Inputs, tmp_path: Path) -> None:
     assert lora.base
-    base = link_as_snapshot(lora.base, tmp_path / "models--owner--base")
-    adapter = link_as_snapshot(lora.folder, tmp_path / "models--owner--adapter")
-    assert page.check(replace(lora, folder=adapter, base=base))["verdict"] == "verified"
-    page.drop("base", base)
-    assert "use Choose" in page.one("#base").text
-    page.drop("base", base / "model.safetensors")
+    repository = tmp_path / "models--owner--base"
+    snapshot = link_as_snapshot(lora.base, repository)
+    assert page.check_as_command(replace(lora, base=repository))["verdict"] == "verified"
+    page.drop("base", snapshot)
+    assert "models--" in page.one("#base [role=alert]").text
+    page.drop("base", snapshot / "model.safetensors")
     assert page.run("#replay")["verdict"] == "verified"
+
+
+def test_a_model_in_the_hub_cache_gets_advice_and_no_blame(page: Page, lora: Inputs, tmp_path: Path) -> None:
+    repository = tmp_path / "models--owner--adapter"
+    for folder in (link_as_snapshot(lora.folder, repository), repository):
+        page.pick("model", folder)
+        assert "hf download --local-dir" in page.one("#model [role=alert]").text
 
 
 def test_the_text_of_a_folder_stays_text(page: Page, example: Inputs, tmp_path: Path) -> None:
     inputs = example.copy_to(tmp_path / (HOSTILE + "W" * 150))
-    (inputs.folder / f"{HOSTILE}.json").touch()
+    (inputs.folder / f"{HOSTILE}\n.json").touch()
     assert "<img src=x" in page.check_as_command(inputs)["unconfirmed"][0]
     assert not page.all("img")
     assert not {"\u202e", "\u061c", "\x1b"} & set(page.script("return document.body.textContent"))

@@ -2,6 +2,9 @@
 // empty subfolder is null. A single file, which can be a base model, also has `isFile`.
 
 const CERTIFICATE = "certificate.json";
+const WEIGHTS_SUFFIX = ".safetensors";
+/** The Hugging Face cache has its files here. Their names are symbolic links, which Chromium hides from a page. */
+const HUB_BLOB = /(^|\/)blobs\/[0-9a-f]{40,64}$/;
 const MAX_ENTRIES = 100_000;
 /** What Finder and Explorer leave beside a folder that they have unpacked. */
 const LITTER = /^__MACOSX(\/|$)|(^|\/)(\.DS_Store|desktop\.ini|Thumbs\.db)$/i;
@@ -14,7 +17,7 @@ function requireFew(entries) {
 }
 
 export function readPicked(files) {
-  if (!files.length) throw new FolderError("The browser found no files in that folder.");
+  if (!files.length) return { name: "", entries: [] };
   requireFew(files);
   const [name] = files[0].webkitRelativePath.split("/");
   return { name, entries: files.map((file) => ({ path: file.webkitRelativePath.slice(name.length + 1), file })) };
@@ -50,10 +53,6 @@ export async function readDropped(transfer) {
   if (isFile) return { name, isFile, entries: [{ path: name, file: transfer.files[0] }] };
   const entries = [];
   await collect(items[0], "", entries);
-  if (!entries.some(({ file }) => file))
-    throw new FolderError(
-      "The browser found no files in that folder. If it has symbolic links, as in the Hugging Face cache, use Choose.",
-    );
   return { name, entries };
 }
 
@@ -65,7 +64,11 @@ export function findModel(folder) {
   if (folder.isFile) throw new FolderError("That is a file. Drop the model's folder, and unpack an archive first.");
   const paths = folder.entries.map(({ path }) => path).filter((path) => !LITTER.test(path));
   const nested = paths.filter((path) => path.endsWith(`/${CERTIFICATE}`));
-  if (paths.includes(CERTIFICATE) || !nested.length) return folder;
+  if (paths.includes(CERTIFICATE)) return folder;
+  if (!nested.length)
+    throw new FolderError(
+      `The browser found no ${CERTIFICATE} there. If the folder is in the Hugging Face cache, get a copy without symbolic links: hf download --local-dir.`,
+    );
 
   const shortest = nested.reduce((path, other) => (other.length < path.length ? other : path));
   const prefix = shortest.slice(0, -CERTIFICATE.length);
@@ -76,9 +79,20 @@ export function findModel(folder) {
   return { name, entries: inside.map(({ path, file }) => ({ path: path.slice(prefix.length), file })) };
 }
 
-export function requireWeights(folder) {
-  if (folder.entries.some(({ path }) => path.endsWith(".safetensors"))) return folder;
-  throw new FolderError("The browser found no .safetensors file there.");
+/** A blob of the Hugging Face cache gets a suffix if it begins as a safetensors file does: a length, then JSON. */
+async function nameBlob({ path, file }) {
+  const isWeights = file && HUB_BLOB.test(path) && (await file.slice(4, 9).text()) === "\0\0\0\0{";
+  return { path: isWeights ? path + WEIGHTS_SUFFIX : path, file };
+}
+
+/** A base model's files. Their names prove nothing: the verifier finds tensors by their certified hashes. */
+export async function findBase(folder) {
+  if (folder.isFile) return folder;
+  const entries = await Promise.all(folder.entries.map(nameBlob));
+  if (entries.some(({ path }) => path.endsWith(WEIGHTS_SUFFIX))) return { ...folder, entries };
+  throw new FolderError(
+    "The browser found no safetensors file there. In the Hugging Face cache, choose the whole models--… folder, not a snapshot.",
+  );
 }
 
 async function download(name, read) {

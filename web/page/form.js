@@ -1,7 +1,7 @@
 // The reader's inputs: two folders, the genesis hash, and the command's options.
 
 import { FolderField } from "./folder_field.js";
-import { fetchExample, findModel, readDropped, requireWeights } from "./folders.js";
+import { fetchExample, findBase, findModel, readDropped } from "./folders.js";
 
 const OWN_HINT = "Anybody can start a chain. Get the hash from its operators, never from the model's folder or card.";
 const EXAMPLE_HINT = "This is the example's development chain. For your own folder, enter a hash that you trust.";
@@ -34,7 +34,7 @@ export class Form {
     });
     this.base = new FolderField("base", {
       prompt: "Drop its folder, or a safetensors file",
-      accept: requireWeights,
+      accept: findBase,
       onChange: changed,
     });
     byId("form").addEventListener("input", changed);

@@ -16,6 +16,8 @@ const ICONS = {
   stopped: "M6 6h4v4H6z",
 };
 const TONES = { checked: "good", chain: "good", workers: "live", publisher: "plain", false: "bad" };
+const UNSEEN_FILES =
+  "This covers the files that your browser gave the page. It may leave out symbolic links, hidden files and empty folders, which the command checks too.";
 
 const note = (...text) => h("p", { class: "dim small" }, text);
 const button = (id, text, click) => h("button", { type: "button", id, on: { click } }, text);
@@ -119,6 +121,7 @@ export function verdictPanel({ inputs, report, cannotReplay }, onReplay) {
     report.caveat && note(report.caveat),
     sentences("unconfirmed", "Not confirmed", report.unconfirmed),
     sentences("warnings", "Warnings", report.warnings),
+    report.claims?.length > 0 && note(UNSEEN_FILES),
     details.some(Boolean) && disclosure("What is established, and what is assumed", details),
     report.detail && disclosure("Details", h("p", { class: "mono long" }, format.sanitize(report.detail, 8000))),
     suggestsReplay(report) && !cannotReplay && offer,
@@ -137,7 +140,6 @@ export function commandPanel({ inputs, report, cannotReplay }) {
     null,
     h("p", {}, "The same check, with all your memory and cores:"),
     ui.command(sameCommand(inputs), "the command"),
-    note("The command also sees symbolic links, hidden files and empty folders, which a browser may leave out."),
     hasFurther && [
       h("p", {}, "To check more:"),
       ui.command(commandWith(inputs, report.further), "the command that checks more"),
