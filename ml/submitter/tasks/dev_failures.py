@@ -16,7 +16,7 @@ from solvent.errors import DevChainFailed
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.runtime.pallets import proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED, SEARCHING
-from solvent.runtime.pallets.tasks.storage import LIVE, POOLED, PROFILING
+from solvent.runtime.pallets.tasks.storage import LIVE, POOLED, PROFILING, TRAINING
 
 CHECK_SECONDS = 3.0
 """Between two looks at the workers."""
@@ -55,6 +55,8 @@ class WorkerWatch:
         subject = f"the development chain's {worker.role}"
         name = f"0x{task_id.hex()}"
         reason = worker.failed_tasks.get(task_id)
+        if task.status == TRAINING and not worker.failure and not reason:
+            return  # as for most of a task's life, so the node is spared the reads below
         if client.read(workers.LOCKS, (worker.account, task_id)) is not None:
             if worker.failure:
                 raise _build_failure(client, worker)

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
+from unittest import mock
 
 import pytest
 import torch
@@ -65,6 +66,15 @@ def check(market: Market, task_id: bytes, worker: OwnWorker, cancel: Callable[[b
 
 def refuse_jobs(*_: object) -> NoReturn:
     raise declining.NotAgreed("not today")
+
+
+@pytest.mark.extended
+def test_watching_a_healthy_training_reads_only_its_task(market: Market) -> None:
+    task_id = market.submit(tiny_task())
+    market.run_until(task_id, "training")
+    with mock.patch.object(market.chain, "read", wraps=market.chain.read) as read:
+        check(market, task_id, VERIFIER)
+    assert read.call_args_list == [mock.call(tasks.TASKS, task_id)] * 2
 
 
 @pytest.mark.extended
