@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.user_step.eager import Training
 from solvent.ml.capture.user_step.objective import find_objective
+from solvent.ml.capture.validate import samples
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.samples.sources import as_dataset
 from solvent.ml.training.datasets.data import DataMalformed
@@ -79,3 +80,25 @@ def test_a_smallest_value_is_found_although_the_smallest_label_is_ignored():
     training = Training(model, objective, torch.optim.SGD(model.parameters()))
     with pytest.raises(DataMalformed, match=r"count\[31, 0\] is 0, for which the loss is nan"):
         check_samples(training, as_dataset(fields), batch_size=8)
+
+
+@pytest.mark.parametrize(("fewest_rows", "expected"), [(1, [1, 1]), (2, [1, 2, 1, 2])])
+def test_a_slow_model_gets_copies_of_a_sample_only_if_it_needs_them(
+    fewest_rows: int, expected: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    batch_sizes = []
+
+    def compute_loss(_: Training, batch: Any, draws: Any) -> Tensor:
+        batch_sizes.append(len(batch["label"]))
+        return torch.tensor(0.0 if batch_sizes[-1] >= fewest_rows else torch.nan)
+
+    monkeypatch.setattr(samples, "SLOW_MODEL", 1)
+    monkeypatch.setattr(Training, "compute_loss", compute_loss)
+    check("label", 7, 0)
+    assert batch_sizes == expected
+
+
+def test_a_slow_model_s_bad_sample_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(samples, "SLOW_MODEL", 1)
+    with pytest.raises(DataMalformed, match="IndexError"):
+        check("categories", (4321, 0), 10)
