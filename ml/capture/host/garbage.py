@@ -11,6 +11,8 @@ import torch
 
 IMMORTALS = 10_000
 """More objects than Python 3.12 freezes by itself."""
+YOUNG_OBJECTS = 20_000
+"""The new objects after which the collector runs. With Python's 700, it walks each graph and snapshot many times."""
 _IN_BLOCK = threading.Lock()
 """Held within `collecting_only_new_objects`."""
 _PROCESS_HAS_FROZEN = threading.Event()
@@ -21,7 +23,7 @@ _HAS_TRAINED = threading.Event()
 
 @contextmanager
 def collecting_only_new_objects() -> Iterator[None]:
-    """Hide the objects that exist now from the garbage collector in this block.
+    """Hide the objects that exist now from the garbage collector in this block, and run it less often.
 
     A full collection walks all that PyTorch and Transformers have imported, and compiling causes many of them. A nested
     block joins the outer one. What the block itself freezes is unfrozen at its end too.
@@ -29,10 +31,22 @@ def collecting_only_new_objects() -> Iterator[None]:
     with ExitStack() as stack:
         if _IN_BLOCK.acquire(blocking=False):
             stack.callback(_IN_BLOCK.release)
+            stack.enter_context(_collecting_less_often())
             if not _has_process_frozen():
                 gc.freeze()
                 stack.callback(gc.unfreeze)
         yield
+
+
+@contextmanager
+def _collecting_less_often() -> Iterator[None]:
+    threshold = gc.get_threshold()[0]
+    if 0 < threshold < YOUNG_OBJECTS:  # 0 turns collection off
+        gc.set_threshold(YOUNG_OBJECTS)
+    try:
+        yield
+    finally:
+        gc.set_threshold(threshold)
 
 
 def collect_earlier_trainings() -> None:

@@ -60,6 +60,11 @@ class Place:
 
     def read(self) -> dict[Any, Any]:
         """Return the variables as they are now."""
+        if type(self.holder) is dict and not self.only:  # as for every layer, where a copy is several times as fast
+            entries = self.holder.copy()
+            for key in self.without:
+                entries.pop(key, None)
+            return entries
         if isinstance(self.holder, CellType):
             with suppress(ValueError):  # nothing is assigned yet
                 return {"": self.holder.cell_contents}

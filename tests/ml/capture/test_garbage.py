@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import threading
 import weakref
 from unittest import mock
@@ -11,11 +12,27 @@ import pytest
 from solvent.ml.capture.host import garbage
 
 
+def mock_collector(frozen: int) -> mock.Mock:
+    return mock.Mock(get_freeze_count=lambda: frozen, get_threshold=gc.get_threshold, set_threshold=gc.set_threshold)
+
+
+@pytest.mark.parametrize(("own", "inside"), [(700, garbage.YOUNG_OBJECTS), (0, 0), (10**6, 10**6)])
+def test_the_collector_runs_less_often_only_within_the_block(
+    own: int, inside: int, request: pytest.FixtureRequest
+) -> None:
+    before = gc.get_threshold()
+    request.addfinalizer(lambda: gc.set_threshold(*before))
+    gc.set_threshold(own)
+    with garbage.collecting_only_new_objects():
+        assert gc.get_threshold()[0] == inside
+    assert gc.get_threshold() == (own, *before[1:])
+
+
 @pytest.mark.parametrize(("frozen", "calls"), [(0, ["freeze", "unfreeze"]), (garbage.IMMORTALS + 1, [])])
 def test_only_its_own_freezing_is_undone_even_after_an_error(
     frozen: int, calls: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    collector = mock.Mock(get_freeze_count=lambda: frozen)  # the suite itself freezes the real one
+    collector = mock_collector(frozen)  # the suite itself freezes the real one
     monkeypatch.setattr(garbage, "gc", collector)
     monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
     with pytest.raises(KeyError), garbage.collecting_only_new_objects():
@@ -24,7 +41,7 @@ def test_only_its_own_freezing_is_undone_even_after_an_error(
 
 
 def test_a_nested_block_joins_the_outer_one_and_a_later_block_freezes_again(monkeypatch):
-    collector = mock.Mock(get_freeze_count=lambda: 0)
+    collector = mock_collector(0)
     monkeypatch.setattr(garbage, "gc", collector)
     monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
     for _ in range(2):

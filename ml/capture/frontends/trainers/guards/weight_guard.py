@@ -12,6 +12,8 @@ import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from itertools import chain
+from operator import attrgetter, methodcaller
 from typing import Any
 
 import torch
@@ -543,12 +545,14 @@ def _list_tensors(model: nn.Module) -> dict[str, Tensor]:
     return dict((*model.named_parameters(), *model.named_buffers()))
 
 
-def _identify_members(layers: Iterable[nn.Module]) -> list[tuple[str, int]]:
-    """Return the name and the identity of each sublayer, parameter and buffer of some layers."""
-    tables: Iterator[dict[str, Any]] = (
-        table for layer in layers for table in (layer._modules, layer._parameters, layer._buffers) if table
-    )
-    return [(name, id(member)) for table in tables for name, member in table.items()]
+def _identify_members(layers: Iterable[nn.Module]) -> tuple[list[str], list[int]]:
+    """Return the names and the identities of the sublayers, parameters and buffers of some layers."""
+    # This runs twice in each update, over thousands of layers, so it has no loop in Python.
+    tables_by_layer = map(attrgetter("_modules", "_parameters", "_buffers"), layers)
+    tables = list(filter(None, chain.from_iterable(tables_by_layer)))
+    names = chain.from_iterable(map(methodcaller("keys"), tables))
+    members = chain.from_iterable(map(methodcaller("values"), tables))
+    return list(names), list(map(id, members))
 
 
 def _find_groups(optimizer: Optimizer) -> dict[int, int]:
