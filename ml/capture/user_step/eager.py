@@ -280,8 +280,11 @@ class SuppliedRandomNumbers(TorchDispatchMode):
 
 
 @contextmanager
-def restoring_state(training: Trainable) -> Iterator[None]:
-    """Restore weights, optimizers, Python state and RNG states after this block. Inside it, gradients start empty."""
+def restoring_state(training: Trainable) -> Iterator[Mapping[str, Tensor]]:
+    """Restore weights, optimizers, Python state and RNG states after this block. Inside it, gradients start empty.
+
+    Yields the copies of the parameters and buffers, which must not be written.
+    """
     tensors = training.tensors
     numbers = {name: copy_tensor(tensor) for name, tensor in tensors.items()}
     gradients = {name: (tensor.grad, tensor.requires_grad) for name, tensor in tensors.items()}
@@ -298,7 +301,7 @@ def restoring_state(training: Trainable) -> Iterator[None]:
         for tensor in tensors.values():
             tensor.grad = None
         with PythonState(training.objects).restoring(), training.clock.restoring() if training.clock else nullcontext():
-            yield
+            yield numbers
     finally:
         with torch.no_grad():
             for name, tensor in tensors.items():
@@ -307,6 +310,7 @@ def restoring_state(training: Trainable) -> Iterator[None]:
                 tensor.requires_grad_(requires_grad)
             for rate, value in rates:
                 rate.copy_(value)
+        numbers.clear()  # the caller may outlive this block
         torch._C._autograd._unsafe_set_version_counter(tuple(tensors.values()), writes)  # `initial` reads them
         for optimizer, entries, own_groups in zip(training.optimizers, kept, groups, strict=True):
             optimizer.state.clear()

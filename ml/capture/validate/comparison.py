@@ -22,7 +22,7 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_fields
 from functools import cache, cached_property, partial
@@ -37,6 +37,7 @@ from torch import Tensor
 from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores
+from solvent.ml.capture.host.allocator import reserving_heap
 from solvent.ml.capture.init.lazy_weights import (
     as_state_array,
     find_stored,
@@ -47,7 +48,7 @@ from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.user_step.eager import Batch, Draws, Trainable, restoring_state
 from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
-from solvent.ml.capture.validate.offloading import measure_spare_memory, release_memory
+from solvent.ml.capture.validate.offloading import measure_spare_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
@@ -319,13 +320,13 @@ def _agrees_away_from_zero(sides: ComparedTrainings, name: str) -> bool:
 
 
 def _find_unexplained(sides: ComparedTrainings, validate: Callable[[], None]) -> Difference | None:
-    reference = _record(sides, find_untouched(check_program(sides.captured.train)))
-    validate()
-    if sides.is_long:
-        release_memory()
+    with reserving_heap(measure_spare_memory()) if sides.is_long else nullcontext():
+        reference = _record(sides, find_untouched(check_program(sides.captured.train)))
+        validate()
     near = list[bool]()
     moved_by_rounding = list[set[str]]()
-    starts = [sides.training.state(), *reference.states]
+    initial = sides.training.state()
+    starts = [initial, *({**initial, **state} for state in reference.states)]  # a state omits what is unwritten
 
     def note_near(wanted: State, actual: State) -> None:
         start = starts[len(near)]
@@ -436,12 +437,20 @@ def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
     """PyTorch's own training. Raises `PyTorchFails` where it fails, or warns of a target of another shape.
 
     A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
+    Nor do such bytes, as the codes of 4-bit weights are.
     """
     reference = Reference()
     spare_per_state = measure_spare_memory() // sides.count
 
+    def is_unwritten(name: str, tensor: Tensor) -> bool:
+        if name not in frozen or any(name in state for state in reference.states):
+            return False
+        if tensor.dtype == torch.uint8 and (original := running.originals.get(name.removeprefix("model."))) is not None:
+            return torch.equal(tensor, original)
+        return find_stored(tensor) is not None
+
     def observe(state: State) -> None:
-        changed = {name: tensor for name, tensor in state.items() if name not in frozen or find_stored(tensor) is None}
+        changed = {name: tensor for name, tensor in state.items() if not is_unwritten(name, tensor)}
         is_last = len(reference.states) + 1 == sides.count
         if is_last and sum(tensor.nbytes for tensor in changed.values()) <= spare_per_state:
             # `restoring_state` overwrites the model, but gives the optimizer other tensors. So these need no copy.
@@ -451,7 +460,7 @@ def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
             reference.states.append(_copy(changed, spare_per_state))
         advance(len(reference.states))
 
-    with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as warned:
+    with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as running:
         try:
             sides.pytorch(0, observe, _build_batch_counter(advance, reference.states))
         except Exception as error:  # whatever the user's code or PyTorch raises
@@ -459,7 +468,7 @@ def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
                 raise CapturedTensorsLeaked from error
             reason = (str(error) or "no reason given").splitlines()[0]
             raise PyTorchFails(f"PyTorch cannot train this: {type(error).__name__}: {reason}") from error
-    for warning in warned:
+    for warning in running.warned:
         if "different to the input size" in str(warning.message):
             sizes = str(warning.message).partition(". ")[0]
             raise PyTorchFails(
@@ -593,13 +602,24 @@ def _choose_schedule(checked: CheckedProgram) -> Schedule | None:
 # -- What both are given ----------------------------------------------------------------------------------------------
 
 
+class _Running(NamedTuple):
+    """The model's tensors from before a run in PyTorch, and the run's warnings so far."""
+
+    originals: Mapping[str, Tensor]
+    warned: list[warnings.WarningMessage]
+
+
 @contextmanager
-def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
+def _running(training: Trainable) -> Iterator[_Running]:
     """Run as the capture traces, with recurrent layers unrolled and warnings recorded. Restores all state."""
-    with restoring_state(training), keeping_modes(training.model), warnings.catch_warnings(record=True) as warned:
+    with (
+        restoring_state(training) as originals,
+        keeping_modes(training.model),
+        warnings.catch_warnings(record=True) as warned,
+    ):
         warnings.simplefilter("always")
         with torch.backends.mkldnn.flags(enabled=False):
-            yield warned
+            yield _Running(originals, warned)
 
 
 def _choose_steps(captured: CapturedTask, training: Trainable, data: Dataset) -> ComparisonInputs:

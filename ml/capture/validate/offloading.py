@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
-import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
@@ -15,6 +13,7 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.machine.resources import available_memory
+from solvent.ml.capture.host.allocator import release_memory
 from solvent.ml.exact.spare_memory import SHARE, compute_spare_memory
 
 MAX_KEPT_BYTES = 32 * 2**20
@@ -28,12 +27,6 @@ RELEASED_EVERY = 128 * 2**20
 LARGEST_ACTIVATION = 256 * 2**20
 """The most bytes of a matmul's result, usually the logits, of which a loss holds four copies at once."""
 MATMULS = (torch.ops.aten.mm.default, torch.ops.aten.addmm.default, torch.ops.aten.bmm.default)
-
-
-def release_memory() -> None:
-    """Return freed memory to the system. glibc keeps the holes that activations leave between small objects."""
-    if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
-        trim(0)
 
 
 def measure_spare_memory() -> int:

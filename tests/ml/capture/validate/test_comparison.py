@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -14,6 +16,7 @@ from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
+from solvent.ml.capture.validate import comparison
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import TaskFileError
@@ -401,3 +404,37 @@ def test_a_difference_names_the_first_tensor(tmp_path: Path) -> None:
             build="turn = lambda g: g.where((g.abs() > 9) | (g.abs() < 1e-9), -g); "  # extreme gradients do not show it
             "model.head.bias.register_post_accumulate_grad_hook(lambda bias: setattr(bias, 'grad', turn(bias.grad)))",
         )
+
+
+WITH_CODES = {
+    "init": "self.codes = nn.Parameter(torch.arange(16).byte(), requires_grad=False)",
+    "forward": "return self.head(self.body(x * self.codes.float()))",
+}
+
+
+@pytest.mark.extended
+def test_frozen_codes_are_not_copied_for_each_compared_step(tmp_path: Path) -> None:
+    with mock.patch.object(comparison, "_copy", wraps=comparison._copy) as copy:
+        assert compared(tmp_path, **WITH_CODES) == copy.call_count
+    copied = {name for call in copy.call_args_list for name in call.args[0]}
+    assert "model.head.weight" in copied
+    assert "model.codes" not in copied
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("long_step", [0, comparison.LONG_STEP])
+def test_codes_that_only_pytorch_writes_are_a_difference(
+    long_step: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    step = Training.step
+
+    def step_and_write(training: Training, number: int, *arguments: Any) -> float:
+        loss = step(training, number, *arguments)
+        if number == 1:
+            training.tensors["codes"].numpy()[0] += 1
+        return loss
+
+    monkeypatch.setattr(comparison, "LONG_STEP", long_step)
+    monkeypatch.setattr(Training, "step", step_and_write)
+    with pytest.raises(DifferentTraining, match="after step 2, codes is off by 1"):
+        compared(tmp_path, **WITH_CODES)
