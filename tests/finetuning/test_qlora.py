@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import bitsandbytes
 import pytest
@@ -36,6 +37,7 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.lowering.dequantizing import LEVELS
+from solvent.ml.capture.user_step import wrappers
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization
 from solvent.ml.harness import SolventLM
@@ -532,3 +534,17 @@ def test_4_bit_layers_that_cannot_train_are_refused() -> None:
     weight = layer.weight
     weight.data, _ = bitsandbytes.functional._convert_weight_packed_for_cpu(weight.data, weight.quant_state)
     assert_refused(nn.Sequential(layer), "has repacked 0 for inference")
+
+
+def test_a_task_file_releases_each_weight_that_it_quantizes(monkeypatch: pytest.MonkeyPatch) -> None:
+    save_base(torch.bfloat16)
+    monkeypatch.setattr(wrappers, "MIN_RELEASED_ELEMENTS", 0)
+    with (
+        mock.patch.object(wrappers, "page_out_tensor", wraps=wrappers.page_out_tensor) as page_out,
+        mock.patch.object(wrappers, "release_memory") as release,
+        wrappers.disabling_wrappers(),
+    ):
+        layers = list_four_bit_layers(load_base(torch.bfloat16)).values()
+    stored_bytes = sum(2 * layer.in_features * layer.out_features for layer in layers)
+    assert sum(call.args[0].nbytes for call in page_out.call_args_list) == stored_bytes
+    assert release.call_count == len(layers) > 0

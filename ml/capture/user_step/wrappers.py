@@ -23,6 +23,7 @@ from torch.nn import functional
 from torch.overrides import TorchFunctionMode, handle_torch_function
 from torch.utils import checkpoint
 
+from solvent.ml.capture.host.allocator import page_out_tensor, release_memory
 from solvent.ml.capture.init.lazy_weights import (
     LazyWeight,
 )
@@ -30,6 +31,8 @@ from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.patching import assigning
 
+MIN_RELEASED_ELEMENTS = 2**18
+"""The size from which a weight's memory is worth releasing as it is quantized."""
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}
 SET_DATA = torch._C.TensorBase.data.__set__  # type: ignore[attr-defined]
@@ -120,8 +123,14 @@ class _Wider(TorchFunctionMode):
 
 
 def _make_from_plain(make: Callable[..., Any], kind: type, data: Any = None, *args: Any, **kwargs: Any) -> Any:
+    if not isinstance(data, LazyWeight):
+        return make(kind, data, *args, **kwargs)
     with torch._C.DisableTorchFunction():  # or the cast would give a lazy weight again
-        plain = data.read() if isinstance(data, LazyWeight) else data
+        plain = data.read()
+        if data.numel() >= MIN_RELEASED_ELEMENTS:
+            # The checkpoint stays mapped for its embeddings, but only the codes of this weight are read again.
+            page_out_tensor(data.stored)
+            release_memory()  # what quantizing the previous weight has left, which is several times its codes
     return make(kind, plain, *args, **kwargs)
 
 
