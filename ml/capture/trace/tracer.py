@@ -54,6 +54,7 @@ from solvent.ml.capture.trace.program_size import LongLoops, stopping_at_long_lo
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.rewinding import refusing_rewinds
 from solvent.ml.capture.user_step.objective import ObjectiveError
+from solvent.ml.patching import assigning
 from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input, Program
 
@@ -268,6 +269,7 @@ def _trace(
         without_branches(),
         by_definition(),
         refusing_rewinds(model),
+        assigning(FakeTensor, tolist=_list_items),
         torch.backends.mkldnn.flags(enabled=False),
     ):
         try:
@@ -292,6 +294,11 @@ def _trace(
             if isinstance(error, OPEN):
                 raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
             raise UnsupportedOperator("the training step", source, explain_error(error)) from error
+
+
+def _list_items(tensor: Tensor) -> Any:
+    """Return ``tensor.tolist()`` by calls of ``item``, which the capture's modes answer. PyTorch 2.16 bypasses them."""
+    return [_list_items(row) for row in tensor] if tensor.dim() else tensor.item()
 
 
 @contextmanager

@@ -64,8 +64,9 @@ def test_a_likely_mistake_is_refused(data: Any, model: nn.Module, loss: Any, wor
 
 @pytest.mark.filterwarnings("ignore:.*torch.jit")
 def test_torchscript_is_refused_with_a_workaround(tmp_path: Path) -> None:
+    model = torch.jit._script.script(nn.Linear(3, 2))  # PyTorch 2.16 no longer exports it
     with pytest.raises(SolventError, match=r"TorchScript .* model\.load_state_dict"):
-        compiled(tmp_path, (X, Y), torch.jit.script(nn.Linear(3, 2)), nn.CrossEntropyLoss())
+        compiled(tmp_path, (X, Y), model, nn.CrossEntropyLoss())
 
 
 class Joining(nn.Linear):
