@@ -7,7 +7,7 @@ import re
 from functools import cache
 from importlib import metadata
 
-NEWEST_TESTED = (2, 14)
+NEWEST_TESTED = (2, 16)
 """Raise it when ``make test-newest-torch`` passes with a newer release."""
 
 
