@@ -9,12 +9,12 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from web.browser import open_chromium, serve
 
 from tests.support.tiers import ROOT
 from tests.web import folders
 from tests.web.folders import Inputs
 from tests.web.page import Page
+from web.browser import open_chromium, serve
 
 os.environ["HF_HUB_OFFLINE"] = "1"  # models and tokenizers are built here, tiny and random
 os.environ["HF_HUB_DISABLE_TELEMETRY"] = "1"

@@ -16,7 +16,7 @@ from nacl.exceptions import BadSignatureError, CryptoError
 
 from solvent.machine.resources import available_memory
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import DTYPES, FLOAT_OPCODES
+from solvent.ml.exact.backend import DTYPES, FLOAT_OPCODES, Instruction
 from solvent.ml.exact.definition import apply_once
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.halves import narrow_floats, widen_halves
@@ -27,8 +27,18 @@ from solvent.runtime.vm.types import TensorType
 _ballast = []
 
 
-def digest(array: np.ndarray | None) -> str | None:
-    return None if array is None else blake2b(array.tobytes(), digest_size=8).hexdigest()
+def digest(array: np.ndarray) -> str:
+    return blake2b(array.tobytes(), digest_size=8).hexdigest()
+
+
+def digest_result(machine, result: np.ndarray | None) -> str | None:
+    """Digest what a machine's method returned. A masked matmul defines nothing above its diagonal."""
+    if result is None:
+        return None
+    match machine.schedule:
+        case [Instruction(op="batch_matmul", scalars=(_, 1), sizes=(_, _, rows, columns, _))]:
+            return digest(np.tril(result.view(np.uint32).reshape(-1, rows, columns)))
+    return digest(result)
 
 
 def replay_recording(path, emit=None):
@@ -43,7 +53,7 @@ def replay_recording(path, emit=None):
             machine = backend.open(*pickle.loads(opening))
             kernels.update(instruction.op for instruction in [*machine.schedule, *machine._placement.once])
             for method, arguments, expected in calls:
-                if digest(getattr(machine, method)(*pickle.loads(arguments))) != expected:
+                if digest_result(machine, getattr(machine, method)(*pickle.loads(arguments))) != expected:
                     different.add(test)
     return {"different": sorted(different), "kernels": sorted(kernels)}
 

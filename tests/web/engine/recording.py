@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.exact import kernels
-from tests.web.engine.probes import digest
+from tests.web.engine.probes import digest_result
 
 _saved: set[bytes] = set()
 
@@ -39,7 +39,7 @@ class RecordingMachine(kernels.CpuMachine):
 
     def _record(self, method: str, *arguments):
         result = getattr(super(), method)(*arguments)
-        self._calls.append((method, pickle.dumps(arguments), digest(result)))
+        self._calls.append((method, pickle.dumps(arguments), digest_result(self, result)))
         return result
 
     write = partialmethod(_record, "write")
