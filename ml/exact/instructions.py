@@ -251,7 +251,10 @@ def _concat(op: str, node: Application) -> Instruction:
 
 def _conv2d(op: str, node: Application) -> Instruction:
     a, (_, inner, rows, columns) = node.attributes, node.inputs[1].shape
-    work = node.outputs[0].elements * inner * rows * columns / 40
+    products = node.outputs[0].elements * inner * rows * columns
+    # With few outputs a group, as in a depthwise convolution, reading the windows takes longer than multiplying.
+    group_outputs = node.outputs[0].shape[1] // a[10]
+    work = products / min(40, 2 * group_outputs)
     windows = (a[0], a[2], a[6], a[8]), (a[1], a[4], a[7], a[9])
     strides = (node.inputs[0].shape, (inner, rows, columns, a[10]), *windows)
     return _make(op, node, node.outputs[0].shape, work, strides=strides)
