@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import product
 from typing import NamedTuple
 
 import numpy as np
 import pytest
 
 from solvent.ml.exact.backend import Backend, Instruction
+from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.ml.exact.selftest import SPECIALS
 from tests.ml.exact.single_instructions import MUCH_WORK, each_cpu_backend, run_instruction
@@ -169,5 +171,6 @@ def test_threads_that_share_a_masked_matrix_compute_its_lower_triangle(size: int
         return np.tril(np.frombuffer(result, np.uint32).reshape(size, size))
 
     expected = compute_triangle(NumpyBackend())
-    for backend, threads in each_cpu_backend(ALL_THREADS):
-        assert np.array_equal(compute_triangle(backend), expected), (backend.name, threads)
+    # Not `each_cpu_backend`, whose recording would also compare the upper triangle, which is undefined.
+    for name, threads in product(INSTRUCTION_SETS, (1, *ALL_THREADS)):
+        assert np.array_equal(compute_triangle(CpuBackend(threads, name)), expected), (name, threads)
