@@ -18,7 +18,8 @@ from solvent.runtime.vm.schedule import Schedule, Unit, aligned
 from solvent.runtime.vm.types import TensorType
 
 SPARE_BYTES = 1 << 19
-"""The most that the spare buffers add to the arena: enough for 20,000 tokens."""
+"""The most that the spare buffers add to the arena: enough for 20,000 tokens. A task's footprint does not list
+them. They fit into its ``BUFFER_BYTES``, of which hashing a trace needs half."""
 FROZEN_LAYER = ("matmul", "log_softmax", "nll_backward", "log_softmax_backward", "matmul")
 """The second loop of an output layer that is not trained."""
 

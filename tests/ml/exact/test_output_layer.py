@@ -8,10 +8,11 @@ import numpy as np
 import pytest
 
 from solvent.ml.exact import selftest
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.executor import WATCHED_BYTES, Executor
 from solvent.ml.exact.halves import narrow_floats
 from solvent.ml.exact.loss_loops import SPARE_BYTES
 from solvent.runtime.codec import replace
+from solvent.runtime.pallets.tasks.footprints import BUFFER_BYTES
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from solvent.runtime.vm.schedule import compute_schedule
@@ -126,3 +127,7 @@ def test_spare_buffers_are_bounded(rows: int, is_joined: bool) -> None:
     spare = Executor(checked, recompute=schedule).compute_placement().size - schedule.size
     assert (spare > 0) == is_joined
     assert spare <= SPARE_BYTES
+
+
+def test_a_footprint_covers_the_spare_buffers_of_both_programs_while_a_trace_is_hashed() -> None:
+    assert 2 * SPARE_BYTES + WATCHED_BYTES < BUFFER_BYTES
