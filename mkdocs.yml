@@ -67,6 +67,7 @@ nav:
       - Verify:
           - docs/guides/certificates.md
           - docs/guides/replaying.md
+          - docs/guides/browser.md
           - docs/guides/evaluation.md
           - docs/guides/assurance.md
       - Operate:
