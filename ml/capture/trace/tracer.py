@@ -21,7 +21,6 @@ import torch
 from torch import Tensor, nn
 from torch._functorch._aot_autograd.functional_utils import from_fun, has_data_mutation, to_fun
 from torch._subclasses.fake_tensor import FakeTensor
-from torch._subclasses.functional_tensor import FunctionalTensorMode
 from torch.func import functionalize
 from torch.fx import traceback as fx_traceback
 from torch.fx._lazy_graph_module import _use_lazy_graph_module
@@ -50,6 +49,7 @@ from solvent.ml.capture.init.initializers import list_numbers
 from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
+from solvent.ml.capture.trace.functionalizing import functionalizing
 from solvent.ml.capture.trace.program_size import LongLoops, stopping_at_long_loops, validate_loops
 from solvent.ml.capture.trace.repeated_calls import reusing_equal_calls
 from solvent.ml.capture.trace.rewinding import refusing_rewinds
@@ -211,7 +211,7 @@ def _trace_quickly(
     def functional(*arguments: Tensor) -> list[Any]:
         nonlocal written
         # PyTorch's C++ functionalization is faster, but gives other programs, and certificates depend on their bytes.
-        with reusing_equal_calls(), FunctionalTensorMode():
+        with reusing_equal_calls(), functionalizing():
             wrapped = [to_fun(argument) for argument in arguments]
             results = flat(*wrapped)
             written = any(has_data_mutation(tensor) for tensor, flag in zip(wrapped, flags, strict=False) if flag)

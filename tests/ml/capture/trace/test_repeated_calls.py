@@ -8,7 +8,10 @@ from unittest import mock
 import pytest
 import torch
 from torch import Tensor, nn
+from torch._functorch._aot_autograd.functional_utils import from_fun
 from torch._subclasses.fake_tensor import FakeTensorMode
+from torch._subclasses.functional_tensor import FunctionalTensorMode
+from torch.utils import _pytree as pytree
 
 from solvent.ml.capture.trace import repeated_calls, tracer
 from solvent.ml.capture.trace.functional_call import with_tensors
@@ -109,10 +112,20 @@ def describe_trace(model: nn.Module) -> list[tuple]:
 @pytest.mark.parametrize("name", MODELS)
 def test_the_graph_is_the_one_that_pytorch_traces(name: str) -> None:
     model = MODELS[name]()
-    with mock.patch.object(tracer, "reusing_equal_calls", nullcontext):
+    with mock.patch.multiple(tracer, reusing_equal_calls=nullcontext, functionalizing=FunctionalTensorMode):
         expected = describe_trace(model)
 
     recorder = repeated_calls._Recorder
     with mock.patch.object(recorder, "_repeat", autospec=True, side_effect=recorder._repeat) as repeat:
         assert describe_trace(model) == expected
     assert repeat.call_count >= 20  # or the graphs would be equal for no reason
+
+
+def test_functionalizing_an_ordinary_call_describes_no_tree() -> None:
+    with tracer.functionalizing():
+        ones = torch.ones(2)
+        with mock.patch.object(pytree, "tree_map", wraps=pytree.tree_map) as walk:
+            joined = torch.cat([ones, ones * 2])
+        result = from_fun(joined)
+    assert result.tolist() == [1, 1, 2, 2]
+    assert walk.call_count == 0
