@@ -162,6 +162,7 @@ MALFORMATIONS: dict[str, Callable[[bytes], bytes]] = {
     "Git LFS pointer": lambda content: b"version https://git-lfs.github.com/spec/v1\n",
     "not UTF-8": _edit_header(lambda text: text.replace(b"dtype", b"dtyp\xff", 1)),
     "deep nesting": _edit_header(lambda text: b'{"a":' + b"[" * 50_000 + b"]" * 50_000 + b"}"),
+    "nesting within the limit": _edit_header(lambda text: b'{"a":' * 800 + b'"' + b"[" * 2000 + b'"' + b"}" * 800),
     "repeated keys": _edit_header(lambda text: text.rstrip()[:-1] + b"," + text[1:]),
     "unknown dtype": _edit_tensor(dtype="F33"),
     "shape beyond 32 bits": _edit_tensor(shape=[2**32, 2**32]),

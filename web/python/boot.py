@@ -11,6 +11,9 @@ from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import KernelMismatch
 from solvent.runtime.known_answers import validate_library
 from web.adapters.errors import KernelsUnusable
+from web.python.json_depth import limit_json_depth
+
+limit_json_depth()
 
 
 def run_self_tests() -> str:
