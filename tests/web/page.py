@@ -36,6 +36,9 @@ class Page:
         self.driver = driver
         self.url = url
         self.resize(1280)
+        # Without a GPU, an animation takes CPU time from the engine.
+        features = [{"name": "prefers-reduced-motion", "value": "reduce"}]
+        driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
         driver.get(url)
 
     def resize(self, width: int, height: int = 900) -> None:

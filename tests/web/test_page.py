@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -10,8 +11,10 @@ from pathlib import Path
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+from solvent.machine import resources
 from tests.web.folders import Inputs, flip_last_bit
 from tests.web.page import Page
+from tests.web.sites import copy_site
 from web.browser import open_chromium, serve
 
 pytestmark = pytest.mark.thorough
@@ -29,7 +32,7 @@ new MutationObserver((_, observer) => {
 """
 
 
-def test_the_example_replays_and_takes_its_genesis_hash_along(page: Page, example: Inputs) -> None:
+def test_the_example_replays_and_its_genesis_hash_leaves_with_it(page: Page, example: Inputs) -> None:
     report = page.run("#example")
     assert report["verdict"] == "verified"
     assert REPLAYED in report["claims"]
@@ -92,6 +95,7 @@ def test_any_change_of_an_input_removes_the_verdict(page: Page, lora: Inputs) ->
         assert page.run("#verify")["verdict"] == "verified"
         change()
         assert not page.all("#verdict")
+    assert page.one("#allow").get_property("value") == ""
     assert "That is a file" in page.one("#model").text
 
 
@@ -176,13 +180,25 @@ def test_a_model_that_is_too_large_gets_the_command_and_no_blame(page: Page, exa
     assert page.one(".command").text == f"solvent verify model --genesis {example.genesis}"
 
 
+def test_a_replay_beyond_the_memory_leaves_the_weights_certified(site: Path, example: Inputs, tmp_path: Path) -> None:
+    source = Path(resources.__file__).read_bytes() + b"available_memory = lambda: 10**6"
+    small = copy_site(site, tmp_path / "site", {"solvent/machine/resources/__init__.py": source})  # hides the module
+    with serve(small) as url, open_chromium() as driver:
+        report = Page(driver, url).check(replace(example, replay="all"))
+    assert (report["verdict"], report["claims"][0][0]) == ("unconfirmed", "chain")
+    assert report["unconfirmed"][0].endswith("is available in a browser, so run `solvent verify` instead.")
+
+
 def test_the_policy_refuses_another_server(page: Page, tmp_path: Path, requests: list[str]) -> None:
     with serve(tmp_path) as other:
-        assert page.script("return fetch(arguments[0], { mode: 'no-cors' }).then(() => false, () => true)", other)
-    assert f"GET {other}" not in requests
+        assert page.script(
+            "return fetch(arguments[0], { mode: 'no-cors' }).then(() => false, () => true)", f"{other}note"
+        )
+    assert f"GET {other}note" not in requests
     assert "Content Security Policy" in str(page.driver.get_log("browser"))
 
 
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="only x86 has a switch for the instruction")
 def test_a_browser_without_fused_multiply_add_only_verifies(site: Path, example: Inputs) -> None:
     with serve(site) as url, open_chromium("--js-flags=--no-enable-fma3") as driver:
         page = Page(driver, url)

@@ -25,6 +25,7 @@ export class Form {
     };
     const modelChanged = () => {
       this.#swapGenesis();
+      byId("allow").value = ""; // the reader accepted the files of one folder, not their names in any
       changed();
     };
     this.model = new FolderField("model", {
@@ -58,7 +59,6 @@ export class Form {
   loadExample() {
     this.base.clear();
     this.selectAllSegments();
-    byId("allow").value = "";
     return this.model.load(fetchExample());
   }
 

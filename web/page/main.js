@@ -38,7 +38,7 @@ function replayAll() {
 }
 
 function listPanels(check) {
-  if (!check) return [panels.introduction(replayExample)];
+  if (!check) return [panels.introduction(replayExample, Boolean(form.model.pending))];
   const loss = panels.lossPanel(check, chartContext);
   if (!check.report) return [panels.progressPanel(check, checker.stage, () => checker.stop()), loss];
   return [panels.verdictPanel(check, replayAll), panels.browserNotice(check), loss, panels.commandPanel(check)];

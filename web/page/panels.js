@@ -36,18 +36,18 @@ function sentences(id, title, texts = []) {
 
 const disclosure = (title, ...body) => h("details", { class: "disclosure" }, h("summary", {}, title), body);
 
-export const introduction = (onExample) =>
+export const introduction = (onExample, isLoading) =>
   ui.section(
     "What this page checks",
     null,
     ui.facts([
-      ["Verify", "That a task settled with exactly these weights, on the chain that you name."],
+      ["Verify", "That a task settled with these weights, on the chain that you name."],
       [
         "Replay",
         "That the certified program and rows give these weights. Your browser trains the model again, so you rely on no worker. The folder must include its rows.",
       ],
       [
-        "Not checked",
+        "Left open",
         "That the training is the one that its publisher describes, or that the model is good. The command line can compare it with a script.",
       ],
     ]),
@@ -55,7 +55,7 @@ export const introduction = (onExample) =>
       "div",
       { class: "with-action divided" },
       h("p", {}, "No model at hand? Train a small MNIST classifier again, and compare every bit."),
-      button("example", "Replay the example", onExample),
+      button("example", isLoading ? "Loading …" : "Replay the example", onExample),
     ),
   );
 
@@ -130,16 +130,26 @@ export function verdictPanel({ inputs, report, cannotReplay }, onReplay) {
 
 export function browserNotice({ inputs, report, cannotReplay }) {
   if (!cannotReplay || !(inputs.replay || suggestsReplay(report))) return null;
-  return ui.notice("", "This browser cannot replay", h("p", {}, sentence(cannotReplay.message)));
+  return ui.notice(
+    "",
+    "This browser cannot replay",
+    h("p", {}, sentence(cannotReplay.message), " Use another browser or machine, or the command line."),
+  );
 }
 
 export function commandPanel({ inputs, report, cannotReplay }) {
+  if (inputs.model.genesis) return null; // the example is not on the reader's disk
   const hasFurther = report.further?.length > 0 && Boolean(cannotReplay || !suggestsReplay(report));
   return ui.section(
     "On the command line",
     null,
     h("p", {}, "The same check, with all your memory and cores:"),
     ui.command(sameCommand(inputs), "the command"),
+    note(
+      sentence(
+        'To install it, run `pip install ".[replay]"` in a clone of Solvent. Do not install that name from an index.',
+      ),
+    ),
     hasFurther && [
       h("p", {}, "To check more:"),
       ui.command(commandWith(inputs, report.further), "the command that checks more"),
