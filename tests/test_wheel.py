@@ -15,14 +15,13 @@ import pytest
 
 import solvent
 from tests.support.archives import extract_tar
-from tests.support.checkouts import copy_checkout, tracked_files
+from tests.support.checkouts import build, copy_checkout, tracked_files
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.story  # all in one step, which builds the wheel once
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = [link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()]
-BUILD = "import sys; from setuptools import build_meta; print(getattr(build_meta, sys.argv[1])(sys.argv[2]))"
 
 MODEL = """
 from torch import nn
@@ -58,15 +57,6 @@ FOLDERS_OF_THE_CLONE = """
 from importlib.machinery import PathFinder
 print(*filter(PathFinder.find_spec, ["cli", "ml", "tests", "docs", "setup", "solvent"]))
 """
-
-
-def build(folder: Path, what: str, out: Path) -> Path:
-    """Let setuptools build in a folder, without compiled kernels; what it says is shown when it fails."""
-    environment = {**os.environ, "SOLVENT_WITHOUT_KERNELS": "1"}
-    command = [sys.executable, "-c", BUILD, what, str(out)]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr[-3000:]
-    return out / done.stdout.split()[-1]
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.checkouts import copy_checkout
+from tests.support.checkouts import build, copy_checkout
 
 
 class Reader(NamedTuple):
@@ -42,11 +42,9 @@ class Reader(NamedTuple):
     def solvent(self, *arguments: object, code: int = 0) -> subprocess.CompletedProcess[str]:
         return self.run("-m", "solvent.cli.main", *arguments, code=code)
 
-    def install(self) -> Reader:
-        """Build and install the wheel with this Python's pip, from a clone without symbolic links."""
-        copy_checkout(self.folder / "clone", has_links=False)
-        self.run("-m", "ensurepip")
-        self.run("-m", "pip", "install", "--no-compile", "--only-binary", ":all:", "./clone[replay]")
+    def install(self, source: str) -> Reader:
+        """Install a clone or a wheel in this folder with the extra of readers, and with no dependency from source."""
+        self.run("-m", "pip", "install", "--no-compile", "--only-binary", ":all:", f"./{source}[replay]")
         return self
 
 
@@ -64,19 +62,19 @@ def build_environment(**settings: str) -> dict[str, str]:
 @pytest.fixture(scope="session")
 def windows(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
     folder = tmp_path_factory.mktemp("windows")
-    # Later Pythons call CopyFile2 and VariantToString, which Wine 8 lacks.
-    create_python(folder / "python", "--platform", "win-64", "python=3.11")
-    shutil.rmtree(folder / "python/lib", ignore_errors=True)  # conda on Linux puts pip here, which would hide Lib
+    # Setuptools cannot build there: Wine 8 lacks CopyFile2.
+    wheel = build(copy_checkout(folder / "clone", has_links=False), "build_wheel", folder)
+    create_python(folder / "python", "--platform", "win-64", "python=3.14", "pip")
     environment = build_environment(
         WINEPREFIX=str(folder / "wine"),
         WINEDEBUG="-all",
-        # NumPy needs Microsoft's C library, which comes with Python. The others would open dialogs.
-        WINEDLLOVERRIDES="ucrtbase=n,b;mscoree,mshtml,winedbg.exe,winemenubuilder.exe=",
+        # NumPy needs Microsoft's C library, which comes with Python. Wine's WMI crashes; the rest open dialogs.
+        WINEDLLOVERRIDES="ucrtbase=n,b;wbemprox,mscoree,mshtml,winedbg.exe,winemenubuilder.exe=",
         LC_ALL="C.UTF-8",
     )
     subprocess.run(["wine", "winecfg", "-v", "win10"], env=environment, check=True)
     try:
-        yield Reader(["wine", str(folder / "python/python.exe")], folder, environment).install()
+        yield Reader(["wine", str(folder / "python/python.exe")], folder, environment).install(wheel.name)
     finally:
         subprocess.run(["wineserver", "--wait"], env=environment, check=True)
         shutil.rmtree(folder)
@@ -85,9 +83,10 @@ def windows(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 @pytest.fixture(scope="session")
 def newest_python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
     folder = tmp_path_factory.mktemp("newest")
-    create_python(folder / "python", "python=3.14", "uv")
+    create_python(folder / "python", "python=3.14", "pip", "uv")
+    copy_checkout(folder / "clone", has_links=False)
     environment = build_environment(CC="no-such-compiler", XDG_DATA_HOME=str(folder), XDG_CACHE_HOME=str(folder))
-    yield Reader([str(folder / "python/bin/python")], folder, environment).install()
+    yield Reader([str(folder / "python/bin/python")], folder, environment).install("clone")
     shutil.rmtree(folder)
 
 

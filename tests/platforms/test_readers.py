@@ -18,7 +18,7 @@ from solvent.machine.resources import total_memory
 from tests.platforms.conftest import Reader
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
-from tests.support.tiers import ROOT
+from tests.support.tiers import PROJECT, ROOT
 
 pytestmark = pytest.mark.timeout(1200)  # the first test of each reader downloads its Python
 
@@ -122,7 +122,11 @@ def test_windows_reports_its_memory(windows: Reader) -> None:
 def test_every_dependency_of_a_reader_has_a_wheel(newest_python: Reader, platform: str, python: str) -> None:
     uv = [newest_python.folder / "python/bin/uv", "pip", "compile", "--no-python-downloads", "--only-binary", ":all:"]
     target = ["--python-platform", platform, "--python-version", python]
-    project = [newest_python.folder / "clone/pyproject.toml", "--extra", "replay"]
-    resolved = subprocess.check_output([*uv, *target, *project], env=newest_python.environment, text=True)
+    project = PROJECT["project"]
+    requirements = "\n".join(project["dependencies"] + project["optional-dependencies"]["replay"])
+    target += ["--python", *newest_python.python]
+    resolved = subprocess.check_output(
+        [*uv, *target, "-"], input=requirements, env=newest_python.environment, text=True
+    )
     assert "numpy==" in resolved
     assert "torch" not in resolved
