@@ -71,7 +71,7 @@ class WebSocket:
                 self._socket = proxy.open_tunnel(port, timeout)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in SILENCE.items():
-                if hasattr(socket, option):  # not every system has all of them
+                with suppress(AttributeError, OSError):  # not every system has, or accepts, all of them
                     self._socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
             if secure:
                 self._socket = ssl.create_default_context().wrap_socket(self._socket, server_hostname=address.hostname)
