@@ -271,6 +271,7 @@ class Solver(HasStrategy):
         self._untrained.pop(task_id, None)
         session = self.session
         task_inputs = self.inputs_of(task_id, task)
+        session.reservations.wait_for_borrowers()
         step_runner = self._training_runner(task_inputs)
         store = task_inputs.store
         checkpoints = checkpoint_steps(task_inputs.spec)

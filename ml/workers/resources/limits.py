@@ -143,7 +143,7 @@ class Reservations:
     """The memory of all machines of a cluster together. The limit is then that of one task."""
     _working: set[bytes] = field(default_factory=set)
     _needs: dict[bytes, Need] = field(default_factory=dict)
-    _lock: threading.RLock = field(default_factory=threading.RLock)
+    _lock: threading.Condition = field(default_factory=threading.Condition)
     may_return: Callable[[bytes], bool] = lambda task: False
     """Returns whether a task that is no longer held would be held again if another fork won."""
     _borrowed: int = 0
@@ -153,6 +153,7 @@ class Reservations:
         with self._lock:
             self.held = set(task_ids)
             self._needs = {task_id: need for task_id, need in self._needs.items() if task_id in self.held}
+            self._lock.notify_all()
 
     def admit(self, task_id: bytes, need: Need, is_taken: bool = False) -> None:
         """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
@@ -215,6 +216,12 @@ class Reservations:
         """Return what `borrow` has given."""
         with self._lock:
             self._borrowed -= size
+            self._lock.notify_all()
+
+    def wait_for_borrowers(self) -> None:
+        """Wait until no reserved memory is borrowed. A borrower finishes its step first."""
+        with self._lock:
+            self._lock.wait_for(lambda: not (self._borrowed and self.is_overdrawn))
 
     @property
     def is_overdrawn(self) -> bool:

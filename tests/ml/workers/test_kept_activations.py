@@ -1,6 +1,7 @@
 """A small solver keeps activations in borrowed memory, and gives it back without losing a step."""
 
 import gc
+import threading
 import weakref
 
 import pytest
@@ -10,7 +11,7 @@ from solvent.bench.market.harness.tasks import TRAINING, TaskTerms
 from solvent.ml.exact import spare_memory
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers import solver
-from solvent.ml.workers.resources.limits import Need
+from solvent.ml.workers.resources.limits import Limits, Need, Reservations
 from solvent.ml.workers.solving import kept_activations
 from solvent.runtime.vm import schedule
 from solvent.runtime.vm.program import Named, Node, Program
@@ -116,3 +117,16 @@ def test_the_setting_forbids_it(train, monkeypatch):
 def test_it_leaves_memory_that_other_programs_use(train, monkeypatch):
     monkeypatch.setattr(kept_activations, "available_memory", lambda: 1 << 20)
     assert train() == [False] * STEPS
+
+
+def test_a_new_training_waits_until_its_memory_is_back(tmp_path):
+    reservations = Reservations(tmp_path, Limits(memory=100, disk=0))
+    assert reservations.borrow(60)
+    reservations.wait_for_borrowers()
+    reservations.admit(bytes(32), Need(50, 0))
+    with reservations._lock:  # so the borrower can act only during the wait
+        threading.Thread(target=reservations.give_back, args=(60,)).start()
+        reservations.wait_for_borrowers()
+        assert not reservations.is_overdrawn
+    reservations.admit(bytes(31) + b"1", Need(60, 0), is_taken=True)
+    reservations.wait_for_borrowers()
