@@ -22,7 +22,7 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_fields
 from functools import cache, cached_property, partial
@@ -37,7 +37,7 @@ from torch import Tensor
 from solvent.formats.half_precision import join_name
 from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores
-from solvent.ml.capture.host.allocator import reserving_heap
+from solvent.ml.capture.host.allocator import release_memory
 from solvent.ml.capture.init.lazy_weights import (
     as_state_array,
     find_stored,
@@ -320,9 +320,10 @@ def _agrees_away_from_zero(sides: ComparedTrainings, name: str) -> bool:
 
 
 def _find_unexplained(sides: ComparedTrainings, validate: Callable[[], None]) -> Difference | None:
-    with reserving_heap(measure_spare_memory()) if sides.is_long else nullcontext():
-        reference = _record(sides, find_untouched(check_program(sides.captured.train)))
-        validate()
+    reference = _record(sides, find_untouched(check_program(sides.captured.train)))
+    validate()
+    if sides.is_long:
+        release_memory()
     near = list[bool]()
     moved_by_rounding = list[set[str]]()
     initial = sides.training.state()
