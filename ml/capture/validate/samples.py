@@ -40,19 +40,12 @@ def check_samples(training: Trainable, data: Dataset, batch_size: int) -> bool:
     """
     _refuse_improbable(training, data)
     rows = count_trial_rows(training.model, data, batch_size, SLOW_MODEL)
-    return any(
-        _check_in_batches(training, data, size, is_slow=size < batch_size) for size in dict.fromkeys((rows, batch_size))
-    )
+    return any(_check_in_batches(training, data, size) for size in dict.fromkeys((rows, batch_size)))
 
 
-def _check_in_batches(training: Trainable, data: Dataset, batch_size: int, is_slow: bool) -> bool:
-    def accepts(samples: Mapping[str, np.ndarray]) -> bool:
-        # Copies of a sample have no other values, so a slow model gets them only if it needs a larger batch.
-        fewest_rows = len(next(iter(samples.values()))) if is_slow else batch_size
-        return any(_trouble(training, samples, rows) is None for rows in dict.fromkeys((fewest_rows, batch_size)))
-
+def _check_in_batches(training: Trainable, data: Dataset, batch_size: int) -> bool:
     with _evaluating(training):
-        if all(map(accepts, _extremes(data, batch_size))):
+        if all(_trouble(training, samples, batch_size) is None for samples in _extremes(data, batch_size)):
             return True
         places = [(name, place) for name, array in data.fields.items() for place in _rare_places(array)]
         rows = sorted({place[0] for _, place in places})

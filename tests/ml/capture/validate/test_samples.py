@@ -82,20 +82,20 @@ def test_a_smallest_value_is_found_although_the_smallest_label_is_ignored():
         check_samples(training, as_dataset(fields), batch_size=8)
 
 
-@pytest.mark.parametrize(("fewest_rows", "expected"), [(1, [1, 1]), (2, [1, 2, 1, 2])])
-def test_a_slow_model_gets_copies_of_a_sample_only_if_it_needs_them(
-    fewest_rows: int, expected: list[int], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    batch_sizes = []
+def rank_neighbours(scores: Tensor, label: Tensor) -> Tensor:
+    return nn.functional.softplus(-scores[:, 0].diff() * label.diff()).sum()
 
-    def compute_loss(_: Training, batch: Any, draws: Any) -> Tensor:
-        batch_sizes.append(len(batch["label"]))
-        return torch.tensor(0.0 if batch_sizes[-1] >= fewest_rows else torch.nan)
 
+def test_a_slow_model_s_loss_over_pairs_meets_a_bad_sample(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A single row has no pair, so its loss is 0 whatever its values are."""
     monkeypatch.setattr(samples, "SLOW_MODEL", 1)
-    monkeypatch.setattr(Training, "compute_loss", compute_loss)
-    check("label", 7, 0)
-    assert batch_sizes == expected
+    fields = {"number": np.ones((40, 1)), "label": np.arange(40) % 3}
+    fields["number"][31] = np.nan
+    model = nn.Linear(1, 1)
+    objective = find_objective(model, rank_neighbours, list(fields))
+    training = Training(model, objective, torch.optim.SGD(model.parameters()))
+    with pytest.raises(DataMalformed, match=r"number\[31, 0\] is nan"):
+        check_samples(training, as_dataset(fields), batch_size=8)
 
 
 def test_a_slow_model_s_bad_sample_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
