@@ -91,13 +91,16 @@ struct padded_layout {
     int64_t rows, phase_stride, row_stride, size;
 };
 
+/* Limit a count of floats to one that is still too large for the scratch, so that products cannot overflow. */
+INLINE int64_t saturate_floats(int64_t floats) { return min_i64(floats, SCRATCH_FLOATS + 1); }
+
 static struct padded_layout padded_layout_of(const struct convolution *c) {
     struct padded_layout s;
     s.rows = (c->out_height - 1) * c->v.stride + (c->kernel_height - 1) * c->v.dilation + 1;
     int64_t vectors = (c->out_width + LANES - 1) / LANES;
     s.phase_stride = vectors * LANES + (c->kernel_width - 1) * c->h.dilation / c->h.stride + 1;
     s.row_stride = s.phase_stride * c->h.stride;
-    s.size = c->group_channels * s.rows * s.row_stride;
+    s.size = c->group_channels * saturate_floats(saturate_floats(s.rows) * saturate_floats(s.row_stride));
     return s;
 }
 
@@ -118,7 +121,7 @@ INLINE void pad_row(const struct convolution *c, struct padded_layout s, const f
     }
     for (; x < c->width && index < s.phase_stride; x++) {
         out[phase * s.phase_stride + index] = in[x];
-        for (phase += c->h.input_dilation; phase >= stride; phase -= stride) index++;
+        for (phase += c->h.input_dilation; phase >= stride && index < s.phase_stride; phase -= stride) index++;
     }
 }
 

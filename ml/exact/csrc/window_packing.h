@@ -32,10 +32,11 @@ struct taps {
 INLINE struct taps find_taps(int64_t stride, int64_t input_dilation, int64_t left, int64_t outputs, int64_t width) {
     struct taps t = {0, 1, 0, 0, stride};
     if (input_dilation > 1) {
-        while (t.step * stride % input_dilation != 0) t.step++;
+        /* Any step from `outputs` on leaves at most one pixel, so the search ends there. */
+        while (t.step < outputs && t.step * stride % input_dilation != 0) t.step++;
         while (t.low < t.step && (left + t.low * stride) % input_dilation != 0) t.low++;
         if (t.low == t.step) return t;
-        t.skip = t.step * stride / input_dilation;
+        t.skip = ceil_div(t.step * stride, input_dilation);
     }
     t.x = (left + t.low * stride) / input_dilation;
     if (t.x < 0) {
@@ -143,7 +144,8 @@ static void pack_pointwise(const struct convolution *c, int64_t group, int64_t f
 
 static int is_pointwise(const struct convolution *c) {
     return c->kernel_height * c->kernel_width == 1 && c->out_height == c->height && c->out_width == c->width &&
-           c->v.stride == 1 && c->h.stride == 1 && c->v.padding == 0 && c->h.padding == 0;
+           c->v.stride == 1 && c->h.stride == 1 && c->v.padding == 0 && c->h.padding == 0 && c->v.input_dilation == 1 &&
+           c->h.input_dilation == 1;
 }
 
 static void pack_image(const void *from, int64_t first, int64_t count, int64_t start, int64_t depth, float *to) {

@@ -12,6 +12,7 @@ from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.ml.exact.selftest import SPECIALS
 from solvent.runtime.errors import ProgramError
+from solvent.runtime.vm.operators_convolution import MAX_WINDOW
 from tests.ml.exact.kernel_cases import execute, one_operator
 from tests.ml.exact.operands import assert_defined, floats, labels, seeds
 from tests.ml.exact.single_instructions import assert_same_as_numpy
@@ -93,6 +94,33 @@ def test_every_way_to_convolve_gives_the_same_bits(
     checked = one_operator("conv2d", (*stride, *sides, *spread, *apart, 1), arrays)
     backends = [CpuBackend(threads, name) for name in INSTRUCTION_SETS for threads in (1, 3)]
     assert len({tuple(execute(checked, arrays, backend=one)) for one in [*backends, NumpyBackend()]}) == 1
+
+
+@pytest.mark.parametrize("spread", [(1, 2), (2, 1), (3, 3)])
+def test_a_dilated_image_that_is_cut_to_its_own_size_keeps_its_zeros(spread: Pair) -> None:
+    """Its shapes are those of a pointwise convolution, which reads the pixels as they are."""
+    below, right = (3 * (1 - distance) for distance in spread)
+    arrays = [floats((1, 2, 4, 4), 1, False), floats((3, 2, 1, 1), 2, False)]
+    assert_defined("conv2d", (*ONCE, 0, below, 0, right, *spread, *ONCE, 1), arrays)
+
+
+@pytest.mark.parametrize("kernel", [(1, 1), (2, 1), (1, 12)])
+@pytest.mark.parametrize("left", [3, 3 - MAX_WINDOW])
+def test_pixels_may_be_further_apart_than_a_row_is_long(kernel: Pair, left: int) -> None:
+    arrays = [floats((1, 1, 3, 2), 1, False), floats((2, 1, *kernel), 2, False)]
+    sides = (0, 0, left, 12 - MAX_WINDOW - left)
+    assert_defined("conv2d", (*ONCE, *sides, 1, MAX_WINDOW, *ONCE, 1), arrays)
+
+
+@pytest.mark.extended
+def test_a_padded_image_may_have_more_elements_than_64_bits_count() -> None:
+    channels = 300_000
+    arrays = [np.ones((1, channels, 1, 1), np.float32), np.ones((2, channels, 1, 2), np.float32)]
+    attributes = (MAX_WINDOW, MAX_WINDOW, MAX_WINDOW, MAX_WINDOW, 0, 1, *ONCE, *ONCE, 1)
+    checked = one_operator("conv2d", attributes, arrays)
+    expected = np.array([0, channels, 0] * 2, np.float32)
+    for name in INSTRUCTION_SETS:
+        assert execute(checked, arrays, backend=CpuBackend(1, name))[-1] == expected.tobytes()
 
 
 DIVIDED_SHAPES = {
