@@ -124,6 +124,15 @@ def test_a_drop_has_every_file_and_empty_folder(page: Page, example: Inputs) -> 
     assert page.run("#verify")["unconfirmed"] == example.run_command()["unconfirmed"] != []
 
 
+def test_the_publishers_tensors_cannot_be_the_readers_base(page: Page, lora: Inputs) -> None:
+    page.enter(lora)
+    for base in (lora.folder, lora.folder.parent, next(lora.folder.rglob("start-*.safetensors"))):
+        page.drop("base", base)
+        page.click("#replay")
+        assert "files of the model's own folder" in page.one("#problem").text
+        assert not page.all("#stop, #verdict")
+
+
 def link_as_snapshot(folder: Path, repository: Path) -> Path:
     """Lay a folder out as the Hugging Face cache does."""
     snapshot = shutil.copytree(folder, repository / "snapshots" / ("a" * 40))

@@ -95,6 +95,17 @@ export async function findBase(folder) {
   );
 }
 
+const identifyWeights = ({ entries }) =>
+  entries
+    .filter(({ path, file }) => file && path.endsWith(WEIGHTS_SUFFIX))
+    .map(({ file }) => `${file.name}/${file.size}/${file.lastModified}`);
+
+/** Whether two folders have a file of weights in common. A page does not learn where on the disk a file is. */
+export function shareWeights(folder, other) {
+  const known = new Set(identifyWeights(folder));
+  return identifyWeights(other).some((identity) => known.has(identity));
+}
+
 async function download(name, read) {
   try {
     const response = await fetch(`example/${name}`, { cache: "no-cache" });

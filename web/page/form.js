@@ -1,7 +1,7 @@
 // The reader's inputs: two folders, the genesis hash, and the command's options.
 
 import { FolderField } from "./folder_field.js";
-import { fetchExample, findBase, findModel, readDropped } from "./folders.js";
+import { fetchExample, findBase, findModel, readDropped, shareWeights } from "./folders.js";
 
 const OWN_HINT = "Anybody can start a chain. Get the hash from its operators, never from the model's folder or card.";
 const EXAMPLE_HINT = "This is the example's development chain. For your own folder, enter a hash that you trust.";
@@ -80,11 +80,15 @@ export class Form {
       byId("options").open = true;
       return refuse("#segments", "Enter a positive number of segments, or all.");
     }
+    const base = replay ? this.base.folder : null;
+    // The report would count the publisher's tensors as the reader's.
+    if (base && shareWeights(this.model.folder, base))
+      return refuse("#base button", "That base has files of the model's own folder. Choose only the base, or none.");
     const allow = byId("allow")
       .value.split("\n")
       .map((line) => line.trim())
       .filter(Boolean);
-    return { model: this.model.folder, base: replay ? this.base.folder : null, genesis, replay, allow };
+    return { model: this.model.folder, base, genesis, replay, allow };
   }
 
   /** Anybody can sign for the example's chain, so its hash must leave with the example. */
