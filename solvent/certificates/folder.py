@@ -15,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import sys
 from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
@@ -146,6 +147,8 @@ def _has_searched_name(path: str) -> bool:
 def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Path:
     """Return the path of a regular file, or of a link to one, as in the hub's cache. Raises `InvalidCertificate`."""
     path = folder / name
+    if sys.platform == "emscripten" and not path.exists():
+        raise NotChecked(f"{quote(name)} is missing, or is a symbolic link, which browsers hide from a page")
     require(path.is_file(), f"{quote(name)} is missing, or is not a regular file")
     _validate_links(Path(os.path.realpath(folder)), name)
     if path.stat().st_size < MAX_POINTER_BYTES and _read_start(path, len(LFS_POINTER)) == LFS_POINTER:

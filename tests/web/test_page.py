@@ -161,6 +161,16 @@ def test_a_model_in_the_hub_cache_gets_advice_and_no_blame(page: Page, lora: Inp
         assert "hf download --local-dir" in page.one("#model [role=alert]").text
 
 
+@pytest.mark.parametrize("name", ["adapter_model.safetensors", "adapter_config.json"])
+def test_a_file_that_the_browser_hides_accuses_nobody(page: Page, lora: Inputs, tmp_path: Path, name: str) -> None:
+    path = lora.folder / name
+    path.symlink_to(path.rename(tmp_path / "cached"))  # as git-annex does
+    assert lora.run_command()["verdict"] == "verified"
+    report = page.check(lora)
+    assert (report["verdict"], report["claims"]) == ("unchecked", [])
+    assert report["reason"].startswith(f"`{name}` is missing, or is a symbolic link")
+
+
 def test_the_text_of_a_folder_stays_text(page: Page, example: Inputs, tmp_path: Path) -> None:
     inputs = example.copy_to(tmp_path / (HOSTILE + "W" * 150))
     (inputs.folder / f"{HOSTILE}\n.json").touch()
