@@ -52,6 +52,10 @@ _Located = dict[str, tuple[str, tuple[int, ...], int]]
 """The dtype, shape and offset of each tensor in a file."""
 
 
+class TruncatedFile(ArtifactError):
+    """A file has a valid header, but ends before its last tensor does."""
+
+
 def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
     """Return the tensors as safetensors; equal tensors give equal bytes."""
     import safetensors.numpy
@@ -229,7 +233,8 @@ def _read_header(start: bytes | memoryview, file_size: int | None, max_bytes: in
         located[name] = (dtype, shape, end)
         end += size
     if file_size is not None and end != file_size:
-        raise ArtifactError(f"not a safetensors file: its header describes {end} bytes, but it has {file_size}")
+        kind = TruncatedFile if file_size < end else ArtifactError
+        raise kind(f"not a safetensors file: its header describes {end} bytes, but it has {file_size}")
     return located
 
 

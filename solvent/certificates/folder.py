@@ -59,6 +59,13 @@ PROCESS_VIEWS = ("/proc", "/sys", "/dev/fd")
 """The folders whose content the kernel makes up for each reader: a loader would get other bytes than this check."""
 
 
+class IncompleteFile(NotChecked):
+    """A file is shorter than its header says, as after an interrupted download."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"{quote(name)} is truncated: download it again")
+
+
 class Listing(NamedTuple):
     """The relative POSIX paths, sorted, of a folder's entries that the chain does not cover."""
 

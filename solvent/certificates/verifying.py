@@ -59,6 +59,7 @@ from solvent.certificates.weights import (
     is_format_outdated,
     read_file_format,
     read_model_leaves,
+    validate_complete,
     verify_weights,
 )
 from solvent.client import Client
@@ -246,7 +247,11 @@ def _verify_files(
     path = require_file(folder, _name_weights_file(subjects), MAX_WEIGHTS_BYTES)
     is_small = path.stat().st_size <= MAX_FILE_BYTES
     if is_small:  # a wrong digest is the clearest cause
-        _validate_digest(folder, path.name, subjects)
+        try:
+            _validate_digest(folder, path.name, subjects)
+        except InvalidCertificate:
+            validate_complete(path)
+            raise
     model_format = read_file_format(path, certified)
     covered = {CERTIFICATE_FILE, SCALARS_FILE, path.name}
     covered |= {*model_format.files, *model_format.companions, *model_format.module_files}

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import InvalidCertificate, quote, require, show_hash
-from solvent.certificates.folder import require_file
+from solvent.certificates.folder import IncompleteFile, require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
 from solvent.formats.half_precision import join_name, split_name
@@ -117,6 +117,16 @@ def read_file_format(path: Path, certified: Certified) -> ModelFormat:
     """Return the format of the model in a file, which takes only its header. Raises `InvalidCertificate`."""
     metadata, _ = _read_header(path)
     return _find_format(path, certified, _verify_state(path.name, metadata, certified))
+
+
+def validate_complete(path: Path) -> None:
+    """Raise `IncompleteFile` if a file has a valid header, but ends before its last tensor does."""
+    try:
+        _read_header(path)
+    except IncompleteFile:
+        raise
+    except InvalidCertificate:
+        pass  # its digest or `verify_weights` refutes it
 
 
 def read_model_leaves(path: Path, certified: Certified) -> dict[str, Leaf]:
@@ -224,7 +234,9 @@ def _read_header(path: Path) -> tuple[Any, dict[str, Stored]]:
     for begin, end in sorted((tensor.begin, tensor.end) for tensor in stored.values()):
         require(begin == position, f"the tensors of {path.name} overlap, or have a gap between them")
         position = end
-    require(position == size, f"{path.name} is truncated, or has bytes after its last tensor")
+    if size < position:
+        raise IncompleteFile(path.name)
+    require(position == size, f"{path.name} has bytes after its last tensor")
     return metadata, stored
 
 

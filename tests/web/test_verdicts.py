@@ -15,6 +15,8 @@ from tests.web.page import Page
 
 pytestmark = pytest.mark.thorough
 
+UNFINISHED_DOWNLOADS = ("Git LFS pointer", "truncated")
+
 
 @pytest.fixture(scope="module")
 def generated(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Inputs]:
@@ -39,13 +41,15 @@ def test_a_generated_folder_gets_the_report_of_the_command(page: Page, generated
 def test_malformed_weights_fail_as_in_the_command(page: Page, lora: Inputs, malformation: str) -> None:
     spoil(lora.folder / "adapter_model.safetensors", malformation)
     rewrite_digests(lora.folder)
-    assert page.check_as_command(lora)["verdict"] == ("unchecked" if "LFS" in malformation else "failed")
+    verdict = "unchecked" if malformation in UNFINISHED_DOWNLOADS else "failed"
+    assert page.check_as_command(lora)["verdict"] == verdict
 
 
 @pytest.mark.parametrize("malformation", MALFORMATIONS)
 def test_malformed_rows_get_the_report_of_the_command(page: Page, lora: Inputs, malformation: str) -> None:
     spoil(next(lora.folder.glob("reproduce/inputs/data-*")), malformation)
-    page.check_as_command(lora)
+    verdicts = dict.fromkeys(UNFINISHED_DOWNLOADS, "unconfirmed") | {"repeated keys": "verified"}  # the same rows
+    assert page.check_as_command(lora)["verdict"] == verdicts.get(malformation, "failed")
 
 
 @pytest.mark.parametrize("malformation", MALFORMATIONS)

@@ -5,7 +5,7 @@ same input share a file. The certificate needs no digest of them: it has the roo
 start, and the readers here check those. Only an `Environment` is the publisher's word.
 
 A reader returns None, or no tensors, if its file is absent. It raises `InvalidCertificate` if the file is malformed or
-contradicts the certificate, and `NotChecked` if this machine cannot read it, or has only its Git LFS pointer.
+contradicts the certificate, and `NotChecked` if this machine cannot read it, or has not downloaded all of it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote, require
-from solvent.certificates.folder import INPUTS_FOLDER, read_file, require_file
+from solvent.certificates.folder import INPUTS_FOLDER, IncompleteFile, read_file, require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.weights import Leaf
 from solvent.ml.progress import stage
@@ -28,7 +28,14 @@ from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors, note_root
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.tensor_files import MAX_DIMENSIONS, MAX_HEADER_BYTES, file_limit, map_file, write_tensors
+from solvent.ml.training.tensor_files import (
+    MAX_DIMENSIONS,
+    MAX_HEADER_BYTES,
+    TruncatedFile,
+    file_limit,
+    map_file,
+    write_tensors,
+)
 from solvent.ml.training.tensors import (
     DTYPES,
     ArtifactError,
@@ -196,6 +203,8 @@ def _reading(path: str) -> Iterator[None]:
         yield
     except InvalidCertificate:
         raise
+    except TruncatedFile:
+        raise IncompleteFile(path) from None
     except (SolventError, UnicodeError) as error:
         raise InvalidCertificate(f"{quote(path)} is malformed: {error}") from None
     except OSError as error:

@@ -72,6 +72,17 @@ def test_a_git_lfs_pointer_is_named(dev: Settled, tmp_path: Path, name: str) -> 
         verify_folder(folder, dev.site.genesis)
 
 
+def test_an_interrupted_download_of_the_weights_is_named(dev: Settled, tmp_path: Path) -> None:
+    path = dev.copy(tmp_path / "model") / "model.safetensors"
+    content = path.read_bytes()
+    path.write_bytes(content[:-100])
+    with pytest.raises(NotChecked, match="is truncated: download it again"):
+        verify_folder(path.parent, dev.site.genesis)
+    path.write_bytes(content + b"\0")
+    with pytest.raises(InvalidCertificate, match="was changed"):
+        verify_folder(path.parent, dev.site.genesis)
+
+
 def test_a_download_without_the_step_scalars_verifies(dev: Settled, tmp_path: Path) -> None:
     folder = dev.copy(tmp_path / "model")
     (folder / "scalars.bin").unlink()

@@ -184,6 +184,13 @@ def test_an_input_that_git_lfs_has_not_downloaded_is_a_doubt(whole: Settled, pat
     assert "LFS" in replay(whole)["unconfirmed"][0]
 
 
+@pytest.mark.parametrize("pattern", ["data-*", "start-*.safetensors"])
+def test_an_interrupted_download_of_an_input_is_a_doubt(whole: Settled, pattern: str) -> None:
+    path = next(whole.original.rglob(pattern))
+    path.write_bytes(path.read_bytes()[:-4])
+    assert "download it again" in replay(whole)["unconfirmed"][0]
+
+
 def test_without_a_trusted_chain_nothing_is_the_word_of_a_chain_or_of_workers(whole: Settled) -> None:
     for limit, computation in (("all", "checked"), ("2", "publisher")):
         result = run(whole, "--replay", limit, "--json")

@@ -210,6 +210,7 @@ def test_a_damaged_file_is_named_and_written_again(notebook: Notebook) -> None:
             (FOLDER / path).write_bytes(damaged)
             with pytest.raises(InvalidCertificate, match=path) as raised:
                 read_all()
-            assert isinstance(raised.value, NotChecked) == (damaged == LFS_POINTER)
+            is_truncated = path.endswith(".safetensors") and damaged == content[:-1]
+            assert isinstance(raised.value, NotChecked) == (is_truncated or damaged == LFS_POINTER)
         rewrite(task_id, "--include-data")
         assert (FOLDER / path).read_bytes() == content
