@@ -54,9 +54,10 @@ class InputFinder:
     def _find_samples(self, task: SettledTask) -> Tensors:
         bundle = self._get_bundle(task)
         spec = task.spec
+        advice = "It is private, so" if task.is_private else "Its publisher can add them with --include-data. Otherwise"
         cause = (
-            f"the folder lacks the rows of task {show_hash(task.id[:8])}. Its publisher can add them with "
-            "--include-data. Otherwise pass a --task or --data that gives them"
+            f"the folder lacks the rows of task {show_hash(task.id[:8])}. {advice} pass a --task or --data that "
+            "gives them"
         )
         key = _identify(name_samples(spec), spec.data)
         if key not in self._samples:

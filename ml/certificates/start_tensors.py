@@ -15,6 +15,7 @@ import numpy as np
 from solvent.certificates import NotChecked, Verified
 from solvent.certificates.claims import WEIGHTS
 from solvent.certificates.evidence import count, quote, show_hash
+from solvent.certificates.folder import refuse_pointer
 from solvent.certificates.records import SettledTask
 from solvent.certificates.weights import MODEL_PREFIX, Leaf
 from solvent.ml.certificates.folder_tensors import read_leaves
@@ -152,9 +153,12 @@ class TensorFinder:
         for file in files:
             wanted = [TensorIdentity.of(name, *leaf) for name, leaf in self._list_missing(leaves).items()]
             try:
+                refuse_pointer(file, file.name)
                 found = {
                     Leaf(dtype_name(array), array.shape, root): array for root, array in find_tensors(file, wanted)
                 }
+            except NotChecked as error:
+                errors.append(str(error))
             except (ArtifactError, OSError) as error:
                 errors.append(f"{quote(file.name)}: {quote(str(error))}")
             else:
@@ -180,10 +184,10 @@ class TensorFinder:
 
     def _explain(self, missing: Leaves) -> str:
         names = list_names([quote(name.removeprefix(MODEL_PREFIX)) for name in missing], 3)
-        place = "--base" if self._options.base else "your hub cache"
+        lack = "neither --base nor the folder has" if self._options.base else "the folder lacks"
         named = "".join(f", which the folder calls {quote(name)}," for name in list_named_bases(self._verified)[:1])
         return (
-            f"neither {place} nor the folder has {count(len(missing), 'tensor')} of the start: {names}. Pass the base "
+            f"{lack} {count(len(missing), 'tensor')} of the start: {names}. Pass the base "
             f"model{named} as --base. If that lacks them, the publisher can add them with --include-data"
         )
 

@@ -158,12 +158,17 @@ def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Pa
         raise NotChecked(f"{quote(name)} is missing, or is a symbolic link, which browsers hide from a page")
     require(path.is_file(), f"{quote(name)} is missing, or is not a regular file")
     _validate_links(Path(os.path.realpath(folder)), name)
+    refuse_pointer(path, name)
+    require(path.stat().st_size <= max_bytes, f"{quote(name)} is larger than {max_bytes:,} bytes")
+    return path
+
+
+def refuse_pointer(path: Path, name: str) -> None:
+    """Raise `NotChecked` if a file is only a Git LFS pointer."""
     if path.stat().st_size < MAX_POINTER_BYTES and _read_start(path, len(LFS_POINTER)) == LFS_POINTER:
         raise NotChecked(
             f"{quote(name)} is a Git LFS pointer, not the file itself: install Git LFS, and run git lfs pull"
         )
-    require(path.stat().st_size <= max_bytes, f"{quote(name)} is larger than {max_bytes:,} bytes")
-    return path
 
 
 def validate_digest(folder: Path, name: str, digest: str, cause: str, max_bytes: int = MAX_FILE_BYTES) -> None:

@@ -61,7 +61,7 @@ def test_a_lora_replays_with_the_losses_of_its_trainer(page: Page, lora_and_loss
         shown.append(float(page.one(".reading").text.split()[-1]))
     assert shown == pytest.approx(losses, abs=1e-4)
     # The engine has just seen the base.
-    assert page.check_as_command(replace(lora, base=None))["verdict"] == "unconfirmed"
+    assert "the folder lacks 12 tensors" in page.check_as_command(replace(lora, base=None))["unconfirmed"][0]
 
 
 @pytest.mark.parametrize("pattern", ["model.safetensors", "reproduce/inputs/data-*"])

@@ -17,6 +17,7 @@ from solvent.bench.market.harness import tasks as harness
 from solvent.certificates import verify_folder, verifying
 from solvent.certificates.claims import TRAINING, Check, Standing
 from solvent.certificates.findings import Findings
+from solvent.certificates.folder import LFS_POINTER
 from solvent.cli.verify import command
 from solvent.ml.certificates import segments
 from solvent.ml.certificates.provenance import Supplied, report_start
@@ -189,6 +190,11 @@ def test_an_interrupted_download_of_an_input_is_a_doubt(whole: Settled, pattern:
     path = next(whole.original.rglob(pattern))
     path.write_bytes(path.read_bytes()[:-4])
     assert "download it again" in replay(whole)["unconfirmed"][0]
+
+
+def test_a_base_that_git_lfs_has_not_downloaded_is_named(tuned: Settled, tmp_path: Path) -> None:
+    (tmp_path / "model.safetensors").write_bytes(LFS_POINTER)
+    assert "run git lfs pull" in replay(tuned, "--base", tmp_path)["unconfirmed"][0]
 
 
 def test_without_a_trusted_chain_nothing_is_the_word_of_a_chain_or_of_workers(whole: Settled) -> None:
