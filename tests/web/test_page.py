@@ -22,6 +22,17 @@ pytestmark = pytest.mark.thorough
 REPLAYED = ["checked", "you replayed all 12 segments, bit for bit"]
 OTHER_GENESIS = "0x" + "12" * 32
 HOSTILE = "<img src=x onerror=alert(1)>$(id)\u202e\u061cgnp\x1b"
+REQUESTING_MODULE = b"""
+from contextlib import suppress
+from js import XMLHttpRequest
+
+def request(urls, emit):
+    for url in urls:
+        with suppress(Exception):
+            call = XMLHttpRequest.new()
+            call.open("GET", url, False)
+            call.send()
+"""
 STOP_AT_FIRST_LOSS = """
 new MutationObserver((_, observer) => {
   if (!document.getElementById("loss-curve")) return;
@@ -215,6 +226,18 @@ def test_the_policy_refuses_another_server(page: Page, tmp_path: Path, requests:
         )
     assert f"GET {other}note" not in requests
     assert "Content Security Policy" in str(page.driver.get_log("browser"))
+
+
+def test_the_policy_binds_the_worker_that_reads_the_files(site: Path, tmp_path: Path, requests: list[str]) -> None:
+    probing = copy_site(site, tmp_path, {"requesting.py": REQUESTING_MODULE})
+    with serve(probing) as own, serve(probing) as other, open_chromium() as driver:
+        Page(driver, own).script(
+            "return import(arguments[0]).then(({ Engine }) => new Engine().call('requesting:request', arguments[1]))",
+            f"{own}engine/engine.js",
+            [f"{own}note", f"{other}note"],
+        )
+    assert f"GET {own}note" in requests
+    assert f"GET {other}note" not in requests
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="only x86 has a switch for the instruction")
