@@ -78,6 +78,7 @@ def test_solvent_uses_no_old_name(references: dict[str, list[tuple[int, str]]]) 
 @pytest.mark.extended
 def test_no_source_file_has_an_alias(references: dict[str, list[tuple[int, str]]]) -> None:
     used = {path for module in SOURCES for _, path in references[module]}
+    used.add("solvent.__version__")  # Python's convention, not an old name
     aliases = []
     for module, file in SOURCES.items():
         if module.startswith(("solvent.compat", "solvent.examples")):  # a task file's names are its settings
