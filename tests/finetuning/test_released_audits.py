@@ -15,7 +15,6 @@ from solvent.ml.exact.cuda.code_cache import cached
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.workers import SOLVER, VERIFIER
 from tests.compat.builds import CURRENT, Build, are_workers_ready, wait_for, worker_arguments
-from tests.compat.surface import DATA
 from tests.support.sealed import ALL_COMMITS, unpack_release
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1800), pytest.mark.usefixtures("sealed_only")]
@@ -44,7 +43,7 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Build:
 def bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("llama")
     with chdir(folder):
-        CURRENT.solvent("task", "compile", DATA / "llama.py", "--out", "bundle")
+        CURRENT.solvent("task", "compile", Path(__file__).with_name("audited_llama.py"), "--out", "bundle")
     return folder / "bundle"
 
 
