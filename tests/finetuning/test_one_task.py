@@ -73,7 +73,8 @@ def test_a_plain_loop_is_one_task_that_resumes_from_its_checkpoints_and_is_paid_
 def test_a_later_call_collects_garbage_before_it_freezes_old_objects(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    gc = mock.Mock(get_freeze_count=lambda: 0)  # the suite itself freezes the real one
+    # The suite itself freezes the real collector.
+    gc = mock.Mock(get_freeze_count=lambda: 0, get_threshold=lambda: (700, 10, 10))
     monkeypatch.setattr(garbage, "gc", gc)
     monkeypatch.setattr(garbage, "_PROCESS_HAS_FROZEN", threading.Event())
     garbage.collect_earlier_trainings()
