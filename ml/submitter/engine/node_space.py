@@ -131,9 +131,9 @@ def _measure_round(prices: Sequence[Price], is_first: bool) -> RoundSizes:
 def _measure_task(offer: Offer, is_first: bool) -> RoundSizes:
     # Imported late, since the commands' help must work without NumPy.
     from solvent.ml.training.proof import checkpoint_steps, state_layout
+    from solvent.ml.training.tensors import samples_layout
     from solvent.ml.training.upload_sizes import measure_file, measure_summaries
     from solvent.ml.training.weights.start_weights import find_sources, find_untouched
-    from solvent.ml.workers.resources.limits import data_layout
     from solvent.ml.workers.solving.lazy_upload import AT_ONCE
 
     spec = offer.spec
@@ -152,7 +152,7 @@ def _measure_task(offer: Offer, is_first: bool) -> RoundSizes:
     file_bytes = measure_file(state_layout(train), omitted)
     all_files = file_bytes * len(checkpoint_steps(spec))
     return RoundSizes(
-        inputs=measure_file(data_layout(spec), ()) + scalar_bytes(spec),
+        inputs=measure_file(samples_layout(spec.data.fields, spec.data.sample_count), ()) + scalar_bytes(spec),
         trained=sum(start.values()) - frozen,
         frozen=frozen,
         result=file_bytes + measure_summaries(spec),

@@ -33,7 +33,7 @@ from solvent.ml.training.datasets.data import build_data_top
 from solvent.ml.training.proof import Blobs, state_layout
 from solvent.ml.training.replay import Inputs, Runner, StepRunner
 from solvent.ml.training.tensor_files import file_limit, map_tensors
-from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, samples_layout
 from solvent.ml.training.weights.start_weights import find_sources, find_untouched
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.own_start import find_own_start
@@ -41,7 +41,7 @@ from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.compute import Allocation
-from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, compute_need, data_layout
+from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, compute_need
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
@@ -199,7 +199,7 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
 
     Private samples go into the task's own folder, next to the ``cache``, where no other task can name them.
     """
-    layout: Layout = data_layout(spec)
+    layout: Layout = samples_layout(spec.data.fields, spec.data.sample_count)
     if isinstance(blobs, SealedBlobs):
         own_file = cache.with_name(tasks.compute_task_id(spec).hex()) / SAMPLES_FILE
         data_file = _fetch_decrypted(blobs, spec.data_blob, file_limit(layout), cache, own_file)

@@ -94,12 +94,6 @@ class Need:
         return replace(self, memory=0, disk=self.disk + self.memory)
 
 
-def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
-    """Return the layout of the data blob: one array [samples, *field shape] for each field."""
-    count = spec.data.sample_count
-    return {data_field.name: (data_field.dtype, (count, *data_field.shape)) for data_field in spec.data.fields}
-
-
 def compute_need(
     spec: TaskSpec,
     programs: Sequence[CheckedProgram],

@@ -14,6 +14,7 @@ import pytest
 from solvent.client import BlobFailed
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import file_limit
+from solvent.ml.training.tensors import samples_layout
 from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.ml.workers.registration import Offer, refresh_registration
 from solvent.ml.workers.resources.limits import (
@@ -22,7 +23,6 @@ from solvent.ml.workers.resources.limits import (
     Reservations,
     TaskRefused,
     compute_need,
-    data_layout,
     usable_disk,
 )
 from solvent.ml.workers.service.session import Session
@@ -180,7 +180,8 @@ def test_a_step_takes_no_more_memory_than_estimated() -> None:
 
 def test_the_chain_counts_files_as_workers_write_them() -> None:
     footprint = compute_footprint(TINY.spec, (TINY.program, TINY.init_program))
-    assert footprint.disk == file_limit(data_layout(TINY.spec)) + len(TINY.scalars_blob)
+    samples = samples_layout(TINY.spec.data.fields, TINY.spec.data.sample_count)
+    assert footprint.disk == file_limit(samples) + len(TINY.scalars_blob)
     assert footprint.checkpoints == segment_count(TINY.spec) * file_limit(state_layout(TINY.program))
 
 
