@@ -26,6 +26,7 @@ from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import Inputs, State
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.vector_math import initialize_vector_math
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operator_base import Application
@@ -38,6 +39,9 @@ TENSOR_CORES = 8
 """The compute capability of the first GPUs (Ampere) whose tensor cores support tf32 and bf16."""
 _GPU_LOCK = threading.Lock()
 """Held during a GPU step: tf32 is a process-wide setting, and a worker may train at several precisions at once."""
+
+# On import, since jobs build their runners on several threads at once.
+initialize_vector_math()
 
 
 class _Step(NamedTuple):

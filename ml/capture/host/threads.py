@@ -9,6 +9,10 @@ from contextlib import contextmanager
 import torch
 
 from solvent.machine.resources import count_cores
+from solvent.ml.vector_math import initialize_vector_math
+
+# On import, since the guards and fingerprints compare constants bit for bit before the compiler runs.
+initialize_vector_math()
 
 
 @contextmanager
