@@ -48,7 +48,7 @@ class Case:
     def __init__(self, folder: Path, progress: Progress, **environment: str) -> None:
         self.folder, self.progress = folder, progress
         self.usage: dict[str, Usage] = {}
-        self.environment = {"XDG_DATA_HOME": str(folder / "home"), "USE_HUB_KERNELS": "0"} | environment
+        self.environment = {"XDG_DATA_HOME": str(folder / "home")} | environment
         """What all its processes get besides this one's environment."""
         port = reserve_port()  # the URL goes into the environment before the node starts
         self.url = f"http://127.0.0.1:{port}"
