@@ -69,12 +69,12 @@ def measure(name: str, quick: bool, as_json: bool, is_long: bool = False, **opti
     return report
 
 
-def measure_on_cluster(name: str, quick: bool, as_json: bool, **options: Any) -> None:
+def measure_on_cluster(name: str, quick: bool, as_json: bool, **options: Any) -> Report:
     """Run a benchmark that starts a network of nodes, and exit with a message if that network fails."""
     from solvent.bench.network.cluster import ClusterError
 
     try:
-        measure(name, quick, as_json, **options)
+        return measure(name, quick, as_json, **options)
     except ClusterError as error:
         fail(str(error))
 
@@ -456,8 +456,15 @@ def network(quick: bool, as_json: bool, rate: int, seconds: int) -> None:
 @bench_options
 @click.option("--docker", is_flag=True, help="Use the containers of docker-compose.yml instead of processes.")
 def recovery(quick: bool, as_json: bool, docker: bool) -> None:
-    """Measure the time until finality resumes after a kill, pause, disconnect or restart."""
-    measure_on_cluster("network.recovery", quick, as_json, docker=docker)
+    """Measure the time until finality resumes after a kill, pause, disconnect or restart.
+
+    Exits with 1 if it does not resume, or if a finalized block is lost.
+    """
+    report = measure_on_cluster("network.recovery", quick, as_json, docker=docker)
+    if report.figures["finalized_lost"]:
+        fail("a node lost a finalized block: see above")
+    if report.figures["worst_recovery_seconds"] is None:
+        fail("finality did not resume in time: see above. If other programs use this machine's cores, stop them")
 
 
 @command.command()

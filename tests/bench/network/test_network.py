@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from click.testing import CliRunner
 
 from solvent.bench.network import cluster_docker, recovery, referendum, throughput, upgrade
 from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
@@ -26,6 +27,7 @@ from solvent.bench.network.throughput import (
     verify_batch,
 )
 from solvent.bench.report import silent
+from solvent.cli.bench import command
 from solvent.runtime.block import Call, Inherent, Slot, decode_extrinsic
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.parameters import TOKEN
@@ -129,6 +131,17 @@ def test_a_missing_recovery_has_no_measurement() -> None:
     assert report.figures["worst_recovery_seconds"] is None
     assert report.figures["finalized_lost"] == 1
     assert report.tables[0].rows[1] == ("kill", "all nodes", "5", "1.5", "> 120", "1")
+
+
+@pytest.mark.parametrize(("seconds", "lost", "exit_code"), [(30.0, 0, 0), (None, 0, 1), (2.0, 1, 1)])
+def test_the_command_prints_its_report_and_fails_without_recovery_or_with_a_loss(
+    seconds: float | None, lost: int, exit_code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    report = recovery._report("script", [Outcome(Fault("kill", NODES, 5.0), 1.0, seconds, lost)], ())
+    monkeypatch.setattr(recovery, "run", lambda *_, **__: report)
+    result = CliRunner().invoke(command, ["recovery", "--json"])
+    assert result.exit_code == exit_code
+    assert json.loads(result.stdout)["figures"] == report.figures
 
 
 def measured(final: int, slots: int, largest: int, generator_seconds: float) -> Measured:
