@@ -99,8 +99,11 @@ def has_rows(verified: Verified) -> bool:
     return any((verified.folder / INPUTS_FOLDER).glob("inputs/data-*.safetensors"))
 
 
-def list_further_options(verified: Verified, options: Options) -> list[str]:
-    """Return the options that check all that a reader can; none if these did."""
+def list_further_options(verified: Verified, options: Options, hub_base: str = "") -> list[str]:
+    """Return the options that check all that a reader can; none if these did.
+
+    :param hub_base: the base model to suggest for a replay, if the reader can download it.
+    """
     source = options.source
     is_open = {claim.subject for claim in verified.claims if claim.standing is not Standing.CHECKED}
     has_open_score = any(score.path in is_open and not score.is_of_harness for score in verified.scores)
@@ -109,8 +112,10 @@ def list_further_options(verified: Verified, options: Options) -> list[str]:
     needs_base = is_fine_tuned(verified.certified)
     start = ["--base", str(options.base or "STATE")] if needs_base else []
     has_task_file = source is not None and source.is_file()
-    if not source and options.replay != "all" and is_exact and has_rows(verified):
-        return ["--replay", "all", *(["--base", str(options.base)] if options.base else [])]
+    may_lack_base = bool(hub_base) and not options.base and COMPUTATION in is_open
+    if not source and (options.replay != "all" or may_lack_base) and is_exact and has_rows(verified):
+        base = str(options.base or hub_base)
+        return ["--replay", "all", *(["--base", base] if base else [])]
 
     needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open))
     needs_replay = is_trained and is_exact and COMPUTATION in is_open and options.replay != "all"

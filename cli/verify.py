@@ -13,6 +13,7 @@ import click
 from click.core import ParameterSource
 
 from solvent.certificates import Unconfirmed, Verified
+from solvent.certificates.card import read_replay_base
 from solvent.certificates.claims import decide_verdict, render_claim
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings
@@ -170,7 +171,7 @@ def command(
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]
         given = given or ["--genesis", "HASH"]
         given += [word for name in allow for word in ("--allow", name)]
-        further = list_further_options(verified, options)
+        further = list_further_options(verified, options, read_replay_base(folder))
         source = inputs["source"]
         if inputs["arguments"] and str(source) in further:
             further += ["--", *inputs["arguments"]]

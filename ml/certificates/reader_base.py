@@ -9,12 +9,10 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from solvent.certificates import InvalidCertificate, Verified
+from solvent.certificates import Verified
+from solvent.certificates.card import read_card
 from solvent.certificates.evidence import quote
-from solvent.certificates.folder import read_file
-from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.redirects import ADAPTER_CONFIG, is_hub_name, read_base_name
-from solvent.certificates.statement import CARD_FILE
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights.hub_cache import locate_cache, locate_repository
 
@@ -26,9 +24,7 @@ WEIGHTS_PATTERN = "*.safetensors"
 def list_named_bases(verified: Verified) -> list[str]:
     """Return the hub models that a folder's tasks, configuration or card name as its base."""
     names = [*_list_commits(verified), read_base_name(verified.weights.model_format.files.get(ADAPTER_CONFIG, ""))]
-    with suppress(InvalidCertificate, OSError):
-        card = read_file(verified.folder, CARD_FILE, MAX_JSON_BYTES).decode(errors="replace")
-        names += CARD_BASE.findall(card)[:1]
+    names += CARD_BASE.findall(read_card(verified.folder))[:1]
     return list(filter(is_hub_name, dict.fromkeys(names)))
 
 

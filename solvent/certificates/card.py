@@ -10,15 +10,19 @@ import json
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from solvent.certificates.claims import Claim
-from solvent.certificates.evidence import count, show_hash
+from solvent.certificates.evidence import InvalidCertificate, count, show_hash
 from solvent.certificates.findings import Findings, show_some
+from solvent.certificates.folder import read_file
+from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified
 from solvent.certificates.report import name_subject, rests_on_workers
 from solvent.certificates.scores import Score, count_texts
 from solvent.certificates.standings import RETRIES, has_training, resumes_origin
+from solvent.certificates.statement import CARD_FILE
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 from solvent.runtime.pallets.tasks import EXACT
 
@@ -59,6 +63,7 @@ To check that program, the prompts and the stops, and to get the benchmark's sco
 """
 TEXTS_SECTION = re.compile(r"[\w, ]+".join(map(re.escape, TEXTS.split("{texts}"))))
 REPOSITORY = re.compile(r"(?:\w[\w.-]{0,95}/)?\w[\w.-]{0,95}", re.ASCII)
+REPLAY_BASE = re.compile(rf"--replay all --base ({REPOSITORY.pattern})\s*$", re.ASCII | re.MULTILINE)
 HUB_HOST = "huggingface.co"
 HUB_FILE = re.compile(r"/(.+?)/resolve/.+")
 ENTITIES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", "@": "&#64;"}
@@ -205,6 +210,20 @@ def _render_replay(certified: Certified, repository: str) -> str:
     if any(task.is_private or task.spec.mode != EXACT for task in certified.lineage.values()):
         return ""
     return REPLAY.format(base=f" --base {repository}" if repository else "")
+
+
+def read_card(folder: Path) -> str:
+    """Return the text of a folder's card; empty if it cannot be read."""
+    try:
+        return read_file(folder, CARD_FILE, MAX_JSON_BYTES).decode(errors="replace")
+    except (InvalidCertificate, OSError):
+        return ""
+
+
+def read_replay_base(folder: Path) -> str:
+    """Return the hub model that a card's replay command has as ``--base``; empty if it has none."""
+    found = REPLAY_BASE.search(read_card(folder))
+    return found[1] if found else ""
 
 
 def _render_section(title: str, lines: Iterable[str]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -14,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from solvent.bench.market.harness import tasks as harness
-from solvent.certificates import verify_folder, verifying
+from solvent.certificates import card, verify_folder, verifying
 from solvent.certificates.claims import TRAINING, Check, Standing
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import LFS_POINTER
@@ -138,6 +139,23 @@ def test_only_a_base_that_the_reader_names_is_downloaded(tuned: Settled, hub: mo
     assert "the hub is down" in replay(tuned, "--base", HUB_NAME)["unconfirmed"][0]
     hub.side_effect = [str(save_base(tmp_path / "download"))]
     assert replay(tuned, "--base", HUB_NAME)["ok"]
+
+
+@pytest.mark.parametrize("options", [(), ("--replay", "all")])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_the_suggested_replay_works_with_an_empty_cache(
+    tuned: Settled, options: tuple[str, ...], newline: str, hub: mock.Mock, tmp_path: Path
+) -> None:
+    folder = tuned.copy(tmp_path / "model")
+    (folder / "README.md").write_text(card.REPLAY.format(base=f" --base {HUB_NAME}"), newline=newline)
+    first = run(tuned._replace(original=folder), "--genesis", tuned.site.genesis.hex(), *options)
+    hub.assert_not_called()
+
+    hub.side_effect = [str(save_base(tmp_path / "download"))]
+    suggested = first.stdout.partition("To check more: solvent verify")[2]
+    second = CliRunner().invoke(command, shlex.split(suggested))
+    assert second.exit_code == 0, second.output
+    assert "you replayed all 5 segments" in second.stdout
 
 
 def test_the_folders_own_files_are_never_the_readers_base(whole: Settled) -> None:
