@@ -137,6 +137,7 @@ def test_a_damaged_archive_is_refused_though_its_bytecode_is_cached(small_archiv
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_one_command_seals_the_draft_and_users_then_get_it(tmp_path: Path) -> None:
     copy, version = tmp_path / "copy", next_version(newest_sealed())
     shutil.copytree(ROOT, copy, symlinks=True, ignore=shutil.ignore_patterns(".*", "build", "dist", "demo-output"))

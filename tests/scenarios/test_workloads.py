@@ -98,6 +98,7 @@ def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Pa
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
