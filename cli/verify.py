@@ -13,7 +13,6 @@ import click
 from click.core import ParameterSource
 
 from solvent.certificates import Unconfirmed, Verified
-from solvent.certificates.card import read_replay_base
 from solvent.certificates.claims import decide_verdict, render_claim
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings
@@ -27,6 +26,7 @@ from solvent.cli.paths import UserPath
 from solvent.cli.verification import FILE_HINT, TITLES, Verification, has_rows, list_further_options, run_verification
 from solvent.errors import BadAddress
 from solvent.machine.resources import MAX_THREADS, count_cores
+from solvent.ml.certificates.reader_base import suggest_base
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.patching import assigning
 from solvent.terminal import printable_message
@@ -171,7 +171,8 @@ def command(
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]
         given = given or ["--genesis", "HASH"]
         given += [word for name in allow for word in ("--allow", name)]
-        further = list_further_options(verified, options, read_replay_base(folder))
+        hub_base = suggest_base(verified, has_tried_replay=options.replay == "all")
+        further = list_further_options(verified, options, hub_base)
         source = inputs["source"]
         if inputs["arguments"] and str(source) in further:
             further += ["--", *inputs["arguments"]]

@@ -1,6 +1,7 @@
 """The files of the reader's base model: those of ``--base``, or those in the cache of the Hugging Face Hub.
 
 A folder only hints at its base. Tensors are taken by their certified roots, so a false hint finds nothing.
+This module loads without NumPy.
 """
 
 from __future__ import annotations
@@ -10,10 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from solvent.certificates import Verified
-from solvent.certificates.card import read_card
+from solvent.certificates.card import read_card, read_replay_base
 from solvent.certificates.evidence import quote
 from solvent.certificates.redirects import ADAPTER_CONFIG, is_hub_name, read_base_name
-from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights.hub_cache import locate_cache, locate_repository
 
 HUB_URL = re.compile(r"https?://[^/]+/(?P<name>.+?)/resolve/(?P<commit>[0-9a-f]{40})/")
@@ -26,6 +26,14 @@ def list_named_bases(verified: Verified) -> list[str]:
     names = [*_list_commits(verified), read_base_name(verified.weights.model_format.files.get(ADAPTER_CONFIG, ""))]
     names += CARD_BASE.findall(read_card(verified.folder))[:1]
     return list(filter(is_hub_name, dict.fromkeys(names)))
+
+
+def suggest_base(verified: Verified, has_tried_replay: bool) -> str:
+    """Return the hub model to suggest as ``--base``, or "". A certified name goes before that of the editable card."""
+    name = next(iter(list_named_bases(verified)), "")
+    # An adapter may name the publisher's local folder, whose weights the certified folder then includes.
+    is_on_hub = name in (*_list_commits(verified), read_replay_base(verified.folder))
+    return name if is_on_hub or has_tried_replay else ""
 
 
 def _list_commits(verified: Verified) -> dict[str, str]:
@@ -50,6 +58,8 @@ def list_cached(name: str) -> list[Path]:
 
 def download(verified: Verified, name: str) -> list[Path]:
     """Download a hub model's weights into the cache, at the commit that a task names. Raises `ArtifactError`."""
+    from solvent.ml.training.tensors import ArtifactError
+
     try:
         from huggingface_hub import snapshot_download
     except ImportError:

@@ -141,13 +141,14 @@ def test_only_a_base_that_the_reader_names_is_downloaded(tuned: Settled, hub: mo
     assert replay(tuned, "--base", HUB_NAME)["ok"]
 
 
-@pytest.mark.parametrize("options", [(), ("--replay", "all")])
+@pytest.mark.parametrize(("command_base", "options"), [(HUB_NAME, ()), ("other/base", ("--replay", "all"))])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 def test_the_suggested_replay_works_with_an_empty_cache(
-    tuned: Settled, options: tuple[str, ...], newline: str, hub: mock.Mock, tmp_path: Path
+    tuned: Settled, command_base: str, options: tuple[str, ...], newline: str, hub: mock.Mock, tmp_path: Path
 ) -> None:
     folder = tuned.copy(tmp_path / "model")
-    (folder / "README.md").write_text(card.REPLAY.format(base=f" --base {HUB_NAME}"), newline=newline)
+    text = (folder / "README.md").read_text() + card.REPLAY.format(base=f" --base {command_base}")
+    (folder / "README.md").write_text(text, newline=newline)
     first = run(tuned._replace(original=folder), "--genesis", tuned.site.genesis.hex(), *options)
     hub.assert_not_called()
 
@@ -156,6 +157,7 @@ def test_the_suggested_replay_works_with_an_empty_cache(
     second = CliRunner().invoke(command, shlex.split(suggested))
     assert second.exit_code == 0, second.output
     assert "you replayed all 5 segments" in second.stdout
+    assert hub.call_args.args == (HUB_NAME,)
 
 
 def test_the_folders_own_files_are_never_the_readers_base(whole: Settled) -> None:
