@@ -131,8 +131,9 @@ class Observer:
         began = time.monotonic()
         answering: float | None = None
         mark = max({**self.finalized, **self.poll()}.values())
+        seen: dict[str, int] = {}
         while time.monotonic() - began < TIMEOUT_SECONDS:
-            seen = self.poll()
+            seen |= self.poll()  # on a busy machine, each poll may miss another node
             if len(seen) == len(NODES):
                 answering = answering or time.monotonic() - began
                 if min(seen.values()) > mark:

@@ -103,6 +103,13 @@ def test_recovery_means_that_the_slowest_node_is_past_what_the_fastest_had() -> 
     assert not observer.contradictions
 
 
+def test_the_nodes_need_not_answer_the_same_poll() -> None:
+    before = ChainView(5, {})
+    after = ChainView(6, {})
+    observer = observe({node: [before, None, after] if node == "rpc" else [before, after, None] for node in NODES})
+    assert None not in observer.until_advanced()
+
+
 def test_a_finalized_block_that_another_node_lacks_counts_as_lost() -> None:
     first = observe({node: [ChainView(7, {7: "aa"})] for node in NODES})
     first.poll()
