@@ -15,6 +15,12 @@ os.environ["HF_HUB_DISABLE_TELEMETRY"] = "1"
 os.environ["TOKENIZERS_PARALLELISM"] = "false"
 
 
+@pytest.fixture(autouse=True)
+def _without_lightnings_seed() -> None:
+    """An earlier test's ``seed_everything`` leaves its seed in the environment, where `solvent.train` would find it."""
+    os.environ.pop("PL_GLOBAL_SEED", None)
+
+
 @pytest.fixture
 def library_warnings() -> Iterator[None]:
     """The libraries warn of much that is not under test, such as pinned memory without a GPU."""
