@@ -90,6 +90,7 @@ ROWS = (
     Row("consensus.unbonding_eras", "eras to unbond a validator's stake", NUMBER),
     Row("consensus.maximum_validators", "elected validators", NUMBER),
     Row("consensus.minimum_stake", "smallest validator stake", SOLV),
+    Row("consensus.beacon_outputs", "blocks per beacon", NUMBER),
     Row("fees.existential_deposit", "smallest balance", SOLV),
     Row("fees.treasury_share", "the treasury's share of transaction fees", PERCENT),
     Row("market.treasury_share", "protocol fee on tasks", PERCENT),
@@ -100,9 +101,12 @@ ROWS = (
     Row("market.maximum_capacity", "a worker's jobs per role", NUMBER),
     Row("market.maximum_attempts", "solvers that a task tries", NUMBER),
     Row("market.maximum_segments", "segments of a task", NUMBER),
+    Row("market.maximum_verifiers", "verifiers of a task", NUMBER),
+    Row("market.maximum_tolerance", "largest `--tau-max`", show_in("", PARTS)),
     Row("market.minimum_training_blocks", "shortest training deadline"),
     Row("market.maximum_training_blocks", "longest deadline or window"),
     Row("market.pool_blocks", "waiting for workers"),
+    Row("market.verifier_search_blocks", "searching for verifiers"),
     Row("market.acceptance_blocks", "accepting a task"),
     Row("market.audit_acceptance_blocks", "accepting an audit"),
     Row("market.verdict_blocks", "giving a verdict"),
@@ -126,6 +130,8 @@ ROWS = (
     Row("governance.urgent_blocks", "either, if urgent"),
     Row("governance.term_blocks", "council term"),
     Row("governance.spend_blocks", "spend period"),
+    Row("governance.payment_bond", "bond of a treasury request", PERCENT),
+    Row("governance.minimum_payment_bond", "smallest bond of a treasury request", SOLV),
 )
 
 
