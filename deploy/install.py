@@ -74,7 +74,9 @@ def run_logged(command: list[str], log_start: int) -> bool:
 
 def compile_bytecode() -> None:
     """Compile Solvent, and the installed modules that have no bytecode, on all cores. pip would use only one."""
-    installed = Path(sysconfig.get_path("purelib")).rglob("*.py")
+    site = Path(sysconfig.get_path("purelib"))
+    # The libraries' own tests are a seventh of their source, and never run here.
+    installed = (source for source in site.rglob("*.py") if "tests" not in source.relative_to(site).parts)
     sources = [source for source in installed if not Path(cache_from_source(str(source))).exists()]
     # Solvent stays in the clone, where a pull outdates its bytecode. With PYTHONDONTWRITEBYTECODE, no import renews it.
     for folder, _, names in os.walk(ROOT / "solvent", followlinks=True):

@@ -20,6 +20,7 @@ def write_wheel(folder: Path) -> Path:
     path = folder / "sample-1-py3-none-any.whl"
     with zipfile.ZipFile(path, "w") as wheel:
         wheel.writestr("sample.py", "")
+        wheel.writestr("samples/tests/unused.py", "")
         wheel.writestr("sample-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: sample\nVersion: 1\n")
         wheel.writestr("sample-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
         wheel.writestr("sample-1.dist-info/RECORD", "")
@@ -47,6 +48,7 @@ def test_pips_output_goes_to_a_log_and_is_shown_only_after_a_failure(tmp_path: P
     done = install(str(write_wheel(tmp_path)))
     assert (done.returncode, len(done.stdout.splitlines()), done.stderr) == (0, 2, "")
     assert list(environment.rglob("sample.*.pyc"))
+    assert [path.suffix for path in environment.rglob("unused.*")] == [".py"]
     assert list(clone.rglob("own.*.pyc"))
     assert "Successfully installed sample-1" in (environment / "install.log").read_text()
 
