@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 _OLD_PACKAGES = ("runtime", "chain", "p2p", "rpc", "node", "ml", "cli", "bench", "examples")
 _MODULE_SUFFIXES = (".py", ".pyc", ".so", ".pyd")
+_TABLE = "compat/modules.txt"
 
 
 class SolventsOldNames:
@@ -42,8 +43,13 @@ def find(old: str, path: Sequence[str] | None) -> ModuleSpec | None:
     package, _, submodule = old.partition(".")
     if submodule and _is_programs_package(package):
         return None
-    if _locate_solvent() is None:
+    folder = _locate_solvent()
+    if folder is None:
         return None
+    if _is_before_0_6(folder):  # another copy comes first on the path, and has its own table of names
+        from solvent import moved
+
+        return moved.find(old, path)
 
     from importlib.util import find_spec
 
@@ -78,7 +84,16 @@ def _locate_solvent() -> str | None:
     if spec is None or not spec.submodule_search_locations:
         return None
     folder = spec.submodule_search_locations[0]
-    return folder if os.path.exists(os.path.join(folder, "compat", "modules.txt")) else None
+    return folder if _has_file(folder, _TABLE) or _is_before_0_6(folder) else None
+
+
+def _is_before_0_6(folder: str) -> bool:
+    """Return whether a folder is the package of a release from 0.2.0 to 0.5.0."""
+    return _has_file(folder, "moved.py") and _has_file(folder, "runtime/codec.py") and not _has_file(folder, _TABLE)
+
+
+def _has_file(folder: str, name: str) -> bool:
+    return os.path.exists(os.path.join(folder, name))
 
 
 def _is_programs_package(name: str) -> bool:
@@ -91,7 +106,7 @@ def _is_programs_package(name: str) -> bool:
         return name in sys.modules
     if type(spec.loader).__name__ == "NamespaceLoader":
         return not all(map(_is_data_folder, spec.submodule_search_locations or ()))
-    return type(spec.loader).__module__ != "solvent.compat.importer"
+    return type(spec.loader).__module__ not in ("solvent.compat.importer", "solvent.moved")  # the latter up to 0.5.0
 
 
 def _is_data_folder(path: str) -> bool:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.released_names import DELETED, NEED_DASK, NEED_TRANSFORMERS, list_lost_names
+from tests.support.sealed import unpack_release
 
 ROOT = Path(__file__).resolve().parent.parent
 START = (ROOT / "deploy" / "solvent.pth").read_text(encoding="utf-8")
@@ -151,3 +152,12 @@ def test_in_a_checkout_an_old_name_gives_no_second_copy(elsewhere: Path) -> None
     code = "import runtime.codec, ml.artifacts, solvent.runtime.codec; assert runtime.codec is solvent.runtime.codec"
     done = run(checkout, code)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("release", ["0.2.0", "0.4.0", "0.5.0", "0.6.0"])
+def test_an_earlier_release_on_the_path_keeps_its_old_names(elsewhere: Path, release: str) -> None:
+    checkout = unpack_release(release, elsewhere.with_name("checkout"), "solvent", "runtime")
+    code = "import runtime.codec, solvent.runtime.codec; assert runtime.codec is solvent.runtime.codec"
+    done = run(checkout, f"{code}; print(solvent.__file__)")
+    assert done.stdout.startswith(str(checkout)), done.stderr
