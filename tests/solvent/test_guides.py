@@ -158,6 +158,7 @@ def test_the_installation_pages_commands_install_solvent(tmp_path: Path, monkeyp
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
     """The page's call of `solvent.train` is run by tests/ml/submitter/test_train.py."""
     chain, train = blocks(TUTORIAL, "sh")[:2]
@@ -185,6 +186,7 @@ def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
 
 
 @pytest.mark.story
+@pytest.mark.thorough
 def test_the_tutorials_node_joins_a_network(terminals: Terminals) -> None:
     commands = "".join(blocks(JOINING, "sh")[-3:])  # those without Docker
     ports = {"9950": str(reserve_port()), "30400": str(reserve_port())}
