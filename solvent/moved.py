@@ -47,9 +47,10 @@ def find(old: str, path: Sequence[str] | None) -> ModuleSpec | None:
     if folder is None:
         return None
     if _is_before_0_6(folder):  # another copy comes first on the path, and has its own table of names
-        from solvent import moved
+        from importlib import import_module
 
-        return moved.find(old, path)
+        spec: ModuleSpec | None = import_module("solvent.moved").find(old, path)
+        return spec
 
     from importlib.util import find_spec
 
