@@ -113,7 +113,11 @@ def _receive(connection: Connection) -> tuple[Any, ...]:
 
 
 def _pin(pid: int, cores: set[int]) -> None:
-    """Confine every thread of a process to some cores."""
-    for thread in Path(f"/proc/{pid}/task").glob("*"):
+    """Confine every thread of a process to some cores. It may exit at any time."""
+    try:
+        threads = list(Path(f"/proc/{pid}/task").iterdir())
+    except (FileNotFoundError, ProcessLookupError):
+        return
+    for thread in threads:
         with suppress(ProcessLookupError):
             os.sched_setaffinity(int(thread.name), cores)
