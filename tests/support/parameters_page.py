@@ -45,7 +45,7 @@ A development chain makes blocks faster or slower as it needs.
 |---|---|---:|
 {shared}
 
-[Incentives](../design/incentives.md) lists the fines, and derives the stakes and jackpots.
+[Incentives](../design/incentives.md) explains the fines, stakes and jackpots.
 
 ## Retention
 
@@ -69,6 +69,7 @@ def show_in(unit: str, size: int) -> Show:
 
 NUMBER = show_in("", 1)
 SOLV = show_in("SOLV", TOKEN)
+RATIO = show_in("", PARTS)
 PERCENT = show_in("%", PARTS // 100)
 
 
@@ -85,6 +86,7 @@ class Row(NamedTuple):
 
 ROWS = (
     Row("block.slot_milliseconds", "a slot", show_in("s", 1000)),
+    Row("block.normal_share", "unreserved block space", PERCENT),
     Row("consensus.epoch_slots", "a session"),
     Row("consensus.era_sessions", "sessions per era", NUMBER),
     Row("consensus.unbonding_eras", "eras to unbond a validator's stake", NUMBER),
@@ -97,12 +99,25 @@ ROWS = (
     Row("market.listing_fee", "listing fee", SOLV),
     Row("market.minimum_bond", "smallest worker bond", SOLV),
     Row("market.unbonding_blocks", "withdrawing that bond"),
+    Row("market.solver_lock", "smallest solver stake, in fees", RATIO),
+    Row("market.verifier_lock", "verifier stake, in fees", RATIO),
+    Row("market.catch_chance", "assumed verifier reliability", PERCENT),
+    Row("market.outside_gain", "assumed gain from tampering", PERCENT),
+    Row("market.acceptance_penalty", "fine for unanswered tasks", PERCENT),
+    Row("market.training_penalty", "fine for missed proofs", PERCENT),
+    Row("market.silence_penalty", "fine for missed audits", PERCENT),
+    Row("market.false_verdict_penalty", "fine for abandoned verdicts", PERCENT),
+    Row("market.forced_rarity", "audits per forced error", NUMBER),
+    Row("market.jackpot", "jackpot, in replays", RATIO),
+    Row("market.jackpot_share", "pot's fee, in replays", RATIO),
     Row("market.maximum_workers", "workers per role", NUMBER),
     Row("market.maximum_capacity", "a worker's jobs per role", NUMBER),
     Row("market.maximum_attempts", "solvers that a task tries", NUMBER),
     Row("market.maximum_segments", "segments of a task", NUMBER),
     Row("market.maximum_verifiers", "verifiers of a task", NUMBER),
-    Row("market.maximum_tolerance", "largest `--tau-max`", show_in("", PARTS)),
+    Row("market.maximum_tolerance", "largest `--tau-max`", RATIO),
+    Row("market.noise_replays", "noisy replays per segment", NUMBER),
+    Row("market.profile_limit", "a profile's noise limit", PERCENT),
     Row("market.minimum_training_blocks", "shortest training deadline"),
     Row("market.maximum_training_blocks", "longest deadline or window"),
     Row("market.pool_blocks", "waiting for workers"),
@@ -120,6 +135,7 @@ ROWS = (
     Row("disputes.bond", "smallest dispute bond", SOLV),
     Row("blobs.committee", "holders per placement", NUMBER),
     Row("blobs.receipts", "holders that must sign", NUMBER),
+    Row("blobs.price", "holder's pay per MiB", SOLV),
     Row("blobs.maximum_bytes", "size of a placement", show_in("GiB", 1 << 30)),
     Row("blobs.maximum_items", "tensors in a placement", NUMBER),
     Row("blobs.answer_blocks", "answering a demand"),

@@ -40,15 +40,15 @@ def name_parameters(group: str) -> SimpleNamespace:
 
 
 def table() -> Iterator[str]:
-    """The rows of docs/design/incentives.md, which name the parameter behind each deadline."""
+    """The rows of docs/design/incentives.md, which name the parameter behind each deadline and fine."""
     names: Any = SimpleNamespace(**{group: name_parameters(group) for group in ("market", "blobs", "disputes")})
     yield "| who | must | within | or loses |"
     yield "|---|---|---|---|"
     for one in (*DUTIES, *DEFENCES):
         parameter = str(one.blocks(names))
         time = " and ".join(filter(None, (parameter, one.besides)))
-        lost = f"{one.parts(LIVE_MARKET) * 100 // PARTS} % of its fee" if isinstance(one, tasks.Duty) else one.stake
-        yield f"| {one.who} | {one.deed} | {time} | {lost} |"
+        lost = one.parts(names.market) if isinstance(one, tasks.Duty) else one.stake
+        yield f"| {one.who} | {one.deed} | {time} | {'its fee' if lost == PARTS else lost} |"
 
 
 def test_the_table_in_the_manual_matches_the_runtime() -> None:
