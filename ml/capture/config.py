@@ -99,7 +99,7 @@ class TrainingConfig:
     """Whether samples are mixed by a secret orthogonal matrix before they are uploaded."""
     quick_gelu: bool = False
     matmul: str = "float32"
-    """``int8`` multiplies in block-scaled int8 in the linear layers where that is faster (docs/guides/int8.md)."""
+    """``int8`` multiplies in block-scaled int8 in the linear layers where that saves gas (docs/guides/int8.md)."""
     compare: bool = True
     """Whether a few steps of the program are compared with PyTorch."""
     given: OriginalData | None = None
