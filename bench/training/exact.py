@@ -8,6 +8,7 @@ does not depend on other load. The absolute times mean little on a shared machin
 
 from __future__ import annotations
 
+import os
 from statistics import median
 from typing import Any
 
@@ -161,6 +162,10 @@ def run(
 def _remarks(figures: Row, quick: bool, busy: bool) -> tuple[str, ...]:
     models, device, slowdown = figures["models"], figures["device"], _bfloat16_slowdown(figures["pytorch_matmuls"])
     failures = sorted({text for row in models for text in row["failures"].values()})
+    if os.environ.get(KEEP_VARIABLE) == "1":
+        advice = f"Even with {KEEP_VARIABLE}=1, it recomputes blocks of attention and logits."
+    else:
+        advice = f"{KEEP_VARIABLE}=1 keeps most of them."
     return (
         "Ratios are exact / PyTorch, medians of neighbouring measurements; CPU counts all threads, spinning ones too.",
         f"Solvent's kernels: {figures['kernels']}.",
@@ -171,9 +176,9 @@ def _remarks(figures: Row, quick: bool, busy: bool) -> tuple[str, ...]:
         ),
         *(
             f"{model['model']}: Solvent recomputes activations ({work:.2f} times the gas), and PyTorch does not. "
-            f"{KEEP_VARIABLE}=1 keeps them."
+            f"{advice}"
             for model in models
-            if (work := model["times"][0]["int8_work_gas"] / model["times"][0]["int8_gas"]) > 1.05
+            if (work := model["times"][0]["work_gas"] / model["times"][0]["gas"]) > 1.05
         ),
         "With QUICK_GELU: the CPU time of exact kernels with it, divided by theirs without.",
         "Memory: growth of peak resident bytes, one thread. PyTorch's counts from before the model is built, and "

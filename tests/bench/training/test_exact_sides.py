@@ -26,6 +26,18 @@ def test_the_remarks_state_no_development_targets():
     assert "target" not in " ".join(_remarks(figures, quick=False, busy=False)).lower()
 
 
+@pytest.mark.parametrize(("setting", "advised"), [("", True), ("0", True), ("1", False)])
+def test_the_remarks_advise_keeping_activations_only_if_that_is_off(monkeypatch, setting, advised):
+    monkeypatch.setenv("SOLVENT_KEEP_ACTIVATIONS", setting)
+    matmuls = {"float32": {"gflops": 75.0}, "bfloat16": {"gflops": 190.0}}
+    gas = {"gas": 100, "work_gas": 112, "int8_gas": 80, "int8_work_gas": 92}
+    models = [{"model": "Llama", "times": [gas], "failures": {}}]
+    figures = {"models": models, "device": "cpu", "kernels": "avx2", "pytorch_matmuls": matmuls}
+    remarks = " ".join(_remarks(figures, quick=False, busy=False))
+    assert "1.12 times the gas" in remarks
+    assert ("SOLVENT_KEEP_ACTIVATIONS=1 keeps" in remarks) == advised
+
+
 def test_sides_that_were_measured_under_different_load_are_compared_through_their_eager_neighbours():
     seconds = {"exact": (7, 10), "int8": (10, 20), "bfloat16": (24, 30)}
     row = compare({name: [(Spent(ours, ours), Spent(eager, eager))] for name, (ours, eager) in seconds.items()})
