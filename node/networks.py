@@ -26,7 +26,7 @@ from solvent.runtime.genesis import GenesisError, build_genesis
 from solvent.runtime.pallets.balances import ACCOUNTS
 from solvent.runtime.pallets.session import MEMBERS
 from solvent.runtime.pallets.system import FIRST_RULES
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.releases import DIGESTS
 from solvent.runtime.releases.versions import newest_sealed
 from solvent.text_files import read_text_file
@@ -136,6 +136,15 @@ def _known(names: Sequence[str]) -> list[Validator]:
     return [Validator(development_signer(name).public, development_session(name).public) for name in names]
 
 
+def _large_development_genesis() -> dict[str, Any]:
+    """Return the genesis of a development chain whose blocks take every task that a network's do.
+
+    Those of ``dev`` have half the weight. Raising that would change its genesis hash, which users' commands name.
+    """
+    parameters = {"block": {"weight_limit": TESTNET.block.weight_limit}}
+    return {**development_genesis(), "id": "dev-large", "parameters": parameters}
+
+
 def local_genesis() -> dict[str, Any]:
     """Return the genesis of the network of Alice, Bob, Charlie and Dave."""
     return build_network_genesis("local", "Solvent Local Network", _known(LOCAL_VALIDATORS))
@@ -161,6 +170,7 @@ def template_genesis(preset: str) -> dict[str, Any]:
 
 CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
     "dev": development_genesis,
+    "dev-large": _large_development_genesis,
     "local": local_genesis,
     **{f"local-{version}": partial(upgraded_genesis, version) for version in DIGESTS if version > FIRST_RULES},
     LATEST: lambda: upgraded_genesis(newest_sealed()),

@@ -39,6 +39,7 @@ LOG_FILE = "dev.log"
 START_SECONDS = 180.0
 STOP_SECONDS = 30.0
 POLL_SECONDS = 0.1
+_CHAINS = ("dev", "dev-large")
 _RPC_LINE = re.compile(r"^RPC +(http://\S+).*\n", re.MULTILINE)
 _ERROR_LINE = re.compile(r"^(Error: |Traceback ).*\n", re.MULTILINE)
 
@@ -49,7 +50,7 @@ _processes: set[subprocess.Popen[bytes]] = set()
 """The processes whose input is open, including one that is still starting."""
 
 
-def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
+def dev(base_path: str | os.PathLike[str] | None = None, *, chain: str = "dev") -> DevChain:
     """Start a development chain with its workers on a free port, and set ``SOLVENT_URL`` to it.
 
     It returns once the workers take tasks. The chain stops at the end of a ``with`` block, on `DevChain.stop`, or with
@@ -57,27 +58,34 @@ def dev(base_path: str | os.PathLike[str] | None = None) -> DevChain:
     If this process runs that chain already, as after repeating a notebook's cell, the call returns it.
     If one of its workers has failed, the call restarts the chain.
 
-    :param base_path: the chain's folder; by default that of ``solvent dev``, ``~/.local/share/solvent/dev``.
+    :param base_path: the chain's folder; by default that of ``solvent dev``, ``~/.local/share/solvent/CHAIN``.
+    :param chain: ``"dev-large"`` takes models with more layers, as other networks do. It has another genesis hash.
     :raises DevChainFailed: if another script or node uses the folder, or the chain does not start.
-    :raises BadArgument: if ``base_path`` is no path.
+    :raises BadArgument: if ``base_path`` is no path, or ``chain`` is unknown.
     """
-    folder = _choose_folder(base_path)
+    if chain not in _CHAINS:
+        raise BadArgument(f"`chain` is {chain!r}; choose from {', '.join(_CHAINS)}")
+    folder = _choose_folder(base_path, chain)
     if stand_in := get_stand_in():
         return cast(DevChain, AbsentChain(folder, stand_in.genesis_hash))
     with _running_lock:
-        chain = _running.get(folder)
-        if chain is None or not chain._is_intact():
-            if chain is not None:
-                chain._close()
-            chain = DevChain(folder)
-        chain._use()
+        running = _running.get(folder)
+        if running is not None and running._name != chain:
+            raise DevChainFailed(f"{folder} holds the chain {running._name}; choose another folder for {chain}")
+        if running is None or not running._is_intact():
+            if running is not None:
+                running._close()
+            running = DevChain(folder, chain)
+        running._use()
     # The port stays the same, since `solvent task resume` goes to the URL at which a run began.
-    options = ["--workers", "--base-path", str(folder), "--rpc-port", str(urlsplit(chain.url).port)]
+    options = ["--workers", "--base-path", str(folder), "--rpc-port", str(urlsplit(running.url).port)]
+    if chain != "dev":
+        options += ["--chain", chain]
     print_line(
-        f"A development chain and its explorer run at {chain.url}. Once it has stopped, `solvent task` commands need "
-        f"`solvent dev {shlex.join(options)}` in another terminal, and `export {URL_VARIABLE}={chain.url}`."
+        f"A development chain and its explorer run at {running.url}. Once it has stopped, `solvent task` commands "
+        f"need `solvent dev {shlex.join(options)}` in another terminal, and `export {URL_VARIABLE}={running.url}`."
     )
-    return chain
+    return running
 
 
 class DevChain:
@@ -90,8 +98,9 @@ class DevChain:
     base_path: Path
     """The folder that keeps it. ``dev.log`` there has the output of the node and the workers."""
 
-    def __init__(self, base_path: Path) -> None:
+    def __init__(self, base_path: Path, chain: str = "dev") -> None:
         self.base_path = base_path
+        self._name = chain
         self._log = base_path / LOG_FILE
         self._users = 0
         """How many calls of `dev` have returned this chain, and not left their ``with`` block."""
@@ -100,7 +109,7 @@ class DevChain:
         with ExitStack() as on_error:
             try:
                 on_error.enter_context(_lock_folder(base_path))
-                self._process = _start_process(base_path)
+                self._process = _start_process(base_path, chain)
             except OSError as error:
                 raise DevChainFailed(f"cannot start a development chain in {base_path}: {error}") from None
             _processes.add(self._process)
@@ -266,9 +275,9 @@ def describe_interruption(url: str, name: str, advice: str) -> str:
     )
 
 
-def _choose_folder(base_path: str | os.PathLike[str] | None) -> Path:
+def _choose_folder(base_path: str | os.PathLike[str] | None, chain: str) -> Path:
     if base_path is None:
-        return data_path("dev").resolve()
+        return data_path(chain).resolve()
     if not isinstance(base_path, str | os.PathLike) or base_path == "":
         raise BadArgument(f"`base_path` is {base_path!r}; it must be the path of a folder")
     return expand_home(base_path).resolve()
@@ -295,9 +304,9 @@ def _lock_folder(folder: Path) -> BinaryIO:
     return file
 
 
-def _start_process(folder: Path) -> subprocess.Popen[bytes]:
+def _start_process(folder: Path, chain: str) -> subprocess.Popen[bytes]:
     """Start ``solvent dev --workers`` with this interpreter and these sources."""
-    options = ["--workers", "--base-path", str(folder), "--rpc-port", "0", "--no-prometheus"]
+    options = ["--workers", "--chain", chain, "--base-path", str(folder), "--rpc-port", "0", "--no-prometheus"]
     search_path = [str(Path(__file__).parents[1]), os.environ.get("PYTHONPATH")]
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, search_path)), "PYTHONUNBUFFERED": "1"}
     with (folder / LOG_FILE).open("ab") as log:

@@ -90,13 +90,14 @@ SECTIONS = {
 @click.option(
     "--base-path",
     type=UserPath(file_okay=False),
-    help="Use this data directory. Default: ~/.local/share/solvent/dev.",
+    help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
 )
 @click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit.")
 @click.option(
     "--chain",
     default="dev",
-    help="Use this genesis file of the dev preset, as solvent build-spec prints it. Default: dev.",
+    help="Run dev-large, whose blocks take models with more layers, or a genesis file of the dev preset, as solvent "
+    "build-spec prints it. Default: dev.",
 )
 @serving_options
 @click.option("--workers", is_flag=True, help="Also run a solver, a verifier and a whistleblower.")
@@ -126,7 +127,7 @@ def command(
     solvent dev --base-path DIR              keep the chain; the same command resumes it
     solvent purge-chain --base-path DIR      start over
 
-    Without --base-path the chain is kept in $XDG_DATA_HOME/solvent/dev (~/.local/share/solvent/dev).
+    Without --base-path the chain dev is kept in $XDG_DATA_HOME/solvent/dev (~/.local/share/solvent/dev).
     """
     if options["threads"] and not workers:
         raise click.UsageError("--threads is for the workers: add --workers")

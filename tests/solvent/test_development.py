@@ -17,7 +17,8 @@ from solvent.cli.ports import reserve_port
 from solvent.client import Client
 from solvent.development import LOG_FILE, URL_VARIABLE
 from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import system, workers
+from solvent.runtime.parameters import TESTNET
 from tests.scenarios.real_nodes import answers, wait
 from tests.support.node import running_node
 from tests.support.terminals import blocks
@@ -164,6 +165,26 @@ def test_a_folder_that_a_node_uses_gives_the_nodes_error(tmp_path: Path) -> None
     with running_node(tmp_path), pytest.raises(DevChainFailed, match=r"did not start: the database .* is locked by"):
         solvent.dev(tmp_path)
     assert not has_processes(tmp_path)
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+def test_the_larger_chain_has_a_networks_blocks_and_a_folder_of_its_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    with solvent.dev(chain="dev-large") as chain, Client(chain.url, patience=0.0) as client:
+        assert chain.base_path == tmp_path / "solvent" / "dev-large"
+        assert client.read(system.PARAMETERS).block.weight_limit == TESTNET.block.weight_limit
+        assert chain.genesis_hash.hex().startswith("eabf7cb0bad0cab4")  # users' commands name it
+        with pytest.raises(DevChainFailed, match="holds the chain dev-large; choose another folder for dev"):
+            solvent.dev(chain.base_path)
+    assert "--chain dev-large` in another terminal" in capsys.readouterr().out
+
+
+def test_an_unknown_chain_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(BadArgument, match="'testnet'; choose from dev, dev-large"):
+        solvent.dev(tmp_path, chain="testnet")
 
 
 def test_a_path_that_is_no_folder_is_refused(tmp_path: Path) -> None:

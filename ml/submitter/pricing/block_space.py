@@ -9,13 +9,18 @@ from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options
-from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.parameters import PARTS, PRESETS, TESTNET, BlockParameters
 from solvent.runtime.weights import compute_extrinsic_weight
 
 ENVELOPE_BYTES = 256
 """The most bytes that a signed extrinsic adds to its call."""
 ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 """The remedy for a task that is too large."""
+_DEVELOPMENT_ADVICE = (
+    "use the development chain with larger blocks: `solvent dev --workers --chain dev-large`, or "
+    '`solvent.dev(chain="dev-large")`'
+)
 
 
 class Load(NamedTuple):
@@ -33,6 +38,18 @@ class Load(NamedTuple):
         if self.length > length_limit:
             return f"it has {self.length:,} bytes, and a block takes {length_limit:,}"
         return ""
+
+    def advise(self, block: BlockParameters) -> str:
+        """Say what to do about a submission that exceeds a block."""
+        if block.instant_finality and not self.excess(TESTNET.block):
+            return _DEVELOPMENT_ADVICE
+        return ADVICE
+
+
+def build_placeholder(spec: bytes, train: bytes, init: bytes) -> tasks.Submit:
+    """Return a submission of these programs that has the real one's load, and blank roots for its start tensors."""
+    start_tensors = len(check_bytes(init or train).start_state)
+    return tasks.Submit(spec, train, init, (bytes(32),) * start_tensors)
 
 
 def load_of(submission: tasks.Submit, distinct: int, options: Options = NO_OPTIONS) -> Load:
@@ -60,6 +77,7 @@ def require_block_space(client: Client, submission: tasks.Submit, options: Optio
         return  # that runtime weighs a submission differently, and refuses it itself
     network = client.read(system.PARAMETERS)
     distinct_nodes = tasks.count_distinct(submission, network.market)
-    excess = load_of(submission, distinct_nodes, options).excess(network.block)
+    load = load_of(submission, distinct_nodes, options)
+    excess = load.excess(network.block)
     if excess:
-        raise TaskTooLarge(f"this network cannot take the task: {excess}; {ADVICE}")
+        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block)}")
