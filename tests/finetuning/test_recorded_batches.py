@@ -98,14 +98,15 @@ def test_rows_are_longer_for_int8_whose_steps_each_quantize_the_weights():
 
 
 def test_a_long_outlier_in_batches_of_one_is_named_with_its_remedy():
-    def list_notes(longest):
-        rows = [torch.arange(length) % 9 + 1 for length in [8] * 39 + [longest]]
+    def list_notes(longest, short_rows=39):
+        rows = [torch.arange(length) % 9 + 1 for length in [8] * short_rows + [longest]]
         model, loader = llama(), DataLoader(rows, 1, collate_fn=chats)
         config = from_objects(model, None, torch.optim.SGD(model.parameters(), lr=0.1), loader, epochs=1)
         return " ".join(config.arrangement.notes)
 
     assert "a max_length of 8 would cut at most 5%" in list_notes(40)
     assert not list_notes(9)
+    assert "max_length" not in list_notes(40, short_rows=2)  # it would cut a third of them
 
 
 def test_chats_are_padded_if_packing_moves_their_positions(tmp_path):

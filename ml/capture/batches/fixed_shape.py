@@ -110,7 +110,7 @@ def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
     recorded_cost = sum(cost(*shape) for shape in shapes)
     ratio = arranged_cost / recorded_cost
     lengths = [shape[-1] for shape in shapes]
-    advised = int(np.quantile(lengths, ADVISED_QUANTILE, method="lower"))
+    advised = int(np.quantile(lengths, ADVISED_QUANTILE, method="inverted_cdf"))
     if ratio <= MAX_EXCESS or advised == max(lengths):
         return arranged
     note = OUTLIERS.format(ratio=ratio, advised=advised, share=1 - ADVISED_QUANTILE)
