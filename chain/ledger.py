@@ -397,7 +397,7 @@ def open_ledger(
         database.write(batch, sync=True)
     elif stored.genesis != hash_:
         raise WrongGenesis(
-            f"{database.path} contains the chain with genesis 0x{stored.genesis.hex()[:16]}..., but the genesis file "
-            f"gives 0x{hash_.hex()[:16]}...; use another --base-path, or remove that directory to start over"
+            f"{database.path} contains the chain with genesis 0x{stored.genesis.hex()[:16]}..., but the chosen chain "
+            f"has 0x{hash_.hex()[:16]}...; pass the --chain that it was started with, or use another --base-path"
         )
     return Ledger(store, is_primary, verify, planned_upgrades(config))

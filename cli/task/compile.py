@@ -55,6 +55,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
         return
     print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in outline.operators.items()])
     time_source = "from steps timed here" if outline.timed else "estimated from its gas"
+    networks = describe_networks(outline.rules, outline.newest)
     rows = [
         ["nodes", f"{outline.nodes:,}"],
         ["program", f"{outline.program_bytes:,} bytes, and {outline.init_bytes:,} for initialization"],
@@ -62,7 +63,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
         ["gas of a step", f"{outline.gas_of_step:,}"],
         ["gas of the task", f"{outline.gas:,} for {outline.steps:,} steps of {outline.batch_size:,} samples"],
         ["time on one core", f"about {describe_seconds(outline.seconds)}, {time_source}"],
-        ["runs on", describe_networks(outline.rules, outline.newest)],
+        ["runs on", f"{networks}, if blocks are large enough" if too_large else networks],
     ]
     print_table("", ["", ""], rows)
     if outline.data_note:

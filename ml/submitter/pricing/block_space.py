@@ -18,7 +18,7 @@ ENVELOPE_BYTES = 256
 ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 """The remedy for a task that is too large."""
 _DEVELOPMENT_ADVICE = (
-    "use the development chain with larger blocks: `solvent dev --workers --chain dev-large`, or "
+    "replace the development chain by one with larger blocks: `solvent dev --workers --chain dev-large`, or "
     '`solvent.dev(chain="dev-large")`'
 )
 
