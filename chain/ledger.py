@@ -398,6 +398,7 @@ def open_ledger(
     elif stored.genesis != hash_:
         raise WrongGenesis(
             f"{database.path} contains the chain with genesis 0x{stored.genesis.hex()[:16]}..., but the chosen chain "
-            f"has 0x{hash_.hex()[:16]}...; pass the --chain that it was started with, or use another --base-path"
+            f"has 0x{hash_.hex()[:16]}...; pass the --chain that it was started with, or use another --base-path. "
+            "To start over, delete its blocks and models with `solvent purge-chain --base-path DIR`"
         )
     return Ledger(store, is_primary, verify, planned_upgrades(config))

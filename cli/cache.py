@@ -49,7 +49,7 @@ ADVICE = {
     "checkpoints": "Workers delete a task's checkpoints once they have seen it end in a finalized block.",
     "final states": "`solvent cache prune --workers` deletes the solvers' final states. Nodes keep their own copies.",
     "results": "`solvent cache prune` leaves the results. Delete a task's folder there once you have saved its model.",
-    "blobs": "`solvent purge-chain --chain NAME` deletes a chain with its blobs, which include the models.",
+    "blobs": "`solvent purge-chain --base-path DIR` deletes a chain with its blobs, which include the models.",
 }
 PRUNED = ("weights", "checkpoints", "final states", "downloads")
 """The kinds of which it is known how much is in use. Only their owner knows that of the others."""

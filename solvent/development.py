@@ -262,8 +262,7 @@ def advise_restart(url: str) -> str:
     chain = find_chain(url)
     if chain is None:
         return "See the output of `solvent dev`, and restart it. Without --tmp, it keeps what is paid"
-    argument = "" if chain._name == "dev" else f'chain="{chain._name}"'
-    return f"See {chain._log}. Repeat `solvent.dev({argument})` and the call to resume"
+    return f"See {chain._log}. To resume, repeat `solvent.dev()` with the same arguments, and then the call"
 
 
 def describe_interruption(url: str, name: str, advice: str) -> str:
