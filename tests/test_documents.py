@@ -72,8 +72,10 @@ def test_every_pallet_has_its_row() -> None:
 
 
 def test_all_version_numbers_agree() -> None:
-    newest = re.findall(r"^## (\d+\.\d+\.)", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
-    assert VERSION.startswith(newest[0])
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    entries = re.findall(r"^## (\d+\.\d+\.)", changelog, flags=re.MULTILINE)
+    earlier_entries = re.findall(r"docs/changelog/(\d+\.\d+\.)", changelog)
+    assert VERSION.startswith([*entries, *earlier_entries][0])
 
 
 def test_the_readme_or_the_changelog_links_to_every_page() -> None:
