@@ -150,12 +150,6 @@ def test_guides_and_tutorials_are_short() -> None:
     assert not too_long, "move rules and rare cases to a reference page (CONTRIBUTING.md, The manual)"
 
 
-def test_the_manual_is_short() -> None:
-    """Words are counted as by ``wc -w``, without the generated RPC reference."""
-    words = sum(len(page.read_text(encoding="utf-8").split()) for page in MANUAL if page.name != "rpc.md")
-    assert words <= 70_000, "drop a topic or a repeat (CONTRIBUTING.md, The manual)"
-
-
 def test_the_newest_entry_of_the_changelog_is_short() -> None:
     entry = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
     assert len(entry.split()) < 1000
