@@ -38,9 +38,9 @@ LATEST = "local-latest"
 QUIET_SLOTS = 3
 """Slots in which a validator that lives is heard: it repeats its votes every other slot."""
 MAX_BOOTNODES = 64
-VALIDATOR_BALANCE = 200_000 * TOKEN
 VALIDATOR_STAKE = 100_000 * TOKEN
-"""What each validator of a new network begins with, and how much of it is bonded."""
+VALIDATOR_FREE_BALANCE = 100_000 * TOKEN
+"""What each validator of a new network bonds by default, and what it has besides."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,22 +57,23 @@ def build_network_genesis(
     validators: Sequence[Validator],
     launched: int | None = None,
     funded: Mapping[bytes, int] | None = None,
+    stake: int = VALIDATOR_STAKE,
 ) -> dict[str, Any]:
     """Build the genesis configuration of a network with these validators.
 
     ``launched`` is the start time in Unix seconds: a young network allows warp sync without a checkpoint. ``funded``
-    has the other accounts' balances; by default those of the development accounts.
+    has the other accounts' balances; by default those of the development accounts. Each validator bonds ``stake``.
     """
     if funded is None:
         funded = {development_signer(who).public: DEVELOPMENT_BALANCE for who in DEVELOPMENT_ACCOUNTS}
     balances = {to_ss58(account): str(amount) for account, amount in funded.items()}
     for validator in validators:
-        balances.setdefault(to_ss58(validator.account), str(VALIDATOR_BALANCE))
+        balances.setdefault(to_ss58(validator.account), str(stake + VALIDATOR_FREE_BALANCE))
     authorities = [
         {
             "account": to_ss58(validator.account),
             "session_key": to_ss58(validator.session_key),
-            "stake": str(VALIDATOR_STAKE),
+            "stake": str(stake),
         }
         for validator in validators
     ]
