@@ -25,7 +25,7 @@ from solvent.ml.certificates.provenance import Supplied, report_start, trace_sta
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replay_inputs import InputFinder
 from solvent.ml.certificates.retraining import Retraining, plan_training, report_training, retrain
-from solvent.ml.certificates.score_replays import build_first_state, plan_score, report_score
+from solvent.ml.certificates.score_replays import build_first_state, plan_score, report_score, rescore
 from solvent.ml.certificates.segments import (
     CannotReplay,
     StepListener,
@@ -135,7 +135,7 @@ class _FolderReplay:
             with _explaining(partial(self._doubt_score, score)):
                 state = build_first_state(replay, self._model)
                 with examining(score.path):
-                    run_segments(replay, state, self._backend, on_step)
+                    rescore(score, replay, state, self._backend, on_step)
                 report_score(self._verified, score, replay)
                 scored.append(len(replay.segments))
         if self._is_trained:
@@ -148,7 +148,7 @@ class _FolderReplay:
     def _run_training(self, training: Retraining, on_step: StepListener) -> None:
         starts = self._find_starts(training.first_tasks)
         with examining(COMPUTATION):
-            end = retrain(training, starts, self._backend, on_step)
+            end = retrain(self._verified, training, starts, self._backend, on_step)
         report_training(self._verified, training)
         self._tensors.add_computed(self._verified.weights.omitted, end)
 

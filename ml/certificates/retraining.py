@@ -1,6 +1,7 @@
 """Training a certified model again with the certificate's programs, and comparing state roots.
 
 A folder has the roots of the checkpoints, but not their states. So a replay runs forward from the first state.
+Each task starts from what this machine computed for those before it, and the last must end in the folder's weights.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ from graphlib import TopologicalSorter
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import COMPUTATION, Standing
-from solvent.certificates.evidence import count, show_hash
+from solvent.certificates.evidence import count, require, show_hash
 from solvent.certificates.findings import describe_trust_in_workers
 from solvent.certificates.records import Certified, SettledTask, list_bases
 from solvent.certificates.standings import check_computation
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut, list_parts
+from solvent.ml.certificates.replay_ends import validate_trained
 from solvent.ml.certificates.replay_inputs import InputFinder
 from solvent.ml.certificates.segments import CannotReplay, StepListener, TaskReplay, require_replayable, run_segments
 from solvent.ml.exact.backend import Backend
@@ -53,6 +55,11 @@ class Retraining:
         )
 
     @property
+    def is_whole(self) -> bool:
+        """Whether it runs to the end of the certified task."""
+        return len(self.replays) == len(self.bases) and all(replay.reaches_end for replay in self.replays)
+
+    @property
     def first_tasks(self) -> list[SettledTask]:
         """The tasks that must be given their start."""
         return [replay.task for replay in self.replays if not self.bases[replay.task.id]]
@@ -77,9 +84,9 @@ def plan_training(
     replays = []
     remaining = limit
     for task in _sort_tasks(certified, bases):
-        segments = task.segments[:remaining]
-        if not segments:
+        if remaining == 0:
             break
+        segments = task.segments[:remaining]
         try:
             require_replayable(certified, task, segments)
             replays.append(TaskReplay(certified, task, segments, _find_loader(task, cuts.get(task.id), finder)))
@@ -145,30 +152,59 @@ def _suggest_base(certified: Certified, task: SettledTask) -> str:
     return f". To leave out that earlier training, pass the state with root {show_hash(parts[0].spec.start)} as --base"
 
 
-def retrain(training: Retraining, starts: Mapping[bytes, Tensors], backend: Backend, on_step: StepListener) -> Tensors:
-    """Run a plan from the ``starts`` of its first tasks, and return the last state. Raises as `run_segments`."""
+def retrain(
+    verified: Verified, training: Retraining, starts: Mapping[bytes, Tensors], backend: Backend, on_step: StepListener
+) -> Tensors:
+    """Run a plan from the ``starts`` of its first tasks, and return the last state.
+
+    :raises InvalidCertificate: A segment is false, a task did not start from the results of those before it, or the
+        whole training does not end in the folder's weights.
+    :raises CannotReplay: As in `run_segments`, or a merge also read other tensors.
+    """
     last_use = {base: replay.task.id for replay in training.replays for base in training.bases[replay.task.id]}
     ends: dict[bytes, Tensors] = {}
+    end_roots: dict[bytes, bytes] = {}
     for replay in training.replays:
         task_id = replay.task.id
-        start = starts[task_id] if task_id in starts else _collect_start(replay, ends)
+        start = starts[task_id] if task_id in starts else _collect_start(replay, ends, end_roots)
         ends = {base: end for base, end in ends.items() if last_use.get(base, task_id) != task_id}
         ends[task_id] = run_segments(replay, start, backend, on_step)
-    return ends[training.replays[-1].task.id]
+        if task_id in last_use:
+            end_roots[task_id] = compute_state_root(ends[task_id])
+    end = ends[training.replays[-1].task.id]
+    if training.is_whole:
+        validate_trained(verified, end)
+    return end
 
 
-def _collect_start(replay: TaskReplay, ends: Mapping[bytes, Tensors]) -> Tensors:
-    """Return the results that a task reads. A merge calls each by a number, a slash, and its name in its origin."""
+def _collect_start(replay: TaskReplay, ends: Mapping[bytes, Tensors], end_roots: Mapping[bytes, bytes]) -> Tensors:
+    """Return the replayed results that a task reads. Raises as `retrain`."""
     task = replay.task
-    for base, root in list_bases(task.spec, task.origins):
-        if root == task.spec.start:
+    bases = list_bases(task.spec, task.origins)
+    for base, taken in bases:
+        require(
+            end_roots[base] == taken,
+            f"the replay of task {show_hash(base)} ends in another state than task {show_hash(task.id)} took from it",
+        )
+    for base, _ in bases:
+        if end_roots[base] == task.spec.start:
             return ends[base]
+    return _collect_merged(replay, ends)
+
+
+def _collect_merged(replay: TaskReplay, ends: Mapping[bytes, Tensors]) -> Tensors:
+    """Return the start of a merge, which calls each tensor by a number, a slash, and its name in its origin."""
+    task = replay.task
     names = [name for name, _, _ in replay.get_program(0).start_state]
-    bases = [origin.base for origin in task.origins for _ in range(origin.tensors)]
+    bases = (origin.base for origin in task.origins for _ in range(origin.tensors))
     state = {name: ends[base].get(name.partition("/")[2]) for name, base in zip(names, bases, strict=False)}
     known = {name: tensor for name, tensor in state.items() if tensor is not None}
-    if compute_state_root(known) != task.spec.start:
+    if len(known) < len(names):
         raise CannotReplay(f"task {show_hash(task.id)} did not start from only the results of the tasks before it")
+    require(
+        compute_state_root(known) == task.spec.start,
+        f"task {show_hash(task.id)} merged other weights than the replay of the tasks before it gives",
+    )
     return known
 
 
@@ -178,18 +214,19 @@ def report_training(verified: Verified, training: Retraining) -> None:
     matched = training.segments
     total = sum(len(lineage[task_id].segments) for task_id in training.bases)
     earlier = len(lineage) - len(training.bases)
-    if matched < total:
-        scope = f"the first {matched:,} of {count(total, 'segment')}"
-    else:
+    uncertified = len(verified.weights.uncertified)
+    if training.is_whole:
         scope = f"all {count(total, 'segment')}"
+    else:
+        scope = f"the first {matched:,} of {count(total, 'segment')}"
     if not verified.ok:
         outcome = f"{scope} reached the certified states. That leaves open what is not confirmed."
-    elif matched < total:
-        outcome = f"{scope} gave the certified checkpoints bit for bit."
-    else:
+    elif training.is_whole:
         outcome = f"{scope} gave these weights bit for bit."
+    else:
+        outcome = f"{scope} gave the certified checkpoints bit for bit."
     findings = verified.findings
-    if matched == total and not earlier:
+    if training.is_whole and not earlier and not uncertified:
         if verified.ok:
             outcome += " So nothing is assumed about the workers of those segments."
         findings.drop_assumptions(describe_trust_in_workers(verified.certified))
@@ -197,6 +234,8 @@ def report_training(verified: Verified, training: Retraining) -> None:
     else:
         before = check_computation(verified.certified)
         replayed = scope + (" after the base that you gave" if earlier else "")
+        if training.is_whole and uncertified:
+            replayed += f", but they do not give {uncertified:,} of the folder's tensors"
         findings.record(COMPUTATION, before.standing, f"{before.how}; you replayed {replayed}")
     if earlier:
         outcome += f" It started from the given base, and left out {count(earlier, 'earlier task')}."

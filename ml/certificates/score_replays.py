@@ -13,8 +13,10 @@ from solvent.certificates.claims import Standing
 from solvent.certificates.evidence import count
 from solvent.certificates.score_findings import assume_workers, name_score
 from solvent.certificates.scores import Score
+from solvent.ml.certificates.replay_ends import validate_scored
 from solvent.ml.certificates.replay_inputs import InputFinder
-from solvent.ml.certificates.segments import TaskReplay, require_replayable
+from solvent.ml.certificates.segments import StepListener, TaskReplay, require_replayable, run_segments
+from solvent.ml.exact.backend import Backend
 from solvent.ml.training.tensors import DTYPES, Tensors
 
 
@@ -35,10 +37,17 @@ def build_first_state(replay: TaskReplay, model: Tensors) -> Tensors:
     return model | {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in state if name not in model}
 
 
+def rescore(score: Score, replay: TaskReplay, state: Tensors, backend: Backend, on_step: StepListener) -> None:
+    """Run a plan from its first ``state``. A whole one must end in the folder's results. Raises as `run_segments`."""
+    end = run_segments(replay, state, backend, on_step)
+    if replay.reaches_end:
+        validate_scored(score, end)
+
+
 def report_score(verified: Verified, score: Score, replay: TaskReplay) -> None:
     """Add a replay that has matched to the findings."""
     findings = verified.findings
-    if replay.segments.stop < score.task.segments.stop:
+    if not replay.reaches_end:
         findings.remark(score.path, f"you replayed only {count(len(replay.segments), 'segment')} of its program")
         return
     how = "you replayed it bit for bit, but its program and rows are the publisher's"

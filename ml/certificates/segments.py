@@ -42,6 +42,11 @@ class TaskReplay:
     segments: range
     load: Callable[[], Inputs]
 
+    @property
+    def reaches_end(self) -> bool:
+        """Whether it ends in the task's final state."""
+        return self.segments.stop == self.task.segments.stop
+
     def get_program(self, segment: int) -> CheckedProgram:
         """Return the program that a segment runs."""
         spec = self.task.spec
@@ -77,7 +82,7 @@ def require_replayable(certified: Certified, task: SettledTask, segments: range)
         raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
     if "programs" in certified.list_lacking(task):
         raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
-    if task.checkpoints is None and segments.stop < task.segments.stop:
+    if not task.checkpoints and segments.stop < task.segments.stop:
         raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
 
 
@@ -112,6 +117,8 @@ def _group_by_program(replay: TaskReplay) -> Iterable[tuple[CheckedProgram, rang
 
 def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: StepListener) -> Tensors:
     """Replay segments from ``state``, compare each end with its certified root, and return the last.
+
+    Those roots are only the chain's word. The caller must compare the last state with whatever it reports on.
 
     :raises InvalidCertificate: A segment ends in another state.
     :raises CannotReplay: This machine does not compute the same state twice.

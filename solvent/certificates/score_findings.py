@@ -42,7 +42,7 @@ def describe_score(score: Score, publisher: bytes | None = None) -> Findings:
             score.path,
             f"The texts of {name_score(score)}, {quote(name_texts(score.path))}, are missing. Download that file too.",
         )
-    if task.checkpoints is None:
+    if not task.checkpoints:
         findings.doubt(
             score.path,
             f"The certificate lacks the checkpoints of {name_score(score)}, so it does not show that the weights "

@@ -19,15 +19,14 @@ from safetensors.torch import load_file, save_file
 
 from solvent.bench.market.harness.accounts import account
 from solvent.certificates.collecting import collect_evidence
-from solvent.certificates.evidence import Entries, Evidence, Finalized
+from solvent.certificates.evidence import Entries, Evidence
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import build_claims, split_statement
 from solvent.certificates.verifying import hash_file
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.saved_models import input_files
-from solvent.node.keystore import development_signer
 from solvent.runtime import merkle
-from solvent.runtime.block import Seal, header_hash, seal_message
+from solvent.runtime.block import header_hash
 from solvent.runtime.codec import decode, encode, replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs, tasks
@@ -35,7 +34,7 @@ from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLE
 from tests.finetuning.claims import scripts
 from tests.finetuning.claims.cases import ADAPTER
 from tests.finetuning.claims.worlds import World
-from tests.solvent.certificates.chains import rewrite_digests
+from tests.solvent.certificates.chains import rewrite_digests, sign_entries
 from tests.solvent.lying_node import client_of
 
 CERTIFICATE, CARD = "certificate.json", "README.md"
@@ -163,12 +162,7 @@ def forge_record(statement: Path, record: str) -> None:
     def forge(evidence: Evidence) -> Evidence:
         values = {key: value for group in evidence.entries for key, value in group.values}
         _falsify(values, evidence.task, record)
-        tree = merkle.update(lambda path: None, {key: value for key, value in values.items() if value})
-        header = replace(evidence.blocks[-1].header, state_root=tree.root)
-        seal = Seal(development_signer("Alice").sign(seal_message(header, header_hash(evidence.genesis))))
-        block = Finalized(replace(header, digest=(*header.digest[:-1], seal)), b"")
-        entries = Entries(tuple(values.items()), merkle.prove(tree.nodes.get, list(values)))
-        return replace(evidence, blocks=(block,), entries=(entries,))
+        return sign_entries(evidence, values)
 
     _change_evidence(statement, forge)
 

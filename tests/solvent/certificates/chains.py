@@ -79,9 +79,12 @@ class Site:
         return order.task
 
     def settle(self, plan: TaskTerms = PLAN, start: Tensors | None = None, origin: bytes = b"") -> bytes:
-        name = self.submit(plan, start, origin)
+        return self.finish(self.submit(plan, start, origin), is_private=bool(plan.readers))
+
+    def finish(self, name: bytes, is_private: bool = False) -> bytes:
+        """Run the market until a task's settlement is final, and keep its last state."""
         root, line = self.market.run_to_status(name, "settled").final_root, self.market.connection(SUBMITTER)
-        blobs = SealedBlobs(line, lambda: (key_of(SUBMITTER),)) if plan.readers else line
+        blobs = SealedBlobs(line, lambda: (key_of(SUBMITTER),)) if is_private else line
         self.ends[name] = fetch_hashed(blobs, line.read(proofs.PROOFS, name).manifest, name, root)[0]
         settled = self.market.number
         self.market.run(lambda: self.ledger.finalized_number >= settled)
@@ -174,13 +177,18 @@ def forge_block(folder: Path, changes: dict[bytes, bytes], number: int | None = 
     """Give a development chain's certificate a proof block with other entries, which only its author has signed."""
     evidence = read_evidence(folder)
     values = {key: value for group in evidence.entries for key, value in group.values} | changes
+    forge_certificate(folder, sign_entries(evidence, values, number))
+
+
+def sign_entries(evidence: Evidence, values: dict[bytes, bytes], number: int | None = None) -> Evidence:
+    """Return evidence whose proof block has only these entries, signed by a development chain's author."""
     tree = merkle.update(lambda path: None, {key: value for key, value in values.items() if value})
     header = evidence.blocks[-1].header
     header = replace(header, state_root=tree.root, number=number or header.number)
     seal = Seal(development_signer("Alice").sign(seal_message(header, header_hash(evidence.genesis))))
     block = Finalized(replace(header, digest=(*header.digest[:-1], seal)), b"")
     entries = Entries(tuple(values.items()), merkle.prove(tree.nodes.get, list(values)))
-    forge_certificate(folder, replace(evidence, blocks=(block,), entries=(entries,)))
+    return replace(evidence, blocks=(block,), entries=(entries,))
 
 
 def rewrite_digests(folder: Path) -> None:
