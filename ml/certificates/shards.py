@@ -16,6 +16,7 @@ from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Layout
+from solvent.ml.training.updates import choose_order
 from solvent.ml.workloads.merging import Mix, merge_program, read_by_merge
 from solvent.ml.workloads.round_schedule import MEAN, MOMENTUM, RoundSchedule, layout_of_state, schedule_rounds
 from solvent.runtime.codec import encode
@@ -79,7 +80,7 @@ def _match_rounds(certified: Certified, course: RoundSchedule, rounds: list[list
         shard_of.append({})
         for task in tasks:
             shard = shards.get(_summarize_task(task))
-            if shard is None:
+            if shard is None or not _has_allowed_order(task):
                 return {}
             shard_of[number][task.id] = shard
             bundles[task.id] = built[shard]
@@ -98,6 +99,12 @@ def _match_rounds(certified: Certified, course: RoundSchedule, rounds: list[list
     if not is_merge or _summarize(final) != _summarize_task(last):
         return {}
     return bundles | {last.id: final}
+
+
+def _has_allowed_order(task: SettledTask) -> bool:
+    """The submitter chooses the seed of a shuffle, but recorded batches have only one order."""
+    order_seed = task.spec.data.order_seed
+    return choose_order(task.spec.scalar_names, order_seed) == order_seed
 
 
 def _select_origins(task: SettledTask, shard_of: Mapping[bytes, int]) -> dict[int, bytes]:
