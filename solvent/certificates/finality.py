@@ -11,6 +11,7 @@ from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.finality import TrustedSet
 from solvent.runtime.known_answers import validate_library
+from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import session, system, timestamp
 from solvent.runtime.parameters import DEV
 from solvent.runtime.seals import validate_seal
@@ -36,6 +37,7 @@ class Chain:
     :ivar last_change: The number and the hash of the block that named those validators, which may be the genesis.
     :ivar has_known_keys: Whether a founding validator's key is publicly known, as on a test network.
     :ivar has_skips: Whether the evidence skips validator sets, which needs a later type of statement.
+    :ivar markets: The market's parameters in the genesis and in the proof block.
     """
 
     id: str
@@ -51,6 +53,7 @@ class Chain:
     has_known_keys: bool = False
     has_skips: bool = False
     slot_seconds: float = 0.0
+    markets: tuple[MarketParameters, ...] = (DEV.market,)
 
 
 def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
@@ -85,6 +88,7 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         has_known_keys=_has_known_keys(first),
         has_skips=any(is_skip(block.justification) for block in evidence.blocks),
         slot_seconds=slot,
+        markets=(system.parameters(first).market, system.parameters(state).market),
     )
     return chain, state
 

@@ -30,7 +30,7 @@ from solvent.certificates.folder import (
 from solvent.certificates.folder import hash_file as hash_file
 from solvent.certificates.folder_scores import Anchor, report_index, verify_scores
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
-from solvent.certificates.records import Certified, verify_evidence
+from solvent.certificates.records import Certified
 from solvent.certificates.redirects import (
     ADAPTER_CONFIG,
     MODULES_FILE,
@@ -53,6 +53,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.trust import confirm_with_node, describe_offline_trust, read_hash, validate_origin
+from solvent.certificates.validation import verify_tasks
 from solvent.certificates.weights import (
     MAX_WEIGHTS_BYTES,
     Weights,
@@ -172,7 +173,7 @@ def verify_folder(
     with _excusing_machine():
         statement = _read_statement(folder)
         validate_origin(statement.evidence, genesis, checkpoint, client)
-        certified = verify_evidence(statement.evidence)
+        certified = verify_tasks(statement.evidence)
         validate_claims(statement.claims, build_claims(certified))
         if client is None:
             trust = describe_offline_trust(certified, checkpoint, now)

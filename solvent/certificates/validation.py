@@ -1,0 +1,161 @@
+"""Validating a certificate's tasks as the chain does, before any of their numbers drives a loop or an allocation.
+
+A storage proof shows only that a block has a record. A publisher that runs its own chain can sign any record.
+
+A certificate does not say under which runtime version a task was submitted. Each version has accepted all that those
+before it did, so today's checks serve for all. Their cost follows the certificate's bytes, never a number in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from graphlib import CycleError, TopologicalSorter
+
+from solvent.certificates.evidence import MAX_QUOTED, Evidence, InvalidCertificate, NotChecked, require, show_hash
+from solvent.certificates.records import Certified, SettledTask, list_bases, list_programs, verify_evidence
+from solvent.runtime import codec
+from solvent.runtime.errors import CodecError, InvalidBlock, ProgramError, SolventError
+from solvent.runtime.hashing import HASH_BYTES
+from solvent.runtime.market_parameters import MarketParameters
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.proofs.lineage import MAXIMUM_ORIGINS
+from solvent.runtime.pallets.tasks.calls import MAXIMUM_SPEC_BYTES
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.spec import validate_options
+from solvent.runtime.vm.check import MAX_INPUTS, PROGRAM_VERSION, CheckedProgram, decode_program
+from solvent.runtime.vm.operators import OPERATORS
+from solvent.runtime.vm.program import INPUT_KINDS
+
+CEILINGS = {
+    "maximum_steps": 2**32 - 1,  # a step's number is a Philox counter
+    "maximum_segments": codec.MAX_BYTES // HASH_BYTES,  # a longer proof cannot be read from the state
+    "maximum_audits": codec.MAX_BYTES // HASH_BYTES,
+    "maximum_verifiers": 2**32 - 1,
+    "maximum_blob_fields": MAXIMUM_SPEC_BYTES,
+    "maximum_tolerance": 2**32 - 1,
+    "maximum_training_blocks": MAXIMUM_AMOUNT,
+}
+"""The limits of a spec that a genesis sets, each with the most that a settled task can have on any chain."""
+SCALAR_BYTES = 4
+EAGER_WEIGHT = 2 * 10**9
+"""The nanoseconds, by the runtime's weights, after which programs are checked only if they are about to run."""
+
+
+def verify_tasks(evidence: Evidence) -> Certified:
+    """Do as `verify_evidence` for a stranger's evidence, whose tasks must be ones that its chain can have settled.
+
+    :raises InvalidCertificate: A proof is invalid, or a record is malformed or out of bounds.
+    :raises NotChecked: A program may be that of a later runtime.
+    """
+    try:
+        certified = verify_evidence(evidence)
+    except (CodecError, InvalidBlock) as error:
+        raise InvalidCertificate(f"a record or a header in the certificate is malformed: {error}") from None
+    market = _widen_limits(certified.chain.markets)
+    lineage = certified.lineage.values()
+    for task in lineage:
+        with _naming(task):
+            _validate_spec(task, market)
+            _validate_settlement(task)
+            _validate_origins(task)
+            require(tasks.compute_task_id(task.spec) == task.id, "its id is not the hash of its spec")
+    _validate_order(certified.lineage)
+    weight = 0
+    for task in lineage:
+        if weight < EAGER_WEIGHT:
+            weight += validate_programs(certified, task)
+    return certified
+
+
+def validate_programs(certified: Certified, task: SettledTask) -> int:
+    """Check the programs that a certificate has of a task, and return the weight of that. Raises as `verify_tasks`.
+
+    Call it before running one: in a long lineage, `verify_tasks` has checked only the last tasks' programs.
+    """
+    spec = task.spec
+    encoded = {root: certified.programs[root] for root in list_programs(spec) if root in certified.programs}
+    with _naming(task):
+        checked = {root: _check_program(data) for root, data in encoded.items()}
+        if spec.program in checked:
+            tasks.validate_programs(spec, checked[spec.program], checked.get(spec.init_program))
+    return sum(tasks.check_weight(len(encoded[root]), checked[root].distinct_nodes) for root in checked)
+
+
+def _widen_limits(markets: Sequence[MarketParameters]) -> MarketParameters:
+    """Return limits that admit a task of any of these markets: a runtime upgrade may have changed them since."""
+    maxima = {name: min(max(getattr(market, name) for market in markets), most) for name, most in CEILINGS.items()}
+    shortest = min(market.minimum_training_blocks for market in markets)
+    return codec.replace(markets[0], minimum_training_blocks=shortest, **maxima)
+
+
+@contextmanager
+def _naming(task: SettledTask) -> Iterator[None]:
+    try:
+        yield
+    except NotChecked:
+        raise
+    except SolventError as error:
+        cause = str(error)[: 2 * MAX_QUOTED]  # the runtime repeats names and shapes of any length
+        raise InvalidCertificate(f"task {show_hash(task.id)} is not one that its chain accepts: {cause}") from None
+
+
+def _validate_spec(task: SettledTask, market: MarketParameters) -> None:
+    spec = task.spec
+    size = len(codec.encode(spec))
+    require(size <= MAXIMUM_SPEC_BYTES, f"a spec of {size:,} bytes: at most {MAXIMUM_SPEC_BYTES:,}")
+    tasks.validate_bounds(spec, market)
+    validate_options(spec, tasks.Options(base_url=task.base_url))
+    # No worker can have held larger arrays. NumPy refuses such a shape even for a table without columns.
+    table_bytes = SCALAR_BYTES * spec.scalar_rows * max(len(spec.scalar_names), 1)
+    require(table_bytes <= MAXIMUM_AMOUNT, f"{spec.scalar_rows:,} rows of scalars take 2^63 bytes or more")
+    require(sum(field_bytes(spec)) <= MAXIMUM_AMOUNT, f"{spec.data.sample_count:,} samples take 2^63 bytes or more")
+
+
+def _validate_settlement(task: SettledTask) -> None:
+    for name, value in (("final root", task.task.final_root), ("solver", task.task.solver)):
+        require(len(value) == HASH_BYTES, f"a {name} of {len(value):,} bytes: it must have {HASH_BYTES}")
+    if task.checkpoints is not None:
+        needed = tasks.segment_count(task.spec)
+        require(len(task.checkpoints) == needed, f"{len(task.checkpoints):,} checkpoint roots: it needs {needed:,}")
+    segments = task.segments
+    for replay in task.replays or ():
+        passed = replay.segments
+        require(len(passed) <= len(segments), f"an audit of {len(passed):,} segments: it has {len(segments):,}")
+        is_known = all(segment in segments for segment in passed)
+        require(is_known, f"an audit of other segments than {segments[0]} to {segments[-1]:,}")
+
+
+def _validate_origins(task: SettledTask) -> None:
+    """Each origin gives the start state's tensors at some indices, which are above those of the origins before it."""
+    require(len(task.origins) <= MAXIMUM_ORIGINS, f"{len(task.origins):,} origins: at most {MAXIMUM_ORIGINS}")
+    previous = -1
+    for origin in task.origins:
+        require(origin.last < MAX_INPUTS, f"an origin gives tensor {origin.last:,}: a start has at most {MAX_INPUTS:,}")
+        require(
+            1 <= origin.tensors <= origin.last - previous,
+            f"an origin gives {origin.tensors:,} tensors with the indices {previous + 1:,} to {origin.last:,}",
+        )
+        previous = origin.last
+
+
+def _validate_order(lineage: Mapping[bytes, SettledTask]) -> None:
+    bases = {task.id: [base for base, _ in list_bases(task.spec, task.origins)] for task in lineage.values()}
+    try:
+        TopologicalSorter(bases).prepare()
+    except CycleError as error:
+        _, cycle = error.args
+        raise InvalidCertificate(f"task {show_hash(cycle[0])} starts from its own result") from None
+
+
+def _check_program(data: bytes) -> CheckedProgram:
+    try:
+        return check_bytes(data)
+    except ProgramError:
+        program = decode_program(data)
+        has_known_inputs = all(source.kind in INPUT_KINDS for source in program.inputs)
+        has_known_operators = all(node.op in OPERATORS for node in program.nodes)
+        if program.version <= PROGRAM_VERSION and has_known_inputs and has_known_operators:
+            raise
+    raise NotChecked("a program has an unknown version, input or operator; a later release of Solvent may read it")
