@@ -63,14 +63,14 @@ def replay_folder(
     """Replay what ``options.replay`` asks for, and add to the findings.
 
     :param outcome: What the reader's task gave.
-    :param on_plan: Called with the work ahead, before any weights are loaded.
+    :param on_plan: Called with the work ahead, before any weights are loaded; again if more work turns up.
     :param on_progress: Called in this thread as the work advances. Default: a thread shows that on stderr.
     :param on_loss: Called after each training step whose program reports a loss.
     :returns: The segments that matched: the training's, or if there is none, the scores'.
     :raises InvalidCertificate: A result is false, or a published input contradicts the certificate.
     """
     with reporting(on_progress) if on_progress else nullcontext(), examining(TRAINING):
-        replay = _FolderReplay(verified, options, outcome or TaskOutcome())
+        replay = _FolderReplay(verified, options, outcome or TaskOutcome(), on_plan or (lambda _: None))
         replay.plan()
         if on_plan is not None and replay.work.segments:
             on_plan(replay.work)
@@ -82,8 +82,11 @@ def replay_folder(
 class _FolderReplay:
     """One replay of a folder: first `plan`, then `run`. Mutable."""
 
-    def __init__(self, verified: Verified, options: Options, outcome: TaskOutcome) -> None:
+    def __init__(
+        self, verified: Verified, options: Options, outcome: TaskOutcome, on_plan: Callable[[Work], object]
+    ) -> None:
         self._verified = verified
+        self._on_plan = on_plan
         self._findings = verified.findings
         self._options = options
         self._is_trained = has_training(verified.certified)
@@ -107,7 +110,7 @@ class _FolderReplay:
                     self._verified.certified, self._limit, base.root if base else None, self._inputs
                 )
                 self._has_training_inputs = True
-                self.work += measure_work(training.replays, self._backend, training.kept_states)
+                self.work += measure_work(training.replays, training.kept_states)
                 self._training = training
         elif not self._has_score and not self._list_open_scores():
             self._findings.doubt(TRAINING, "Cannot replay: the folder has no training, and no score to replay.")
@@ -116,7 +119,7 @@ class _FolderReplay:
         for score in self._list_open_scores():
             with examining(score.path), _explaining(partial(self._doubt_score, score)):
                 replay = plan_score(score, self._limit, self._inputs)
-                self.work += measure_work([replay], self._backend)
+                self.work += measure_work([replay])
                 self._scores.append((score, replay))
 
     def run(self, on_step: StepListener, on_loss: Callable[[Loss], object] | None) -> int:
@@ -189,8 +192,10 @@ class _FolderReplay:
             require_replayable(certified, task, task.segments)
             inputs = Inputs({}, self._inputs.find_scalars(task))
             replay = TaskReplay(certified, task, range(1), lambda: inputs)
-            measure_work([replay], self._backend)
+            work = measure_work([replay])
             start = self._tensors.find(self._tensors.list_start(task))
+            if work.operations > self.work.operations:  # no plan has it, since it is rarely needed
+                self._on_plan(work)
             with examining(COMPUTATION):
                 self._tensors.add_computed(wanted, run_segments(replay, start, self._backend, lambda _: None))
 

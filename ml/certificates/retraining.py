@@ -25,7 +25,6 @@ from solvent.ml.exact.backend import Backend
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensors import Tensors
-from solvent.runtime.pallets.tasks.spec import segment_steps
 
 
 @dataclass(frozen=True)
@@ -47,12 +46,7 @@ class Retraining:
     @property
     def steps(self) -> int:
         """How many steps it runs, without the initializations."""
-        return sum(
-            segment_steps(replay.task.spec, segment)
-            for replay in self.replays
-            for segment in replay.segments
-            if segment
-        )
+        return sum(replay.training_steps for replay in self.replays)
 
     @property
     def is_whole(self) -> bool:

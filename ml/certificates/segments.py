@@ -8,18 +8,19 @@ from dataclasses import dataclass
 
 from solvent.certificates.evidence import InvalidCertificate, count, show_hash
 from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.validation import validate_programs
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
+from solvent.ml.certificates.program_costs import count_rows, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.spec import segment_count, segment_job, segment_steps
+from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 
@@ -47,6 +48,13 @@ class TaskReplay:
         """Whether it ends in the task's final state."""
         return self.segments.stop == self.task.segments.stop
 
+    @property
+    def training_steps(self) -> int:
+        """How many steps it runs, without the initialization."""
+        spec = self.task.spec
+        first = max(self.segments.start - 1, 0) * spec.checkpoint_interval
+        return min((self.segments.stop - 1) * spec.checkpoint_interval, spec.steps) - first
+
     def get_program(self, segment: int) -> CheckedProgram:
         """Return the program that a segment runs."""
         spec = self.task.spec
@@ -55,12 +63,16 @@ class TaskReplay:
 
 @dataclass(frozen=True)
 class Work:
-    """What a replay takes: ``operations`` are scalar ones, and ``memory`` is the peak in bytes."""
+    """What a replay takes: ``operations`` are scalar ones, and ``memory`` is the peak in bytes.
+
+    Steps and ``samples``, which count once for each batch that has them, take time even without any operation.
+    """
 
     segments: int = 0
     steps: int = 0
     operations: int = 0
     memory: int = 0
+    samples: int = 0
 
     def __add__(self, later: Work) -> Work:
         return Work(
@@ -68,25 +80,33 @@ class Work:
             self.steps + later.steps,
             self.operations + later.operations,
             max(self.memory, later.memory),
+            self.samples + later.samples,
         )
 
     def __str__(self) -> str:
         gflop = self.operations / 1e9
         amount = f"{gflop:,.1f}" if gflop >= 0.1 else "under 0.1"
-        return f"{count(self.segments, 'segment')}: {amount} GFLOP, and about {format_size(self.memory)} of memory"
+        return (
+            f"{count(self.segments, 'segment')}: {count(self.steps, 'step')} on {count(self.samples, 'sample')}, "
+            f"{amount} GFLOP, and about {format_size(self.memory)} of memory"
+        )
 
 
 def require_replayable(certified: Certified, task: SettledTask, segments: range) -> None:
-    """Raise `CannotReplay` unless the result of these segments can be computed and compared."""
+    """Raise `CannotReplay` unless the result of these segments can be computed and compared.
+
+    :raises InvalidCertificate: The task's programs are invalid, or do not fit its spec.
+    """
     if task.spec.mode != tasks.EXACT:
         raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
     if "programs" in certified.list_lacking(task):
         raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
     if not task.checkpoints and segments.stop < task.segments.stop:
         raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
+    validate_programs(certified, task)
 
 
-def measure_work(replays: Sequence[TaskReplay], backend: Backend, kept_states: int = 0) -> Work:
+def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
     """Return the work of some replays, without allocating its memory. Raises `CannotReplay` if that is not available.
 
     :param kept_states: How many final states of other tasks wait for a merge meanwhile.
@@ -96,12 +116,9 @@ def measure_work(replays: Sequence[TaskReplay], backend: Backend, kept_states: i
     for replay in replays:
         for program, segments in _group_by_program(replay):
             if program.root not in memory:
-                untouched = find_untouched(program)
-                changing = sum(kind.bytes for name, _, kind in program.state if name not in untouched)
-                placement = Executor(program, backend=backend).compute_placement()
-                memory[program.root] = placement.size + (STATE_COPIES + kept_states) * changing
-            steps = sum(segment_steps(replay.task.spec, segment) for segment in segments)
-            work += Work(len(segments), steps, steps * program.gas, memory[program.root])
+                memory[program.root] = measure_memory(program, STATE_COPIES + kept_states)
+            steps = 1 if 0 in segments else replay.training_steps
+            work += Work(len(segments), steps, steps * program.gas, memory[program.root], steps * count_rows(program))
     available = available_memory()
     if work.memory > available:
         where = "in a browser, so run `solvent verify` instead" if sys.platform == "emscripten" else "on this machine"

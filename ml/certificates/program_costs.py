@@ -1,0 +1,50 @@
+"""What a stranger's program takes to run. Finding out takes time by its nodes, never by the sizes that it states."""
+
+from __future__ import annotations
+
+from solvent.ml.exact.instructions import build_instruction
+from solvent.ml.exact.loss_loops import SPARE_BYTES
+from solvent.ml.exact.placement import place_compactly
+from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.schedule import prefers_recomputation, require_schedule
+
+INDEX_BYTES = 8
+"""The size of a sample's number in a batch."""
+COMPARABLE_FACTOR = 4
+"""How many times the cost of the reader's own program another compiler's version of it may have."""
+SMALL_OPERATIONS = 10**9
+SMALL_BYTES = 2**27
+"""A program within these two is run beside any other."""
+
+
+def count_rows(program: CheckedProgram) -> int:
+    """Return the samples that one step reads."""
+    return next((source.shape[0] for source in program.program.inputs if source.kind == "batch"), 0)
+
+
+def measure_memory(program: CheckedProgram, state_copies: int) -> int:
+    """Return the peak bytes of running a program, while so many copies of the tensors that it changes are kept."""
+    untouched = find_untouched(program)
+    changing = sum(kind.bytes for name, _, kind in program.state if name not in untouched)
+    inputs = enumerate(program.program.inputs)
+    batch = sum(program.values[value].bytes for value, source in inputs if source.kind == "batch")
+    # Each metric is a copy, even if all of them name one value.
+    metrics = sum(program.values[metric.value].bytes for metric in program.program.metrics)
+    return _measure_executor(program) + state_copies * changing + batch + INDEX_BYTES * count_rows(program) + metrics
+
+
+def _measure_executor(program: CheckedProgram) -> int:
+    if prefers_recomputation(program):
+        # `Executor.compute_placement` would unroll the loops, whose lengths are only numbers in the program.
+        schedule = require_schedule(program)
+        return schedule.size + SPARE_BYTES + LAUNCH_BYTES * schedule.launches
+    instructions = [build_instruction(program, node) for node in range(len(program.program.nodes))]
+    return place_compactly(program, instructions).size
+
+
+def is_comparable(theirs: CheckedProgram, own: CheckedProgram) -> bool:
+    """Return whether a certificate's program costs about as much as the reader's, so that it may run unannounced."""
+    has_operations = theirs.gas <= max(COMPARABLE_FACTOR * own.gas, SMALL_OPERATIONS)
+    return has_operations and measure_memory(theirs, 1) <= max(COMPARABLE_FACTOR * measure_memory(own, 1), SMALL_BYTES)
