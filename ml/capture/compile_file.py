@@ -115,8 +115,7 @@ def _show_warning(show: Callable[..., None], message: Warning | str, *details: A
         show(message, *details, **options)
 
 
-def main() -> None:
-    """Capture the file on the command line. On failure, print the reason to stderr and exit with code 1."""
+def _parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m solvent.ml.capture.compile_file")
     parser.add_argument("file", type=Path)
     parser.add_argument("folder", type=Path)
@@ -137,7 +136,13 @@ def main() -> None:
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
     parser.add_argument("--cache-weights", action="store_true", help="write large weights into the cache of weights")
     parser.add_argument("--ask", type=int, metavar="FD", help="ask the parent on this connection whether to compare")
-    arguments = parser.parse_args()
+    parser.add_argument("--guard", type=Path, metavar="DIR", help="stop the file before it changes this folder")
+    return parser.parse_args()
+
+
+def main() -> None:
+    """Capture the file on the command line. On failure, print the reason to stderr and exit with code 1."""
+    arguments = _parse_arguments()
     if arguments.ask is not None:
         MAY_COMPARE.set(partial(ask_parent, arguments.ask))
     sys.path.append(str(arguments.file.resolve().parent))  # for the user's modules beside it
@@ -150,6 +155,10 @@ def main() -> None:
             stack.enter_context(using_threads(arguments.threads))
             if arguments.for_verification:
                 stack.enter_context(standing_in(StandIn()))
+            if arguments.guard:
+                from solvent.ml.capture.host.folder_guard import guarding  # it loads the verifier
+
+                stack.enter_context(guarding(arguments.guard, allows_harmless=True))
             faults = stack.enter_context(compiling_as_0_5()) if arguments.as_0_5 else []
             capture_file(
                 arguments.file,

@@ -1,4 +1,4 @@
-"""Noticing that a folder changed after its files were verified, as when a script saves a model into it."""
+"""Noticing that a folder changed after its files were verified, in a way that `guarding` cannot stop."""
 
 from __future__ import annotations
 

@@ -19,6 +19,8 @@ from solvent.certificates.claims import TRAINING, WEIGHTS, Doubt, Standing, are_
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
 from solvent.interception import StandIn, standing_in
+from solvent.ml.capture.host.child_process import warn
+from solvent.ml.capture.host.folder_guard import ChangeStopped, guarding
 from solvent.ml.certificates.differences import (
     COMPILED_FOLDER,
     SCRIPT,
@@ -85,11 +87,7 @@ def check_task(verified: Verified, options: Options, scratch: Path) -> TaskOutco
             reading = _read(_check_task_file, verified, options, scratch)
         # A script's own function may be called `build`, or its main block may set the seed.
         if syntax.uses_solvent and _leaves_open(verified, reading):
-            as_script = _read(_check_script, verified, options, scratch)
-            # Without an environment, a script excuses every difference. That must not undo a task file's verdict.
-            may_decide = find_environment(verified) is not None or not _leaves_open(verified, as_script)
-            if not reading.has_compared or (may_decide and as_script.has_compared and as_script.rank > reading.rank):
-                reading = as_script
+            reading = _try_main_block(reading, verified, options, scratch)
     try:
         watch.validate()
     except FolderChanged as error:  # whatever was found since may be about other files
@@ -101,17 +99,40 @@ def check_task(verified: Verified, options: Options, scratch: Path) -> TaskOutco
     return reading.outcome
 
 
+def _try_main_block(as_task_file: _Reading, verified: Verified, options: Options, scratch: Path) -> _Reading:
+    """Run a task file as a script too, and return the reading that decides."""
+    if not as_task_file.has_compared:
+        return _read(_check_script, verified, options, scratch)
+    # Its author may have relied on a verification to skip that block, so it may not even write a log.
+    as_script = _read(_check_script, verified, options, scratch, allows_harmless=False)
+    if isinstance(as_script.error, ChangeStopped):
+        warn(str(options.source), f"only build() and the settings were compared. As a script, {as_script.error}.")
+        return as_task_file
+    # Without an environment, a script excuses every difference. That must not undo a task file's verdict.
+    may_decide = find_environment(verified) is not None or not _leaves_open(verified, as_script)
+    is_better = as_script.has_compared and as_script.rank > as_task_file.rank
+    return as_script if may_decide and is_better else as_task_file
+
+
 def _read(
-    check: Callable[[Verified, Options, Path], TaskOutcome], verified: Verified, options: Options, scratch: Path
+    check: Callable[[Verified, Options, Path], TaskOutcome],
+    verified: Verified,
+    options: Options,
+    scratch: Path,
+    allows_harmless: bool = True,
 ) -> _Reading:
     """Run a check on a copy of the findings. The reader's file may change the working directory."""
     copied = replace(verified, folder=verified.folder.absolute(), findings=copy.deepcopy(verified.findings))
     if options.base_file:
         options = replace(options, base=options.base_file.absolute())
     try:
-        return _Reading(copied.findings, check(copied, options, scratch))
+        with guarding(copied.folder, allows_harmless=allows_harmless):
+            outcome = check(copied, options, scratch)
+    except ChangeStopped as error:  # if the file caught the stop, it did not run as it was written
+        return _Reading(verified.findings, TaskOutcome(), error)
     except Exception as error:
         return _Reading(copied.findings, TaskOutcome(), error)
+    return _Reading(copied.findings, outcome)
 
 
 def _leaves_open(verified: Verified, reading: _Reading) -> bool:

@@ -99,22 +99,23 @@ def list_others(entries: Mapping[str, os.DirEntry[str]], covered: Collection[str
     parents = {str(parent) for path in covered for parent in PurePosixPath(path).parents}
     for path in sorted(entries.keys() - covered):
         if entries[path].is_dir(follow_symlinks=False):
-            if path not in parents and _has_searched_name(path):
+            if path not in parents and has_searched_name(path):
                 listing.uncovered.append(path)
-        elif Path(entries[path]).is_file() and (_is_harmless(path) or _is_attributes_file(path, entries)):
+        elif Path(entries[path]).is_file() and (is_harmless(path) or _is_attributes_file(path, entries)):
             listing.harmless.append(path)
         else:
             listing.uncovered.append(path)
     return listing
 
 
-def _is_harmless(path: str) -> bool:
+def is_harmless(path: str) -> bool:
+    """Return whether no loader reads a file with this relative POSIX path."""
     if HUB_CLIENT_FILE.fullmatch(path):
         return True
     if path.startswith(f"{INPUTS_FOLDER}/"):
         return not SEARCHED_IN_SUBFOLDERS.fullmatch(path) and not SEARCHED_WORD.search(path)
     is_listed = path.startswith(".git/") or HARMLESS.fullmatch(path.rpartition("/")[2])
-    return bool(is_listed) and not _has_searched_name(path)
+    return bool(is_listed) and not has_searched_name(path)
 
 
 def _is_attributes_file(path: str, entries: Mapping[str, os.DirEntry[str]]) -> bool:
@@ -130,7 +131,7 @@ def _is_attributes_file(path: str, entries: Mapping[str, os.DirEntry[str]]) -> b
     else:
         is_described = parent + slash + name[2:] in entries
     is_template = parent.lower() == "additional_chat_templates"  # Transformers reads every file there
-    if is_template or (not is_described and _has_searched_name(path)):
+    if is_template or (not is_described and has_searched_name(path)):
         return False
     entry = Path(entries[path])
     _validate_links(Path(os.path.realpath(entry.parent)), name)
@@ -142,7 +143,7 @@ def _read_start(path: Path, size: int) -> bytes:
         return file.read(size)
 
 
-def _has_searched_name(path: str) -> bool:
+def has_searched_name(path: str) -> bool:
     """Return whether a loader may pick an entry for its name alone, even if that is an empty folder."""
     name = path.rpartition("/")[2]
     if SEARCHED_SUFFIX.fullmatch(name):

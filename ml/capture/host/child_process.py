@@ -38,6 +38,8 @@ QUESTION = "\x1bmay compare?\n"
 """Announces a record on the connection, for which the subprocess awaits the answer of `may_compare`."""
 MAY_COMPARE: ContextVar[Callable[[BundleRecord], bool] | None] = ContextVar("may_compare", default=None)
 """Decides whether a compiled program is compared with PyTorch, also in the subprocess. Without it, every one is."""
+GUARDED_FOLDER: ContextVar[Path | None] = ContextVar("guarded_folder", default=None)
+"""The folder under verification, which the subprocess keeps its file from changing."""
 logger = logging.getLogger("solvent.capture")
 
 # -- In the parent ----------------------------------------------------------------------------------------------------
@@ -56,6 +58,8 @@ def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
     command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
     if is_compiling_as_0_5():
         command.append("--as-0-5")
+    if guarded := GUARDED_FOLDER.get():
+        command += ["--guard", str(guarded)]
     paths = [str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths)), "OMP_NUM_THREADS": "1"}
     ours, theirs = Pipe()

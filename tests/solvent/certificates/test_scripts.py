@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from solvent.ml.capture.host.child_process import run_capture
 from solvent.ml.certificates.scripts import trainings
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.environment import Environment
 from tests.solvent.certificates.scripts import check, describe_claim, publish
 from tests.solvent.certificates.verifying import capture_here, list_standings
+from tests.support.folder_state import read_folder_state
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended
@@ -39,6 +41,19 @@ with solvent.dev():
     # between
     solvent.evaluate(model, test, budget=50, certify="model", include_data=True)
 open("ended", "w").close()
+"""
+TASK_FILE = f"""{START}
+import shutil
+
+DATA, STEPS, BATCH_SIZE = (x, y), 3, 8
+
+def build():
+    # build
+    return model, loss, optimizer
+
+if __name__ == "__main__":
+    # main
+    train(*build(), DATA, batch_size=8, certify="model", **TERMS)
 """
 
 
@@ -130,6 +145,66 @@ def test_a_script_that_writes_into_the_folder_confirms_nothing(scored: Notebook,
     assert document["verdict"] == "unconfirmed"
     assert f"changed while --task ran, in `{name}`" in document["error"]
     assert "checked" not in list_standings(document).values()
+
+
+def test_a_script_is_stopped_before_it_deletes_the_folder(scored: Notebook) -> None:
+    before = read_folder_state(Path("model"))
+    document = check(scored, SCORED.replace("# change", "import shutil; shutil.rmtree('model')"), "--replay", "all")
+    assert read_folder_state(Path("model")) == before
+    assert "stopped before it could remove the folder" in document["error"]
+    assert document["verdict"] == "unconfirmed"
+    assert list_standings(document)["training"] == "publisher"
+
+
+@pytest.mark.thorough
+def test_a_script_may_lie_in_the_folder_and_log_there(scored: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("model/reproduce")
+    Path("neighbour.py").write_text("import os; os.makedirs('../logs', exist_ok=True)")
+    text = SCORED.replace("# change", "import neighbour; open('../logs/train.log', 'a').close()")
+    assert check(scored, text, folder="..")["ok"]
+
+
+@pytest.mark.thorough(except_cases=["rmtree"])
+@pytest.mark.parametrize(
+    "main",
+    [
+        pytest.param("shutil.rmtree('model', ignore_errors=True)", id="rmtree"),
+        "try: os.rename('model', 'old')\n    except: pass",
+        "open('model/train.log', 'w')",
+    ],
+)
+def test_the_task_files_verdict_stands_if_its_main_block_would_change_the_folder(
+    notebook: Notebook, main: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    publish(notebook, TASK_FILE)
+    before = read_folder_state(Path("model"))
+    edited = TASK_FILE.replace("lr=0.1", "lr=0.2")
+    document = check(notebook, edited.replace("# main", main))
+    assert read_folder_state(Path("model")) == before
+    assert document["verdict"] == "failed"
+    assert "the task file describes another training" in document["error"]
+    assert "stopped before it could" in caplog.text
+
+
+@pytest.mark.thorough
+def test_a_main_block_that_writes_elsewhere_still_decides(notebook: Notebook) -> None:
+    main = "os.makedirs('model', exist_ok=True); open('notes', 'w').close(); optimizer.param_groups[0]['lr'] = 0.2"
+    text = TASK_FILE.replace("# main", main)
+    publish(notebook, text)
+    assert describe_claim(check(notebook, text)).startswith("checked: 3 steps; the script")
+
+
+@pytest.mark.thorough
+def test_a_build_that_deletes_the_folder_is_stopped_in_the_compilers_process(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publish(notebook, TASK_FILE)
+    before = read_folder_state(Path("model"))
+    monkeypatch.setattr(task_files, "run_capture", run_capture)
+    document = check(notebook, TASK_FILE.replace("# build", "shutil.rmtree('model', ignore_errors=True)"))
+    assert read_folder_state(Path("model")) == before
+    assert document["verdict"] == "unconfirmed"
+    assert "stopped before it could remove the folder" in document["error"]
 
 
 @pytest.mark.thorough
