@@ -8,9 +8,10 @@ from pathlib import Path
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING, Standing
-from solvent.certificates.evidence import show_hash
+from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import is_fully_traced
 from solvent.certificates.records import SettledTask
+from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_sizes, show_steps
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.differences import (
     COMPILED_FOLDER,
@@ -39,6 +40,7 @@ from solvent.ml.certificates.task_compilation import RESIZED, warn_of_release
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.updates import ENDS
 from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -64,8 +66,7 @@ def confirm_inputs(
         if source.is_file() and bundle.folder.name == RESIZED:
             comparison.remarks.append("but not with its own steps or batch size")
             comparison.findings.warnings.append(
-                f"The task file was compiled with the certified {bundle.record.steps:,} steps in batches of "
-                f"{bundle.record.batch_size:,}, in place of its own."
+                f"The task file was compiled with the certified {_show_sizes(bundle)}, in place of its own."
             )
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base))
     if depends_on_seed(bundle):
@@ -111,7 +112,8 @@ def compare_training(
     if [0, *(last for _, last in ran)] != [*(start for start, _ in ran), first.scalar_rows]:
         comparison.remarks.append("but its schedule did not run once from start to end")
         shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
-        comparison.findings.warnings.append(f"Of the schedule's {first.scalar_rows:,} steps, the training ran {shown}.")
+        length = show_micro_batches(first.scalar_rows) if accumulates(first) else count(first.scalar_rows, "step")
+        comparison.findings.warnings.append(f"Of the schedule's {length}, the training ran {shown}.")
 
 
 def record_training(
@@ -135,8 +137,7 @@ def record_training(
             outcome = "compiles to the certified program and learning rates."
         else:
             outcome = "has the certified training step and learning rates. That leaves open what is not confirmed."
-        sizes = f"{bundle.record.steps:,} steps in batches of {bundle.record.batch_size:,}"
-        findings.established.append(f"With {sizes}, the {comparison.file} {outcome}")
+        findings.established.append(f"With {_show_sizes(bundle)}, the {comparison.file} {outcome}")
     if has_format:
         record_same_format(verified, comparison.source, comparison.has_program and not comparison.contradictions)
     if findings.get_claim(TRAINING).unconfirmed:
@@ -145,8 +146,8 @@ def record_training(
     if comparison.source == COMPILED_FOLDER:  # its author may have put anything into its programs and weights
         findings.record(TRAINING, Standing.PUBLISHER, f"{how}; only a script shows what they do")
     elif parts[0].spec.base:  # the base may have been trained on anything, such as the test rows
-        steps = sum(part.spec.steps for part in parts)
-        findings.record(TRAINING, Standing.PUBLISHER, f"you checked only the last {steps:,}: {how}")
+        steps = show_steps((part.spec for part in parts), read_ends(verified.folder, verified.certified))
+        findings.record(TRAINING, Standing.PUBLISHER, f"you checked only the last {steps}: {how}")
     else:
         findings.record(TRAINING, Standing.CHECKED, how)
 
@@ -184,8 +185,14 @@ def _describe_shards(verified: Verified, bundle: Bundle) -> list[str]:
     record = bundle.record
     if (steps, shard_batch) != (record.steps, -(-record.batch_size // shard_count)):
         remarks.append("but not with its own steps or batch size")
+        updates = None if ENDS in record.scalar_names else steps
         verified.findings.warnings.append(
-            f"The task file has {record.steps:,} steps in batches of {record.batch_size:,}. Each shard ran {steps:,} "
-            f"in batches of {shard_batch:,}."
+            f"The task file has {_show_sizes(bundle)}. Each shard ran {show_sizes(updates, steps, shard_batch)}."
         )
     return remarks
+
+
+def _show_sizes(bundle: Bundle) -> str:
+    record = bundle.record
+    updates = len(bundle.update_ends) if ENDS in record.scalar_names else record.steps
+    return show_sizes(updates, record.steps, record.batch_size)

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.formats.evaluation_format import ORDER_SEED
+from solvent.formats.step_scalars import UPDATE_ENDS
 
 WEIGHT = "update.weight"
 """The column with the factor of a step's loss and gradients."""
-ENDS = "update.ends"
+ENDS = UPDATE_ENDS
 """The column that is 1 where a step applies the accumulated gradients, and else 0."""
 SCALE = "update.scale"
 """The column that scales an update's loss so far to an estimate of its whole loss; 1 at the update's last step."""

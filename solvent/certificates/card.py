@@ -23,6 +23,7 @@ from solvent.certificates.report import name_subject, rests_on_workers
 from solvent.certificates.scores import Score, count_texts
 from solvent.certificates.standings import RETRIES, has_training, resumes_origin
 from solvent.certificates.statement import CARD_FILE
+from solvent.certificates.steps import accumulates
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, MODEL_FILE
 from solvent.runtime.pallets.tasks import EXACT
 
@@ -247,8 +248,9 @@ def _describe_steps(certified: Certified) -> Iterator[str]:
     first, *later = (part.spec for part in parts)
     last_step = first.first_step + first.steps + sum(spec.steps for spec in later)
     division = f", in {len(parts):,} tasks" if later else ""
-    yield f"Last step of the program: {last_step:,} of {first.scalar_rows:,}{division}"
-    yield f"Stored samples in a step: {first.data.batch_size:,} of {first.data.sample_count:,}"
+    unit = "micro-batch" if accumulates(first) else "step"
+    yield f"Last {unit} of the program: {last_step:,} of {first.scalar_rows:,}{division}"
+    yield f"Stored samples in a {unit}: {first.data.batch_size:,} of {first.data.sample_count:,}"
     yield f"Mode: {escape_markdown(', '.join(sorted({task.spec.mode for task in certified.lineage.values()})))}"
 
 

@@ -25,6 +25,7 @@ from solvent.certificates.pools import describe_pool, describe_replaced, is_narr
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.standings import RETRIES, check_certificate, has_training, list_vouched
+from solvent.certificates.steps import UpdateEnds, count_updates, show_sizes, show_steps
 from solvent.certificates.weights import Weights, is_partly_local
 from solvent.formats.four_bit import describe_quantization
 from solvent.formats.model_format import ADAPTER_FILE, PLAIN
@@ -148,13 +149,14 @@ class Findings:
         self.doubts += more.doubts
 
 
-def describe_training(certified: Certified, weights: Weights) -> Findings:
+def describe_training(certified: Certified, weights: Weights, ends: UpdateEnds | None = None) -> Findings:
     """Describe what the chain's records show about a model, and what they do not."""
+    ends = ends or {}
     return Findings(
-        established=[*_establish(certified, weights)],
+        established=[*_establish(certified, weights, ends)],
         assumed=[*_assume(certified), *_assume_about_format(certified, weights)],
         warnings=[*_warn(certified, weights)],
-        checks=[*check_certificate(certified, weights)],
+        checks=[*check_certificate(certified, weights, ends)],
         doubts=[*_list_doubts(certified, weights)],
     )
 
@@ -172,7 +174,7 @@ def show_ranges(segments: Iterable[int]) -> str:
     return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 2 else ", ".join(map(str, run)) for run in runs)
 
 
-def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
+def _establish(certified: Certified, weights: Weights, ends: UpdateEnds) -> Iterator[str]:
     chain, last, lineage = certified.chain, certified.last, list(certified.lineage.values())
     yield (
         f"Task {show_hash(last.id)} settled with these weights: {count(len(weights.certified), 'tensor')} of the state "
@@ -191,9 +193,9 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
             yield f"The submitter named {quote(url)} as their source."
         return
     if len(lineage) == 1:
-        yield from _describe_task(last)
+        yield from _describe_task(last, ends)
     else:
-        yield from _describe_lineage(lineage)
+        yield from _describe_lineage(lineage, ends)
     for start in dict.fromkeys(
         settled.spec.start for settled in lineage if not settled.spec.base and not settled.origins
     ):
@@ -222,11 +224,11 @@ def _list_base_models(certified: Certified) -> list[str]:
     return list(dict.fromkeys(settled.base_url for settled in certified.lineage.values() if settled.base_url))
 
 
-def _describe_task(settled: SettledTask) -> Iterator[str]:
+def _describe_task(settled: SettledTask, ends: UpdateEnds) -> Iterator[str]:
     spec, estimate = settled.spec, settled.task.estimate
     # Recorded batches store a row once for each epoch, and may pack or fill rows.
     yield (
-        f"The task specifies {count(spec.steps, 'step')} in batches of {spec.data.batch_size:,}, on "
+        f"The task specifies {show_sizes(count_updates(spec, ends), spec.steps, spec.data.batch_size)}, on "
         f"{count(spec.data.sample_count, 'stored sample')} with the root {show_hash(spec.data.root)}."
     )
     yield f"Solver {to_ss58(settled.task.solver)} posted its result{_show_stake(settled.stake)}."
@@ -245,15 +247,15 @@ def _show_stake(units: int | None) -> str:
     return "" if units is None else f", with {show_amount(units)} at stake"
 
 
-def _describe_lineage(lineage: list[SettledTask]) -> Iterator[str]:
+def _describe_lineage(lineage: list[SettledTask], ends: UpdateEnds) -> Iterator[str]:
     solvers = {settled.task.solver for settled in lineage}
     verifiers = {replay.verifier for settled in lineage for replay in settled.replays or ()}
     continued = sum(bool(settled.spec.base) for settled in lineage)
     merged = sum(bool(settled.origins) for settled in lineage)
-    steps = sum(settled.spec.steps for settled in lineage)
+    steps = show_steps((settled.spec for settled in lineage), ends)
     yield (
         f"The model was made in {len(lineage):,} tasks, all settled: {continued:,} continued another task, and "
-        f"{merged:,} started from tensors of others. They specify {steps:,} steps."
+        f"{merged:,} started from tensors of others. They specify {steps}."
     )
     stakes = [settled.stake for settled in lineage if settled.stake is not None]
     least = f" The smallest solver stake was {show_amount(min(stakes))}." if len(stakes) == len(lineage) else ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from solvent.certificates.claims import COMPUTATION, CONFIGURATION, TRAINING, WEIGHTS, Check, Standing
 from solvent.certificates.evidence import count
 from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.steps import UpdateEnds, show_steps
 from solvent.certificates.weights import Weights
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.formats.four_bit import find_codes
@@ -52,13 +53,13 @@ def is_fine_tuned(certified: Certified) -> bool:
     return False
 
 
-def check_certificate(certified: Certified, weights: Weights) -> Iterator[Check]:
+def check_certificate(certified: Certified, weights: Weights, ends: UpdateEnds) -> Iterator[Check]:
     """Yield the first check of each claim that a model's certificate makes."""
     yield _check_weights(weights)
     if weights.model_format != PLAIN:
         yield _check_configuration(weights)
     if has_training(certified):
-        yield _check_training(certified)
+        yield _check_training(certified, ends)
         yield check_computation(certified)
     else:
         yield Check(TRAINING, Standing.PUBLISHER, "none is certified; the weights were only evaluated")
@@ -104,9 +105,9 @@ def _check_configuration(weights: Weights) -> Check:
     return Check(CONFIGURATION, Standing.PUBLISHER, "not compared with the model's code", statement)
 
 
-def _check_training(certified: Certified) -> Check:
+def _check_training(certified: Certified, ends: UpdateEnds) -> Check:
     lineage = list(certified.lineage.values())
-    statement = count(sum(task.spec.steps for task in lineage), "step")
+    statement = show_steps((task.spec for task in lineage), ends)
     if len(lineage) > 1:
         statement += f" in {len(lineage):,} tasks"
     if any(not task.spec.base and not task.origins and task.spec.start != EMPTY_STATE_ROOT for task in lineage):

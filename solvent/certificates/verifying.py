@@ -52,6 +52,7 @@ from solvent.certificates.statement import (
     parse_statement,
     validate_claims,
 )
+from solvent.certificates.steps import read_ends
 from solvent.certificates.trust import confirm_with_node, describe_offline_trust, read_hash, validate_origin
 from solvent.certificates.validation import verify_tasks
 from solvent.certificates.weights import (
@@ -277,7 +278,7 @@ def _verify_files(
         entries, {*covered, *evaluations, *map(name_results, evaluations), *map(name_texts, evaluations)}
     )
 
-    findings = describe_training(certified, weights)
+    findings = describe_training(certified, weights, read_ends(folder, certified))
     if missing:
         findings.doubt(
             CONFIGURATION,

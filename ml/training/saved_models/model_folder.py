@@ -17,6 +17,7 @@ from solvent.certificates.evidence import Evidence
 from solvent.certificates.findings import OUTDATED_FORMAT, describe_training
 from solvent.certificates.records import Certified, hash_program, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE, encode_statement
+from solvent.certificates.steps import find_ends
 from solvent.certificates.verifying import hash_file
 from solvent.certificates.weights import (
     Leaf,
@@ -110,7 +111,7 @@ def write_model_folder(
         with staging_in(folder) as staging:
             weights_path = staging / model_format.weights_file
             count, weights = _write_weights(weights_path, certified, model_format, state, bundle)
-            findings = describe_training(certified, weights)
+            findings = describe_training(certified, weights, find_ends(certified.last.spec, files.get(SCALARS_FILE)))
             if is_outdated:
                 findings.doubt(CONFIGURATION, OUTDATED_FORMAT)
             card = render_card(certified, findings, weights_path.name, details)
