@@ -1,9 +1,9 @@
-"""Reporting whose the first weights of a replay were: the reader's base model's, or the publisher's."""
+"""Reporting where the first weights of a replay came from: the reader's base model, the seed, or the publisher."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -13,10 +13,14 @@ from solvent.certificates.findings import Findings
 from solvent.certificates.weights import MODEL_PREFIX, Leaf, name_model
 from solvent.machine.sizes import format_size
 from solvent.ml.certificates.start_tensors import PUBLISHER, Leaves
-from solvent.ml.training.weights.start_weights import find_sources, list_names
+from solvent.ml.training.weights.start_weights import find_drawn, find_sources, list_names
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.vm.check import CheckedProgram
 
+SEED = "the seed"
+PROGRAM = "the publisher's program"
+ORIGINS = {SEED: "drawn from the seed", PROGRAM: f"set by {PROGRAM}", PUBLISHER: f"uploaded by {PUBLISHER}"}
+"""What a report says of the tensors that the reader did not supply."""
 LISTED_KINDS = 6
 LAYER_NUMBER = re.compile(r"(?<=\.)\d+(?=\.)")
 UNREAD_PROGRAMS = (
@@ -34,18 +38,19 @@ class Supplied(NamedTuple):
 
 
 def trace_start(leaves: Leaves, suppliers: Mapping[Leaf, str], init: CheckedProgram | None) -> Iterator[Supplied]:
-    """Yield the tensors that a first step reads. What an ``init`` program makes or changes is the publisher's."""
+    """Yield the tensors that a first step reads. Only those that ``init`` leaves alone keep their supplier."""
     if init is None:
         for name, leaf in leaves.items():
             yield Supplied(name, tensor_bytes(leaf.dtype, leaf.shape), suppliers[leaf])
         return
     sources = find_sources(init)
     model = set(name_model(name for name, _, _ in init.state).values())
+    drawn = set(find_drawn(init)) - _find_mixed(init)
     for name, _, kind in init.state:
         if name in sources:
             yield Supplied(name, kind.bytes, suppliers[leaves[sources[name]]])
         elif name in model:
-            yield Supplied(name, kind.bytes, PUBLISHER)
+            yield Supplied(name, kind.bytes, SEED if name in drawn else PROGRAM)
     # An upload that only the init program reads may end up anywhere, such as in the optimizer's state.
     counted = model | set(sources.values())
     for name, _, kind in init.start_state:
@@ -53,29 +58,46 @@ def trace_start(leaves: Leaves, suppliers: Mapping[Leaf, str], init: CheckedProg
             yield Supplied(name, kind.bytes, PUBLISHER)
 
 
-def report_start(findings: Findings, tensors: Sequence[Supplied]) -> None:
-    """Add to the training's row how much of the start the reader had, and which tensors the publisher supplied."""
+def _find_mixed(init: CheckedProgram) -> set[str]:
+    """Return the tensors that an init program computes from an upload, such as one with a little noise added."""
+    mixed = {value for _, value, _ in init.start_state}
+    ends = (*init.node_starts, len(init.values))[1:]
+    for node, start, end in zip(init.program.nodes, init.node_starts, ends, strict=True):
+        if not mixed.isdisjoint(node.inputs):
+            mixed.update(range(start, end))
+    return {name for name, value, _ in init.state if value in mixed}
+
+
+def report_start(findings: Findings, tensors: Sequence[Supplied], subject: str = "first weights") -> None:
+    """Add to the training's row where these tensors came from, and name those whose values the publisher chose."""
     if findings.get_claim(TRAINING).standing is Standing.CHECKED:
         return
-    sizes = Counter[str]()
+    groups = defaultdict[str, list[Supplied]](list)
     for tensor in tensors:
-        sizes[tensor.supplier] += tensor.size
-    total = sizes.total()
-    shares = [
-        f"{_show_share(size, total)} of the start's {format_size(total)} is from {supplier}"
-        for supplier, size in sizes.items()
-        if supplier != PUBLISHER
-    ]
-    remarks = shares or ["none of the start is from a base of yours"]
-    published = [tensor for tensor in tensors if tensor.supplier == PUBLISHER]
-    if published:
-        amount = f"{count(len(published), 'tensor')} ({format_size(sizes[PUBLISHER])})"
-        kinds = _list_groups((_name_kind(tensor.name), tensor) for tensor in published)
-        remarks.append(f"{amount} came from the publisher: {list_names(kinds, LISTED_KINDS)}")
-        names = _list_groups((LAYER_NUMBER.sub("*", tensor.name), tensor) for tensor in published)
+        groups[tensor.supplier].append(tensor)
+    total = sum(tensor.size for tensor in tensors)
+    suppliers = [*(supplier for supplier in groups if supplier not in ORIGINS), *filter(groups.get, ORIGINS)]
+    origins = [_describe_origin(supplier, groups[supplier], total) for supplier in suppliers]
+    if origins:
+        findings.remark(TRAINING, f"{subject}: {'; '.join(origins)}")
+    if chosen := [*groups[PROGRAM], *groups[PUBLISHER]]:
+        names = _list_groups((LAYER_NUMBER.sub("*", tensor.name), tensor) for tensor in chosen)
         findings.assumed.append(f"These first weights are benign, which the publisher supplied: {', '.join(names)}.")
-    findings.remark(TRAINING, "; ".join(remarks))
     findings.assumed.append(UNREAD_PROGRAMS)
+
+
+def _describe_origin(supplier: str, tensors: Sequence[Supplied], total: int) -> str:
+    """Say where some of the ``total`` bytes came from."""
+    size = sum(tensor.size for tensor in tensors)
+    origin = ORIGINS.get(supplier, f"from {supplier}")
+    if supplier in (PROGRAM, PUBLISHER):
+        kinds = _list_groups((_name_kind(tensor.name), tensor) for tensor in tensors)
+        return f"{origin}, {count(len(tensors), 'tensor')} ({format_size(size)}): {list_names(kinds, LISTED_KINDS)}"
+    if size == total:
+        return origin
+    if supplier == SEED:
+        return f"{origin}, {count(len(tensors), 'tensor')} ({format_size(size)})"
+    return f"{origin}, {_show_share(size, total)} of {format_size(total)}"
 
 
 def _show_share(size: int, total: int) -> str:

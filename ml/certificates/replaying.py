@@ -9,8 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import cached_property, partial
+from itertools import chain
 from itertools import count as count_from
 from typing import NamedTuple
+
+import numpy as np
 
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, examining
@@ -19,6 +22,7 @@ from solvent.certificates.records import SettledTask
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
 from solvent.certificates.standings import has_training
+from solvent.certificates.steps import accumulates
 from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.provenance import Supplied, report_start, trace_start
@@ -40,12 +44,13 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.progress import Listener, reporting, stage
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import ENDS
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 class Loss(NamedTuple):
-    """The loss that this machine computed at a training ``step``. All the ``steps`` that it replays count from 1."""
+    """The loss that this machine computed at a ``step``, an optimizer update. All the ``steps`` count from 1."""
 
     step: int
     steps: int
@@ -65,7 +70,7 @@ def replay_folder(
     :param outcome: What the reader's task gave.
     :param on_plan: Called with the work ahead, before any weights are loaded; again if more work turns up.
     :param on_progress: Called in this thread as the work advances. Default: a thread shows that on stderr.
-    :param on_loss: Called after each training step whose program reports a loss.
+    :param on_loss: Called after each optimizer update whose program reports a loss.
     :returns: The segments that matched: the training's, or if there is none, the scores'.
     :raises InvalidCertificate: A result is false, or a published input contradicts the certificate.
     """
@@ -74,7 +79,7 @@ def replay_folder(
         replay.plan()
         if on_plan is not None and replay.work.segments:
             on_plan(replay.work)
-        with stage("replaying", replay.work.steps, "steps") as advance:
+        with stage("replaying", replay.work.steps, "batches") as advance:
             steps = count_from(1)
             return replay.run(lambda _: advance(next(steps)), on_loss)
 
@@ -127,7 +132,7 @@ class _FolderReplay:
         trained = 0
         if self._training is not None:
             with _explaining(self._doubt_training):
-                listener = _pass_losses(self._training.steps, on_step, on_loss) if on_loss else on_step
+                listener = _pass_losses(self._training, on_step, on_loss) if on_loss else on_step
                 self._run_training(self._training, listener)
                 trained = self._training.segments
         elif self._is_trained and not self._has_training_inputs:
@@ -181,7 +186,7 @@ class _FolderReplay:
             model = self._tensors.find(leaves)
         if not self._is_trained:
             self._tensors.doubt_unrelated_base()
-            report_start(self._findings, list(trace_start(leaves, self._tensors.suppliers, None)))
+            report_start(self._findings, list(trace_start(leaves, self._tensors.suppliers, None)), "weights")
         return model
 
     def _initialize(self, wanted: Leaves) -> None:
@@ -230,11 +235,25 @@ class _FolderReplay:
             self._findings.warnings.append(reason)
 
 
-def _pass_losses(steps: int, on_step: StepListener, on_loss: Callable[[Loss], object]) -> StepListener:
+def _mark_updates(replay: TaskReplay) -> np.ndarray:
+    """Return whether each run of a replay's training program ends an optimizer update."""
+    spec = replay.task.spec
+    if not accumulates(spec):
+        return np.broadcast_to(True, replay.training_steps)
+    column = replay.load().scalars[spec.first_step :, spec.scalar_names.index(ENDS)]
+    return column[: replay.training_steps] > 0
+
+
+def _pass_losses(training: Retraining, on_step: StepListener, on_loss: Callable[[Loss], object]) -> StepListener:
+    marks = []
+    for replay in training.replays:
+        marks += [np.zeros(int(0 in replay.segments), bool), _mark_updates(replay)]  # first, any initialization
+    steps = sum(int(np.count_nonzero(mark)) for mark in marks)
+    is_update = chain.from_iterable(marks)
     numbers = count_from(1)
 
     def listen(metrics: Tensors) -> None:
-        if "loss" in metrics and metrics["loss"].size == 1:
+        if next(is_update, False) and "loss" in metrics and metrics["loss"].size == 1:
             on_loss(Loss(next(numbers), steps, float(metrics["loss"].item())))
         on_step(metrics)
 

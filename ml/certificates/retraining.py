@@ -44,11 +44,6 @@ class Retraining:
         return sum(len(replay.segments) for replay in self.replays)
 
     @property
-    def steps(self) -> int:
-        """How many steps it runs, without the initializations."""
-        return sum(replay.training_steps for replay in self.replays)
-
-    @property
     def is_whole(self) -> bool:
         """Whether it runs to the end of the certified task."""
         return len(self.replays) == len(self.bases) and all(replay.reaches_end for replay in self.replays)

@@ -32,7 +32,7 @@ from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.commitments import state_tree
 
 PUBLISHER = "the publisher"
-BASE = "your base"
+BASE = "your copy of the base model"
 READER_TASK = "your --task"
 COMPARED_VALUES = 65_536
 Leaves = Mapping[str, Leaf]
@@ -112,7 +112,7 @@ class TensorFinder:
             return
         varied = (leaf for leaf, array in self._found.items() if not _is_constant(array))
         suppliers = {self.suppliers[leaf] for leaf in varied}
-        if suppliers and BASE not in suppliers:
+        if suppliers and _name_base(base) not in suppliers:
             self._doubt_base("--base has none of the weights that the certified task started from.")
 
     def is_base_a_start(self) -> bool:
@@ -128,7 +128,7 @@ class TensorFinder:
             self._take(leaves, self._task_state.tensors, READER_TASK)
         if self._options.base is None:
             for name in list_named_bases(self._verified):
-                self._search_files(leaves, list_cached(name), f"{BASE} {quote(name)}")
+                self._search_files(leaves, list_cached(name), _name_copy(name))
         self._take(leaves, self._published, PUBLISHER)
         self._search_files(leaves, self._weights_files, PUBLISHER)
         self._take(leaves, self._task_state.tensors, PUBLISHER)  # a compiled folder only repeats the certificate
@@ -137,11 +137,11 @@ class TensorFinder:
         if self.base_state is not None:
             self._take(leaves, self.base_state.tensors, PUBLISHER if self._is_in_folder(base) else BASE)
         files = list_weights(base) if base.exists() else list_cached(base.as_posix())
-        errors = self._search_files(leaves, files, BASE)
+        errors = self._search_files(leaves, files, _name_base(base))
         missing = set(self._list_missing(leaves).values())
         if not base.exists() and missing and (not files or missing - self._published.keys() - self._saved):
             files = self._downloaded
-            errors += self._search_files(leaves, files, BASE)
+            errors += self._search_files(leaves, files, _name_base(base))
         elif base.exists() and not files:
             errors.append(f"{base} has no safetensors file")
         for error in errors:
@@ -231,6 +231,15 @@ class TensorFinder:
     def _weights_files(self) -> list[Path]:
         model_format = self._verified.weights.model_format
         return [self._verified.folder / name for name in (model_format.weights_file, *model_format.module_files)]
+
+
+def _name_base(base: Path) -> str:
+    """Return the supplier that ``--base`` is. A path does not show which model it has."""
+    return BASE if base.exists() else _name_copy(base.as_posix())
+
+
+def _name_copy(hub_name: str) -> str:
+    return f"your copy of {quote(hub_name)}"
 
 
 def _is_constant(array: np.ndarray) -> bool:

@@ -128,7 +128,8 @@ def test_the_base_is_found_without_a_download(tuned: Settled, source: str, hub: 
     document = replay(tuned, *(["--base", base] if base else []))
     assert document["ok"], document["error"]
     assert list_standings(document) == {"weights": "chain", "training": "publisher", "computation": "checked"}
-    assert "100 % of the start's 4.1 kB is from your base" in read_training(document)
+    name = "the base model" if source in ("file", "folder") else f"`{HUB_NAME}`"
+    assert read_training(document).endswith(f"; first weights: from your copy of {name}")
     hub.assert_not_called()
 
 
@@ -165,14 +166,15 @@ def test_the_folders_own_files_are_never_the_readers_base(whole: Settled) -> Non
     for options in ((), ("--base", whole.original), ("--base", start)):
         document = replay(whole, *options)
         assert document["ok"]
-        assert read_training(document).endswith("a base of yours; 1 tensor (4.1 kB) came from the publisher: `w`")
+        assert read_training(document).endswith("; first weights: uploaded by the publisher, 1 tensor (4.1 kB): `w`")
 
 
 def test_a_base_that_the_init_program_rewrites_is_the_publishers(dev: Settled, tmp_path: Path) -> None:
     task_id = dev.site.settle(PLAN._replace(salt=3012), WEIGHTS)  # its init program multiplies them by a constant
     scaled = Settled(dev.site, task_id, dev.site.certify(task_id, tmp_path / "model"))
     publish(dev.site, task_id, scaled.original)
-    assert read_training(replay(scaled, "--base", save_base(tmp_path / "base"))).endswith("from the publisher: `w`")
+    row = read_training(replay(scaled, "--base", save_base(tmp_path / "base")))
+    assert row.endswith("; first weights: set by the publisher's program, 1 tensor (4.1 kB): `w`")
 
 
 def test_a_folder_without_rows_still_shows_whose_start_it_has(whole: Settled, tmp_path: Path) -> None:
@@ -301,8 +303,8 @@ def test_a_large_base_does_not_hide_the_publishers_tensors() -> None:
     adapter = [Supplied(f"model.layers.{layer}.lora_A.default.weight", 8, PUBLISHER) for layer in range(30)]
     report_start(findings, [Supplied("model.base", 10**9, BASE), Supplied("model.head\x1b", 4, PUBLISHER), *adapter])
     assert findings.claims[0].how == (
-        "not compared; 99.9 % of the start's 1.0 GB is from your base; 31 tensors (244 B) came from the publisher: "
-        r"30 of `*.lora_A.default.weight`, `head\x1b`"
+        "not compared; first weights: from your copy of the base model, 99.9 % of 1.0 GB; "
+        r"uploaded by the publisher, 31 tensors (244 B): 30 of `*.lora_A.default.weight`, `head\x1b`"
     )
 
 
