@@ -16,13 +16,17 @@ import hashlib
 import os
 import re
 import sys
-from collections.abc import Collection, Mapping
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
 from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote, require
 
 MAX_ENTRIES = 20_000
+MAX_SEARCHED_FOLDERS = 1000
 MAX_PATH = 1024
 MAX_FILE_BYTES = 128 * 2**20
 """The size limit of a covered file other than the weights."""
@@ -162,6 +166,26 @@ def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Pa
     refuse_pointer(path, name)
     require(path.stat().st_size <= max_bytes, f"{quote(name)} is larger than {max_bytes:,} bytes")
     return path
+
+
+def refuse_parent(folder: Path, name: str) -> None:
+    """Raise `NotChecked` if only a subfolder has a file, as in the folder that unpacking an archive leaves."""
+    if os.path.lexists(folder / name):
+        return
+    for subfolder in islice(_walk_subfolders(folder), MAX_SEARCHED_FOLDERS):
+        if os.path.lexists(subfolder / name):
+            shown = quote(subfolder.relative_to(folder).as_posix())
+            raise NotChecked(f"this folder has no {name}, but its subfolder {shown} has one: verify that instead")
+
+
+def _walk_subfolders(folder: Path) -> Iterator[Path]:
+    """Yield the folders below one, the nearest first. Links are yielded, but never followed."""
+    pending = deque([folder])
+    while pending:
+        with suppress(OSError), os.scandir(pending.popleft()) as entries:
+            subfolders = sorted(Path(entry) for entry in islice(entries, MAX_ENTRIES) if entry.is_dir())
+            yield from subfolders
+            pending += (path for path in subfolders if not path.is_symlink())
 
 
 def refuse_pointer(path: Path, name: str) -> None:

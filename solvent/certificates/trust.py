@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from solvent.certificates.evidence import Evidence, NotChecked, quote, require, show_hash
+from solvent.certificates.evidence import Evidence, InvalidCertificate, NotChecked, quote, show_hash
 from solvent.certificates.findings import Findings, warn_of_pools
 from solvent.certificates.records import Certified
 from solvent.certificates.renewal import renew_records
@@ -15,6 +15,11 @@ from solvent.runtime.block import header_hash
 
 DAY = 86_400
 HASH_TEXT = re.compile(r"\s*(?:0x)?([0-9a-f]{64})\s*", re.IGNORECASE)
+OWN_HASH = (
+    "Passing that hash would show only that the folder agrees with its own chain, which the publisher may have "
+    "started. It would not show that a network that you trust settled these weights. Get the hash from that "
+    "network's operators"
+)
 
 
 @dataclass(kw_only=True)
@@ -47,8 +52,10 @@ def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes
     This comes first, so that a forger's own chain costs no time, and none of its records reaches a message.
     """
     claimed = header_hash(evidence.genesis)
-    if genesis is not None:
-        require(genesis == claimed, f"the certificate is from another chain, with genesis hash {show_hash(claimed)}")
+    if genesis is not None and genesis != claimed:
+        raise InvalidCertificate(
+            f"the certificate is from another chain, with genesis hash {show_hash(claimed)}. {OWN_HASH}"
+        )
     if client is not None:
         if client.genesis_hash() != claimed:
             raise BadAnswer(f"the node is on another network: its genesis hash is not {show_hash(claimed)}")
@@ -61,7 +68,7 @@ def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes
     elif genesis is None:
         raise NotChecked(
             "anybody can start a chain: pass a genesis hash or checkpoint that you trust, or a node's URL. The "
-            f"certificate claims the genesis hash {show_hash(claimed)}"
+            f"certificate claims the genesis hash {show_hash(claimed)}. {OWN_HASH}"
         )
 
 
