@@ -118,8 +118,8 @@ class Importer:
     ) -> None:
         self._ledger, self._clock, self._is_verified = ledger, clock, is_verified
         self.limits = limits or ImportLimits()
-        self.allows: Callable[[int, bytes], bool] = lambda number, hash_: True
-        """Whether a block of this height and hash agrees with the trusted checkpoint."""
+        self.is_excluded: Callable[[int, bytes], bool] = lambda number, hash_: False
+        """Whether the trusted checkpoint rules out a block of this height and hash."""
         self.last_failure: ExecutionFailure | None = None
         self._ready: dict[bytes, Arrival] = {}
         """In the order of execution."""
@@ -182,7 +182,7 @@ class Importer:
         if self.is_bad(hash_):
             return [Punish(peer, REPEATED_POINTS, f"block {header.number} is known to be invalid")]
         is_known = self._ledger.header(hash_) is not None or self.is_pending(hash_)
-        if is_known or header.number <= self._ledger.finalized_number:
+        if is_known or header.number <= self._ledger.finalized_number or self.is_excluded(header.number, hash_):
             return []
         if header.extrinsics_root != extrinsics_root(block.body):
             # The header may well be valid: the hash must not be remembered as bad for what this peer did to the body.
@@ -198,10 +198,15 @@ class Importer:
             return []
         if self.is_bad(header.parent):
             return self._reject(arrival, "its parent is invalid")
-        if not self.allows(header.number, hash_):
-            return self._reject(arrival, "it does not lead to the trusted checkpoint")
         effects = self._sort(arrival, now)
         return [*effects, *self.on_promised(hash_, now)] if hash_ in self._promised else effects
+
+    def clear(self) -> None:
+        """Drop all blocks that have arrived and are not executed yet."""
+        self._ready, self._waiting, self._children = {}, {}, {}
+        self._waiting_bytes = 0
+        self._current = None
+        self._busy_since = float("inf")
 
     def observe(self, header: Header) -> list[Equivocation]:
         """Check an announced header for an equivocation, even if its block is never fetched."""

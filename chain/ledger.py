@@ -300,7 +300,7 @@ class Ledger:
             return [NewBest(layer.hash, layer.header.number, (layer.hash,), ())]
         old = self._branch(self.head)
         self.head, self.head_number = layer.hash, layer.header.number
-        return [_compare(old, self._branch(layer.hash))]
+        return [self._compare(old, self._branch(layer.hash))]
 
     def finalize(self, hash_: bytes, justification: bytes = b"") -> list[Effect]:
         """Make a layer final: fold it and its ancestors into the database, drop every layer on another fork.
@@ -332,6 +332,23 @@ class Ledger:
             effects.append(self._leave_dead_branch(before, branch))
         return [*effects, NewFinalized(hash_, number)]
 
+    def discard(self, is_unwanted: Callable[[int, bytes], bool]) -> list[Effect]:
+        """Drop the unfinalized blocks whose height and hash are unwanted, with their descendants."""
+        kept: dict[bytes, Layer] = {}
+        for hash_, layer in self._layers.items():  # parents come first
+            has_parent = layer.header.parent == self.finalized or layer.header.parent in kept
+            if has_parent and not is_unwanted(layer.header.number, hash_):
+                kept[hash_] = layer
+        batch: Batch = {JOURNAL + gone: None for gone in self._layers.keys() - kept.keys()}
+        if not batch:
+            return []
+        before = self._branch(self.head)
+        self._layers = kept
+        self._primaries = {hash_: self._primaries[hash_] for hash_ in (self.finalized, *kept)}
+        if self.head == self.finalized or self.head in kept:
+            return [Commit(batch)]
+        return [Commit(batch), self._leave_dead_branch(before, [])]
+
     def jump(self, header: Header, batch: Batch) -> list[Effect]:
         """Finalize a block that was never executed here, and whose whole state is in the store's spare generation.
 
@@ -359,16 +376,15 @@ class Ledger:
         for hash_, layer in self._layers.items():
             if self._is_better(layer.header.number, hash_):
                 self.head, self.head_number = hash_, layer.header.number
-        return _compare(before, [*self._branch(self.head), *reversed(finalized)])
+        return self._compare(before, [*self._branch(self.head), *reversed(finalized)])
 
-
-def _compare(old: list[Layer], new: list[Layer]) -> NewBest:
-    """Return the change from one branch to another, both newest first and back to where they may part."""
-    known, kept = {layer.hash for layer in old}, {layer.hash for layer in new}
-    enacted = tuple(layer.hash for layer in reversed(new) if layer.hash not in known)
-    retracted = [layer for layer in reversed(old) if layer.hash not in kept]
-    returned = tuple(raw for layer in retracted for raw in layer.block.body)
-    return NewBest(new[0].hash, new[0].header.number, enacted, tuple(layer.hash for layer in retracted), returned)
+    def _compare(self, old: list[Layer], new: list[Layer]) -> NewBest:
+        """Return the change from one branch to the best one, both newest first and back to where they may part."""
+        known, kept = {layer.hash for layer in old}, {layer.hash for layer in new}
+        enacted = tuple(layer.hash for layer in reversed(new) if layer.hash not in known)
+        retracted = [layer for layer in reversed(old) if layer.hash not in kept]
+        returned = tuple(raw for layer in retracted for raw in layer.block.body)
+        return NewBest(self.head, self.head_number, enacted, tuple(layer.hash for layer in retracted), returned)
 
 
 def open_ledger(

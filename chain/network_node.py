@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Literal
 
 from solvent.chain.consensus.evidence import EvidenceBook
-from solvent.chain.consensus.finality import Finality, FinalityEffect, FinalizeBlock, Outdated
+from solvent.chain.consensus.finality import Finality, FinalityBroken, FinalityEffect, FinalizeBlock, Outdated
 from solvent.chain.consensus.keyring import Keyring
 from solvent.chain.consensus.slot_author import SlotAuthor
 from solvent.chain.consensus.slots import SlotClock
@@ -50,7 +50,7 @@ from solvent.chain.sync.block_sync import Sync, SyncState
 from solvent.chain.sync.history import History
 from solvent.chain.sync.state_download import DOWNLOAD
 from solvent.chain.sync.trusted_checkpoint import CheckpointEffect, TrustedChain
-from solvent.chain.sync.warp import Warp, WarpOptions, WarpRefused
+from solvent.chain.sync.warp import Warp, WarpOptions, WarpRefused, discard_proofs
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.offences import HeaderEquivocation
 
@@ -92,8 +92,10 @@ class ChainNode:
         self.sync = Sync(ledger, self.importer, self.requests, self.clock)
         self._statuses = StatusPoller(ledger, self.requests, self.sync)
         self.warp = Warp(ledger, self.clock, self.requests, self.sync.peers, warp) if warp else None
-        self._warp_checkpoint = warp.checkpoint if warp else None
         self.trusted: TrustedChain | None = None
+        self.awaits_checkpoint = False
+        """Whether the chain stands still, because a checkpoint may yet be given."""
+        self._is_tracing = False
         self.history = History(ledger, self.requests, self.sync.peers)
         self.keys = Keyring() if keys is None else keys
         self.readiness = ReadinessExchange(ledger, self.keys, self.clock, self.requests)
@@ -107,14 +109,20 @@ class ChainNode:
         self._started_at = ledger.head_number
         self._todo: deque[Step] = deque()
         self._is_advance_due = False
-        """Whether something was committed since it was last looked at what to ask for."""
+        """Whether a commit or a new checkpoint has come since the last sync request."""
         if self.warp is None or self.warp.download is None:
             self._todo.append(self._sweep)
 
     def trust(self, checkpoint: bytes) -> None:
-        """Execute only blocks that lead to this one, and those after it. Call it before any block is requested."""
+        """Accept only a chain that contains this block, by warp or by full sync. It replaces an earlier checkpoint."""
+        self.awaits_checkpoint = False
+        self._is_advance_due = True
+        if self.warp is not None and self.is_warping:
+            self.warp.restart(checkpoint)
+            return
         self.trusted = TrustedChain(self.ledger, self.requests, self.sync.peers, checkpoint)
-        self.importer.allows = self.trusted.allows
+        self.importer.is_excluded = self.trusted.excludes
+        self._is_tracing = not self.trusted.is_traced
 
     # --- driving
 
@@ -124,9 +132,27 @@ class ChainNode:
         return self.warp is not None and self.warp.is_active
 
     @property
+    def seeks_checkpoint(self) -> bool:
+        """Whether the chain stands still until a checkpoint and its ancestors are known."""
+        return self.awaits_checkpoint or self._is_tracing
+
+    @property
+    def unserved_checkpoint(self) -> bytes | None:
+        """The checkpoint, while no peer has served it."""
+        if self.warp is not None and self.is_warping:
+            return self.warp.unserved_checkpoint
+        return self.trusted.checkpoint if self.trusted is not None and self.trusted.number is None else None
+
+    @property
+    def _stands_still(self) -> bool:
+        """Whether nothing is imported, signed or finalized."""
+        return self.is_warping or self.seeks_checkpoint
+
+    @property
     def is_behind(self) -> bool:
         """Whether most peers are far ahead, or the trusted checkpoint is still to come."""
-        return self.sync.is_behind or (self.trusted is not None and not self.trusted.is_reached)
+        lacks_checkpoint = self.trusted is not None and not self.trusted.is_reached
+        return self.sync.is_behind or self.seeks_checkpoint or lacks_checkpoint
 
     @property
     def sync_state(self) -> SyncState:
@@ -141,7 +167,11 @@ class ChainNode:
     def has_work(self) -> bool:
         """Whether `work` would do something."""
         warping = self.warp is not None and self.warp.has_work
-        return bool(self._todo) or self._is_advance_due or self.author.has_work or warping or self.importer.has_work
+        return bool(self._todo) or self._is_advance_due or self.author.has_work or warping or self._can_import
+
+    @property
+    def _can_import(self) -> bool:
+        return self.importer.has_work and not self.seeks_checkpoint
 
     def wake_at(self, now: float) -> float:
         """Return when to call `on_time` next, if nothing happens before."""
@@ -162,7 +192,7 @@ class ChainNode:
                 self._todo.append(lambda later: self._author(later, out_of_time))
             elif self.warp is not None and self.warp.has_work:
                 self._todo.append(self._warp)
-            elif self.importer.has_work:
+            elif self._can_import:
                 self._todo.append(lambda later: [*self.importer.work(later, out_of_time)])
         return self._run(now)
 
@@ -218,6 +248,10 @@ class ChainNode:
             case FinalizeBlock(hash_, justification):
                 self._todo.appendleft(lambda now: self._finalize(hash_, justification))
                 return False
+            case FinalityBroken() if self.trusted is not None and not self.trusted.is_final:
+                # Former validators can sign a conflict at no cost, and the checkpoint says which side is right.
+                self._todo.append(lambda now: [*self.finality.restart(now)])
+                return False
             case Punish(peer, points, _) if points >= BAN_POINTS:
                 self.sync.on_gone(peer)
             case _:
@@ -230,15 +264,26 @@ class ChainNode:
             requested = self.warp.advance(now)
             if not self.is_warping:  # the gap is too small to warp, or the warp was abandoned
                 self._todo.append(self._sweep)
-                if self._warp_checkpoint is not None:
-                    self.trust(self._warp_checkpoint)
+                if self.warp.checkpoint is not None:
+                    self.trust(self.warp.checkpoint)
             return [*requested]
-        if self.trusted is not None and not self.trusted.is_traced:
-            return [*self.trusted.advance(now)]
+        if self.awaits_checkpoint:
+            return []
+        if self.trusted is not None and self._is_tracing:
+            return self._follow_checkpoint(self.trusted) if self.trusted.is_traced else [*self.trusted.advance(now)]
         effects: list[NodeEffect] = [*self.sync.advance(now)]
         if not effects and self.sync.is_idle:
             effects += self.history.advance(now)
         return effects
+
+    def _follow_checkpoint(self, trusted: TrustedChain) -> list[NodeEffect]:
+        """End the search for a checkpoint's ancestors, and drop what came before they were known."""
+        self._is_tracing = False
+        self.importer.clear()
+        self.sync.restart()
+        self._todo.append(lambda now: [discard_proofs(self.ledger)])
+        self._todo.append(lambda now: [*self.finality.restart(now)])
+        return [*self.ledger.discard(trusted.excludes)]
 
     def _warp(self, now: float) -> list[NodeEffect]:
         """Advance the warp sync. When it ends, all components restart from its block."""
@@ -284,7 +329,7 @@ class ChainNode:
         return self._run(now, lambda later: self._on_gossip(topic, data, peer, message, later))
 
     def _on_gossip(self, topic: str, data: bytes, peer: str, message: bytes, now: float) -> list[NodeEffect]:
-        if self.is_warping:
+        if self._stands_still:
             return [Judge(message, "ignore")]  # nothing can be judged without the state
         try:
             if topic == BLOCKS:
@@ -331,7 +376,7 @@ class ChainNode:
 
     def on_time(self, now: float) -> list[NodeEffect]:
         """Run the timers: deadlines, early blocks, votes, and this node's own slot."""
-        if self.is_warping:
+        if self._stands_still:
             return self._run(now, self.requests.on_time, self._ask_statuses)
         steps: list[Step] = [
             self.requests.on_time,
@@ -391,4 +436,4 @@ class ChainNode:
 
     def _finalize(self, hash_: bytes, justification: bytes) -> list[NodeEffect]:
         is_news = self.ledger.is_live(hash_) and hash_ != self.ledger.finalized
-        return [*self.ledger.finalize(hash_, justification)] if is_news else []
+        return [*self.ledger.finalize(hash_, justification)] if is_news and not self.seeks_checkpoint else []

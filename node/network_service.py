@@ -35,7 +35,7 @@ from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.clock import NodeClock, format_time
-from solvent.node.invited_warp import guide_warp
+from solvent.node.invited_warp import InvitedSync, recall_checkpoint
 from solvent.node.load import LoadMeter
 from solvent.node.networks import (
     MAX_BOOTNODES,
@@ -109,7 +109,6 @@ class NetworkNode(BaseNode):
         self._settle_state_window(config)
         self._keys, self._is_public = config.keys, bool(config.public)
         warp = self._choose_warp(config)
-        self._inviter = config.inviter if warp is not None and warp.is_invited else None
         self.chain = ChainNode(
             self.ledger,
             self.pool,
@@ -117,7 +116,10 @@ class NetworkNode(BaseNode):
             warp=warp,
             quiet_slots=self._quiet_slots(config),
         )
-        if self.chain.warp is None and (checkpoint := self._choose_checkpoint(config)):
+        self._invited: InvitedSync | None = None
+        if config.inviter is not None and (self._is_joining(config) if warp is None else warp.is_invited):
+            self._invited = InvitedSync(self.chain, config.inviter, self._dispatch)
+        elif warp is None and (checkpoint := self._choose_checkpoint(config)):
             self.chain.trust(checkpoint)
         folder = config.folder
         self.host = SocketHost(
@@ -177,7 +179,7 @@ class NetworkNode(BaseNode):
         full sync is never skipped.
         """
         checkpoint = config.checkpoint or trusted_checkpoint(self.config.genesis)
-        may_warp = config.warp or config.inviter is not None
+        may_warp = config.warp or (config.inviter is not None and not config.is_full_sync)
         if checkpoint is not None and may_warp and has_passed(self.ledger, checkpoint):
             return None
         if config.checkpoint and not config.warp:
@@ -192,12 +194,19 @@ class NetworkNode(BaseNode):
             return None
         return checkpoint
 
+    def _is_joining(self, config: NetworkConfig) -> bool:
+        """Return whether the inviter supplies the checkpoint: at a first sync, and until that has finalized it."""
+        if config.inviter is None or config.checkpoint or trusted_checkpoint(self.config.genesis):
+            return False
+        return self.ledger.finalized_number == 0 or recall_checkpoint(self.ledger) is not None
+
     def _choose_warp(self, config: NetworkConfig) -> WarpOptions | None:
         """Plan a warp sync, if one is asked for or is the default. Raises `CheckpointNeeded` only at a first start:
         the command that has started a node must restart it after any downtime."""
         is_archive = self.ledger.store.window is None
         is_new_full_node = self.ledger.finalized_number == 0 and config.keys is None and not is_archive
-        if not config.warp and not (config.inviter is not None and is_new_full_node):
+        is_default = config.inviter is not None and is_new_full_node and not config.is_full_sync
+        if not config.warp and not is_default:
             return None
         genesis = self.config.genesis
         checkpoint = config.checkpoint or trusted_checkpoint(genesis)
@@ -213,7 +222,9 @@ class NetworkNode(BaseNode):
             self._listener.close()
             self._database.close()
             raise
-        return None if options is None else replace(options, is_required=is_required)
+        if options is None:
+            return None
+        return replace(options, is_required=is_required, is_invited=self._is_joining(config))
 
     def _quiet_slots(self, config: NetworkConfig) -> int:
         """Return how many slots to listen for another machine that signs with the same key. By default it listens only
@@ -349,8 +360,8 @@ class NetworkNode(BaseNode):
             nursery.start_soon(self._watch_for_stall)
             nursery.start_soon(LoadMeter().run, self._check_clock)
             nursery.start_soon(self._watch_sync)
-            if self.chain.warp is not None and self._inviter is not None:
-                nursery.start_soon(guide_warp, self.chain, self.chain.warp, self._inviter)
+            if self._invited is not None:
+                nursery.start_soon(self._invited.run)
             for signer in self._keys.signers if self._keys else ():
                 nursery.start_soon(ValidatorHolder(self, signer).run)
             task_status.started()
@@ -438,17 +449,11 @@ class NetworkNode(BaseNode):
             logger.warning("peers have pruned the blocks below %d; restart with --sync warp", lowest)
 
     def _warn_of_checkpoint(self, now: float) -> None:
-        checkpoint = self._find_unserved_checkpoint()
+        checkpoint = self.chain.unserved_checkpoint if self._invited is None else None
         if checkpoint is not None and self.peer_count() and now >= self._next_reminder:
             self._next_reminder = now + CHECKPOINT_SECONDS
             advice = "nothing is imported until one does; check --checkpoint and --bootnodes, or the genesis file"
             logger.warning("no peer has the checkpoint 0x%s, and %s", checkpoint.hex(), advice)
-
-    def _find_unserved_checkpoint(self) -> bytes | None:
-        if self.chain.warp is not None and self.chain.is_warping:
-            return self.chain.warp.unserved_checkpoint
-        trusted = self.chain.trusted
-        return trusted.checkpoint if trusted is not None and trusted.number is None else None
 
     def _check_clock(self, is_overloaded: bool) -> None:
         """Compare the clock with the peers', and warn periodically of what keeps this node from acting in time."""
@@ -533,6 +538,8 @@ class NetworkNode(BaseNode):
                 self.fail(ChainBroken(reason))
             case WarpRefused(reason, is_fatal=False):
                 logger.warning(FULL_SYNC_INSTEAD, reason)
+            case CheckpointConflict(reason) if self._invited is not None:
+                logger.warning("%s", reason)  # its next answer may agree
             case WarpRefused(reason) | CheckpointConflict(reason):
                 self.fail(CheckpointNeeded(reason))
             case CheckpointUnchecked(reason):

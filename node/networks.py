@@ -201,8 +201,8 @@ class NetworkConfig:
     contain, and overrides the genesis file's. A validator listens for ``quiet_slots`` before it signs; by default for
     `QUIET_SLOTS` if its database has no signing history. ``public`` are the addresses that it announces to peers.
     It stays connected to the ``reserved`` nodes, and with ``reserved_only`` to no others.
-    An ``inviter`` supplies a warp's checkpoint if there is none. With one, a node that has finalized nothing warps even
-    without ``warp``, unless it is a validator or an archive.
+    An ``inviter`` supplies a new node's checkpoint if there is none. With one, a node that has finalized nothing warps
+    even without ``warp``, unless it is a validator or an archive, or ``is_full_sync``.
     """
 
     node: NodeConfig
@@ -220,6 +220,8 @@ class NetworkConfig:
     inviter: Inviter | None = None
     is_state_window_default: bool = False
     """Whether nobody chose ``node.state_window``. A database that has kept more states then continues to."""
+    is_full_sync: bool = False
+    """Whether the operator chose to execute every block."""
 
     @property
     def all_bootnodes(self) -> tuple[str, ...]:

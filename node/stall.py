@@ -125,6 +125,8 @@ class StallWatch:
         is_importing = chain.ledger.head_number > self._best
         if chain.is_warping:
             return "warp sync has not yet downloaded a finalized state"
+        if chain.seeks_checkpoint:
+            return "this node imports nothing until it has the checkpoint and its ancestors"
         if clock_error := chain.clock_watch.describe():
             return clock_error
         if sync.is_syncing and is_importing:

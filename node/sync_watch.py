@@ -77,7 +77,7 @@ class SyncWatch:
             return "connecting"
         if chain.warp is not None and chain.is_warping:
             return chain.warp.stage
-        if chain.trusted is not None and not chain.trusted.is_traced:
+        if chain.seeks_checkpoint:
             return "checkpoint"
         if chain.is_behind or highest > chain.ledger.head_number + FOLLOW_GAP:
             return "blocks"

@@ -18,7 +18,7 @@ from typing import Any, Literal
 
 from solvent.chain.consensus.slots import EARLY_SLOTS, SlotClock, slot_of_header
 from solvent.chain.effects import Ask, Punish
-from solvent.chain.importer import ImportEffect, Importer
+from solvent.chain.importer import INVALID_POINTS, ImportEffect, Importer
 from solvent.chain.ledger import Ledger
 from solvent.chain.network.messages import (
     BLOCK_RANGE,
@@ -49,7 +49,7 @@ MALFORMED_POINTS, UNLINKED_POINTS, USELESS_POINTS = 50, 50, 0
 """What answers cost: bytes without meaning, blocks that do not follow each other or were not asked for. An answer that
 is late, empty or of another chain may come from an honest peer: others are asked, and nobody is blamed."""
 PAUSE_SECONDS = 30.0
-"""How long a peer whose chain lacks our finalized block is left alone."""
+"""How long a peer whose chain lacks our finalized block, or the trusted checkpoint, is left alone."""
 
 SyncStage = Literal["synced", "connecting", "checkpoint", "proofs", "state", "blocks"]
 """What a node waits for: nothing, a first peer, a trusted block, a warp's validator sets or state, or newer blocks."""
@@ -261,7 +261,7 @@ class Sync:
     def _detach(self, range_: Range, now: float) -> None:
         """Handle a range that attaches to no known block: ask another peer, or step back, or stop asking its peer."""
         if range_.start > self._ledger.head_number + 1 and not self._importer.has_work:
-            self._restart()  # what came before it was refused
+            self.restart()  # what came before it was refused
             return
         range_.refused.add(range_.peer)
         culprit = range_.peer
@@ -270,17 +270,34 @@ class Sync:
         if self._peers_with_block(range_.start, range_.refused, now):
             return
         lowest = self._ledger.finalized_number + 1
-        self._restart()
+        self.restart()
         if range_.start > lowest:
             self._next = max(range_.start - self._step_back * 2, lowest)
             self._step_back *= 2
             return
         self._step_back = 1
-        if culprit in self.peers:
-            self.peers[culprit].paused_until = now + PAUSE_SECONDS
-            self.peers[culprit].best_number = self._ledger.finalized_number
+        self._pause(culprit, now)
 
-    def _restart(self) -> None:
+    def _pause(self, peer: str, now: float) -> None:
+        if peer in self.peers:
+            self.peers[peer].paused_until = now + PAUSE_SECONDS
+            self.peers[peer].best_number = self._ledger.finalized_number
+
+    def _check_against_checkpoint(self, peer: str, blocks: tuple[BlockData, ...], now: float) -> Punish | None:
+        """Pause a peer whose blocks the checkpoint rules out, and return its fault.
+
+        An honest peer may be on a fork that is not final, so only one that has finalized such a block is banned.
+        """
+        for place, item in enumerate(blocks):
+            header = item.block.header
+            if self._importer.is_excluded(header.number, header_hash(header)):
+                self._pause(peer, now)
+                is_final = any(later.justification for later in blocks[place:])
+                points = INVALID_POINTS if is_final else USELESS_POINTS
+                return Punish(peer, points, f"block {header.number} does not lead to the trusted checkpoint")
+        return None
+
+    def restart(self) -> None:
         """Forget what was downloaded and not imported."""
         self._ranges = []
         self._next = None
@@ -352,6 +369,7 @@ class Sync:
         blocks, fault = read_blocks(peer, data, lambda blocks: blocks[0].block.header.number == range_.start)
         if fault is None and len(blocks) > range_.count:
             fault = Punish(peer, UNLINKED_POINTS, "more blocks than were requested")
+        fault = fault or self._check_against_checkpoint(peer, blocks, now)
         if fault is not None:
             if peer in self.peers:
                 self.peers[peer].best_number = range_.start - 1
@@ -400,6 +418,7 @@ class Sync:
     ) -> list[ImportEffect]:
         wanted.is_asked = False
         blocks, fault = read_blocks(peer, data, lambda blocks: header_hash(blocks[-1].block.header) == hash_)
+        fault = fault or self._check_against_checkpoint(peer, blocks, now)
         if fault is not None:
             wanted.not_before = now + RETRY_SECONDS
             wanted.peers = [*(other for other in wanted.peers if other != peer), peer]

@@ -70,12 +70,17 @@ class TrustedChain:
         """How many blocks, from the checkpoint downwards, are known."""
         return len(self._hashes) // _HASH_BYTES
 
-    def allows(self, number: int, hash_: bytes) -> bool:
-        """Return whether a block is an ancestor of the checkpoint, or higher than it."""
-        if self.number is None or number > self.number:
-            return self.is_traced
+    @property
+    def is_final(self) -> bool:
+        """Whether this node has finalized the checkpoint."""
+        return self.is_traced and self._ledger.finalized_number >= (self.number or 0)
+
+    def excludes(self, number: int, hash_: bytes) -> bool:
+        """Return whether the checkpoint's chain is known to have another block at that height."""
+        if self.number is None or not 0 <= self.number - number < self.traced:
+            return False
         at = (self.number - number) * _HASH_BYTES
-        return self._hashes[at : at + _HASH_BYTES] == hash_
+        return self._hashes[at : at + _HASH_BYTES] != hash_
 
     def advance(self, now: float) -> list[Effect]:
         """Request the next ancestors, unless a request is open."""
@@ -126,7 +131,8 @@ class TrustedChain:
             return [
                 CheckpointConflict(
                     f"the checkpoint 0x{self.checkpoint.hex()} is not on the chain that this node has finalized: they "
-                    f"differ at block {number}. Check --checkpoint and --chain, or start over with solvent purge-chain"
+                    f"differ at block {number}. Check --checkpoint, --join and --chain, or start over with solvent "
+                    "purge-chain"
                 )
             ]
         self.is_traced = True

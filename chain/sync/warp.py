@@ -8,11 +8,15 @@ background (`solvent.chain.sync.history`).
 The set that a warp starts with should have stake that can still be slashed: members who have withdrawn theirs may sign
 another history, and lose nothing. From genesis that is so for a young network only. Otherwise a *checkpoint* is needed,
 a recent block that a person trusts: the change of authorities at or before it is the *anchor*, and the steps must lead
-through it.
+through it. The last block must be the checkpoint, or descend from it (`solvent.chain.sync.warp_descent`).
+
+Below the anchor, a peer can serve validly signed steps of another history. So a peer continues an unanchored proof only
+if it has served the last step itself. Otherwise the proof starts over, and nobody is blamed.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -30,10 +34,11 @@ from solvent.chain.network.messages import (
 from solvent.chain.network.requests import Requests
 from solvent.chain.storage.columns import height_key
 from solvent.chain.storage.db import Batch
-from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META
+from solvent.chain.storage.store import HEADER, HEIGHT, JUSTIFICATION, META, changes_authorities
 from solvent.chain.sync.block_sync import PeerState, SyncStage
 from solvent.chain.sync.state_download import DOWNLOAD, StateDownload
 from solvent.chain.sync.warp_anchor import AnchorSearch
+from solvent.chain.sync.warp_descent import DescentCheck
 from solvent.runtime.block import Authority, Header, header_hash
 from solvent.runtime.codec import U63, Hash, Record, decode, encode, replace
 from solvent.runtime.errors import CodecError, InvalidBlock, SolventError
@@ -91,6 +96,15 @@ class Proved(Record):
     anchored: bool
 
 
+@dataclass(frozen=True, slots=True)
+class _Extension:
+    """A warp proof after one more response, whose signatures are verified. ``batch`` stores its set changes."""
+
+    proved: Proved
+    last: tuple[Header, bytes]
+    batch: Batch
+
+
 def slashable_seconds(state: State) -> float:
     """Return for how many seconds after a block its set can still be slashed, even if the block ends its era.
 
@@ -134,6 +148,20 @@ def has_begun_sync(ledger: Ledger) -> bool:
     return ledger.finalized_number > 0 or ledger.store.database.get(PROVED) is not None
 
 
+def discard_proofs(ledger: Ledger) -> Commit:
+    """Delete the proofs of an unfinished warp. They may be of another chain, and peers would be served them."""
+    store = ledger.store
+    batch: Batch = {PROVED: None, DOWNLOAD: None}
+    number = ledger.finalized_number
+    while (kept := store.next_justification(number + 1)) is not None:
+        number = kept[0]
+        batch[JUSTIFICATION + height_key(number)] = None
+        batch[HEIGHT + height_key(number)] = None
+        if (hash_ := store.hash_at(number)) is not None:
+            batch[HEADER + hash_] = None
+    return Commit(batch)
+
+
 def _require_recent(since: float | None, limit: float, now: float) -> None:
     advice = "pass the hash of a recent, trusted block with --checkpoint, or use --sync full"
     if since is None:
@@ -169,8 +197,12 @@ class Warp:
     def restart(self, checkpoint: bytes | None) -> None:
         """Start with this checkpoint. Only what was proved and downloaded for the same one is kept."""
         self._drop_requests()
-        self._checkpoint = checkpoint
+        self.checkpoint = checkpoint
         self._is_refused = False
+        self._base: tuple[int, bytes] | None = None
+        """The height and hash of the checkpoint, and later of its highest known descendant."""
+        self._prover = ""
+        """The peer that has served the last step."""
         self._last: tuple[Header, bytes] | None = None
         """The last final block, with its justification."""
         recalled = self._recall()
@@ -195,25 +227,13 @@ class Warp:
     def _drop_requests(self) -> None:
         self._attempt += 1
         self._is_asking = False
+        self._unconfirmed: tuple[_Extension, DescentCheck] | None = None
         self._drop_download()
 
     def _drop_download(self) -> None:
         if self.download is not None:
             self.download.is_cancelled = True
         self.download = None
-
-    def _discard_proofs(self) -> Commit:
-        """Delete the proofs of an unfinished warp. They may be of another chain, and peers would be served them."""
-        store = self._ledger.store
-        batch: Batch = {PROVED: None, DOWNLOAD: None}
-        number = self._ledger.finalized_number
-        while (kept := store.next_justification(number + 1)) is not None:
-            number = kept[0]
-            batch[JUSTIFICATION + height_key(number)] = None
-            batch[HEIGHT + height_key(number)] = None
-            if (hash_ := store.hash_at(number)) is not None:
-                batch[HEADER + hash_] = None
-        return Commit(batch)
 
     def _begin(self) -> Proved:
         """Start from the block that this node has finalized itself."""
@@ -222,7 +242,7 @@ class Warp:
         header = ledger.header(ledger.finalized)
         assert header is not None
         members = session.authorities_of(session.MEMBERS.get(state))
-        checkpoint = self._checkpoint or b""
+        checkpoint = self.checkpoint or b""
         set_id = session.current(state).set_id
         return Proved(header.number, ledger.finalized, set_id, members, checkpoint, not checkpoint)
 
@@ -234,7 +254,7 @@ class Warp:
         if known is None or known.number <= self._ledger.finalized_number:
             return None
         header, justification = store.header(known.hash), store.justification(known.number)
-        if known.checkpoint != (self._checkpoint or b"") or header is None or justification is None:
+        if known.checkpoint != (self.checkpoint or b"") or header is None or justification is None:
             return None
         self._last = (header, justification)
         return known
@@ -261,19 +281,25 @@ class Warp:
     @property
     def progress(self) -> tuple[bytes, int, float]:
         """A value that changes whenever ancestors of the checkpoint, validator sets or state have arrived."""
-        wanted = b"" if self._search is None else self._search.wanted
+        walk = self._search if self._unconfirmed is None else self._unconfirmed[1]
+        wanted = b"" if walk is None else walk.wanted
         share = 0.0 if self.download is None else self.download.share
         return wanted, self._proved.set_id, share
 
     @property
     def unserved_checkpoint(self) -> bytes | None:
-        """The operator's checkpoint, while the peers that were asked for it have not served it."""
+        """The checkpoint, while the peers that were asked for it have not served it."""
         is_unserved = self._search is not None and self._search.is_unserved
-        return self._options.checkpoint if is_unserved else None
+        return self.checkpoint if is_unserved else None
 
     @property
     def _awaits_checkpoint(self) -> bool:
-        return self._options.is_invited and self._checkpoint is None
+        return self._options.is_invited and self.checkpoint is None
+
+    @property
+    def _has_checkpoint(self) -> bool:
+        """Whether the proof has got as far as the checkpoint, if there is one."""
+        return self._proved.anchored and (self._base is None or self._position() >= self._base[0])
 
     def _position(self) -> int:
         return max(self._proved.number, self._last[0].number if self._last else 0)
@@ -287,8 +313,8 @@ class Warp:
         if download.has_work:
             return download.work()
         batch: Batch = {**download.finish(), PROVED: None}
-        if self._checkpoint is not None:
-            batch[PASSED] = self._checkpoint
+        if self.checkpoint is not None:
+            batch[PASSED] = self.checkpoint
         self._ledger.store.stage_proved(batch, download.target, download.justification)
         self.is_active, self.download = False, None
         return self._ledger.jump(download.target, batch)
@@ -297,7 +323,7 @@ class Warp:
         """Request the missing proofs or state."""
         if self._is_abandoned:
             self.is_active = False
-            return [self._discard_proofs()]
+            return [discard_proofs(self._ledger)]
         if self._settled_at is None and self._peers:
             self._settled_at = now + SETTLE_SECONDS
         if self._settled_at is None or now < self._settled_at or not self.is_active or self._is_refused:
@@ -306,9 +332,11 @@ class Warp:
             return []
         if self._has_leftovers:
             self._has_leftovers = False
-            return [self._discard_proofs()]
+            return [discard_proofs(self._ledger)]
         if self._search is not None:
             return self._find_anchor(self._search, now)
+        if self._unconfirmed is not None:
+            return self._confirm(*self._unconfirmed, now)
         effects: list[Effect | WarpRefused] = []
         if self.download is not None:
             able = self._holders(self.download.target.number)
@@ -346,7 +374,9 @@ class Warp:
                 advice = "check --checkpoint and --chain"
                 return self._refuse(f"the checkpoint conflicts with this node's finalized blocks; {advice}")
             self._proved = replace(self._proved, anchored=True)
+        assert search.header is not None
         self._anchor = search.anchor
+        self._base = (search.header.number, header_hash(search.header))
         self._search = None
         return self.advance(now)
 
@@ -368,83 +398,122 @@ class Warp:
     # --- steps
 
     def _ask_steps(self, now: float) -> list[Ask]:
-        """Request proofs from the peer that reports the highest block; if none has more, continue with the state."""
+        """Request proofs from a peer that reports a higher block; if none has more, continue with the state."""
         position = self._position()
-        distance = FRESH if self._last or self.download else 0
+        distance = FRESH if self._has_checkpoint and (self._last or self.download) else 0
         ahead = [
-            (-state.finalized_number, peer)
+            peer
             for peer, state in self._peers.items()
             if state.finalized_number > position + distance and peer not in self._exhausted
         ]
         if not ahead and not self._is_asking and self.download is None:
             self._conclude()
-        able = [peer for _, peer in sorted(ahead) if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
+        able = [peer for peer in ahead if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
         if self._is_asking or not able:
             return []
-        self._is_asking, peer = True, able[0]
+        self._is_asking, peer = True, min(able, key=self._rank)
         attempt = self._attempt
+        must_repeat = not self._proved.anchored and self._last is not None and peer != self._prover
 
         def take(data: bytes | None, later: float) -> list[Effect]:
             if attempt != self._attempt:
                 return []
             self._is_asking = False
-            return self._on_steps(peer, data, later)
+            return self._on_steps(peer, data, must_repeat, later)
 
-        return [self._requests.ask(peer, WARP, WarpRequest(position), MAX_RESPONSE_BYTES, now, take)]
+        request = WarpRequest(max(self._proved.number - 1, 0) if must_repeat else position)
+        return [self._requests.ask(peer, WARP, request, MAX_RESPONSE_BYTES, now, take)]
+
+    def _rank(self, peer: str) -> tuple[float, bool, int, str]:
+        """Return a peer's place in line. One that makes progress keeps its turn, so that no other undoes its proof."""
+        return self._paused.get(peer, 0), peer != self._prover, -self._peers[peer].finalized_number, peer
 
     def _conclude(self) -> None:
         """Download the last proven state once no peer has more proofs, unless executing the blocks is quicker."""
-        if not self._proved.anchored:
+        if not self._has_checkpoint:
             self._exhausted.clear()  # nobody has got to the checkpoint yet
         elif self._last is None or self._last[0].number - self._ledger.finalized_number < self._options.least_gap:
             self.is_active = False
         else:
             self.download = StateDownload(self._ledger, self._requests, *self._last)
 
-    def _on_steps(self, peer: str, data: bytes | None, now: float) -> list[Effect]:
+    def _on_steps(self, peer: str, data: bytes | None, must_repeat: bool, now: float) -> list[Effect]:
+        """Handle a peer's steps. With ``must_repeat``, they were requested from the last proven set change on."""
+        self._paused[peer] = now + PAUSE_SECONDS  # until they have extended the proof
         if data is None:
-            self._paused[peer] = now + PAUSE_SECONDS
             return []
-        before, last = self._proved, self._last
-        batch: Batch = {}
         try:
             answer = decode_message(WarpResponse, data)
-            for step in answer.steps:
-                self._take_step(step, batch)
+            steps = answer.steps
+            if must_repeat and steps:
+                if header_hash(steps[0].header) != self._proved.hash:
+                    return self._start_over(peer)
+                self._prover, self._last = peer, (steps[0].header, steps[0].justification)
+                steps = steps[1:]
+            extension = self._follow(steps) if steps else None
         except (CodecError, InvalidJustification, InvalidAuthorities, InvalidBlock) as error:
-            self._proved, self._last = before, last
             return [Punish(peer, FALSE_POINTS, f"an invalid warp proof: {error}")]
+        if answer.complete or extension is None:
+            self._exhausted.add(peer)
+        if extension is None:
+            return []
+        if self._base is None or extension.last[0].number < self._base[0]:
+            return self._extend(extension, peer)
+        hashes = {step.header.number: header_hash(step.header) for step in steps if step.header.number > self._base[0]}
+        self._unconfirmed = (extension, DescentCheck(self._requests, peer, dict([self._base]) | hashes))
+        return []
+
+    def _start_over(self, peer: str) -> list[Effect]:
+        """Drop an unanchored proof that a peer contradicts, and give that peer the turn. Either may be the liar."""
+        self._paused.pop(peer)
+        self._prover, self._proved, self._last = peer, self._begin(), None
+        return [discard_proofs(self._ledger)]
+
+    def _follow(self, steps: Sequence[WarpStep]) -> _Extension:
+        """Check each step with the set before it. Raises what `_on_steps` catches."""
+        known, position = self._proved, self._position()
+        batch: Batch = {}
+        for step in steps:
+            header, hash_ = step.header, header_hash(step.header)
+            if header.number <= position:
+                raise InvalidJustification(f"block {header.number} comes too late")
+            if self._contradicts_checkpoint(known, header, hash_):
+                raise InvalidJustification(f"block {header.number} is not on the checkpoint's chain")
+            trusted = TrustedSet(known.number, known.hash, known.set_id, known.authorities)
+            after = follow_step(trusted, header, step.justification, self._ledger.genesis_hash, self._ledger.verify)
+            position = header.number
+            if after.set_id != known.set_id:
+                anchored = known.anchored or self._anchor == (header.number, hash_)
+                known = Proved(header.number, hash_, after.set_id, after.authorities, known.checkpoint, anchored)
+                self._ledger.store.stage_proved(batch, header, step.justification)
+                batch[PROVED] = encode(known)
+        return _Extension(known, (steps[-1].header, steps[-1].justification), batch)
+
+    def _contradicts_checkpoint(self, known: Proved, header: Header, hash_: bytes) -> bool:
+        """Return whether a step passes the anchor by, or leaves the chain between it and the checkpoint."""
+        if self._anchor is None or self._base is None:
+            return False
+        if not known.anchored:
+            return header.number >= self._anchor[0] and (header.number, hash_) != self._anchor
+        number, base = self._base
+        return hash_ != base if header.number == number else header.number < number and changes_authorities(header)
+
+    def _confirm(self, extension: _Extension, check: DescentCheck, now: float) -> list[Effect | WarpRefused]:
+        """Extend the proof past the checkpoint once its blocks are known to descend from it."""
+        if not check.is_confirmed and not check.has_failed and check.peer in self._peers:
+            return [*check.advance(now)]
+        self._unconfirmed = None
+        if not check.is_confirmed:
+            self._exhausted.add(check.peer)
+            return self.advance(now)
+        self._base = (extension.last[0].number, header_hash(extension.last[0]))
+        return [*self._extend(extension, check.peer)] or self.advance(now)
+
+    def _extend(self, extension: _Extension, peer: str) -> list[Effect]:
+        self._paused.pop(peer)
+        self._prover, self._proved, self._last = peer, extension.proved, extension.last
         if peer in self._peers:
             self._peers[peer].finalized_number = max(self._peers[peer].finalized_number, self._position())
-        if answer.complete or not answer.steps:
-            self._exhausted.add(peer)
-        if self._last == last:
-            self._paused[peer] = now + PAUSE_SECONDS
-        if self._last is not None and self.download is not None and self._last[0].number > self.download.target.number:
+        if self.download is not None and self._position() > self.download.target.number:
             self._drop_download()
-        if self._proved == before:
-            return []
-        batch[PROVED] = encode(self._proved)
-        return [Commit(batch)]
-
-    def _take_step(self, step: WarpStep, batch: Batch) -> None:
-        """Check one step with the set known so far. Raises what `_on_steps` catches."""
-        header, hash_, known = step.header, header_hash(step.header), self._proved
-        if header.number <= self._position():
-            raise InvalidJustification(f"block {header.number} comes too late")
-        self._require_anchor(header, hash_)
-        trusted = TrustedSet(known.number, known.hash, known.set_id, known.authorities)
-        after = follow_step(trusted, header, step.justification, self._ledger.genesis_hash, self._ledger.verify)
-        self._last = (header, step.justification)
-        if after.set_id == known.set_id:
-            return
-        anchored = known.anchored or self._anchor == (header.number, hash_)
-        self._proved = Proved(header.number, hash_, after.set_id, after.authorities, known.checkpoint, anchored)
-        self._ledger.store.stage_proved(batch, header, step.justification)
-
-    def _require_anchor(self, header: Header, hash_: bytes) -> None:
-        """Require that steps past the anchor lead through it. Before it, any validly signed step is accepted."""
-        if self._proved.anchored or self._anchor is None:
-            return
-        if header.number >= self._anchor[0] and (header.number, hash_) != self._anchor:
-            raise InvalidJustification(f"block {header.number} does not descend from the checkpoint")
+        return [Commit(extension.batch)] if extension.batch else []

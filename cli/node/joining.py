@@ -65,7 +65,8 @@ class Joining:
             reserved=self.reserved_nodes,
             reserved_only=self.reserved_only,
             is_state_window_default=self.syncing.is_state_window_default,
-            inviter=self.invitation if self.syncing.warp or self.syncing.is_mode_default else None,
+            inviter=self.invitation,
+            is_full_sync=not self.syncing.warp and not self.syncing.is_mode_default,
         )
 
 
