@@ -29,6 +29,7 @@ from solvent.ml.certificates.formats import (
 )
 from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
+from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
 from solvent.ml.certificates.start_comparison import (
@@ -158,10 +159,11 @@ def _compare_shards(comparison: Comparison, verified: Verified, source: Path) ->
     firsts = (task.spec for task in list_first_tasks(certified))
     for spec in {spec.start: spec for spec in firsts}.values():
         compare_uploaded(comparison, verified, spec)
-    shards = rebuild_bundles(certified, source, bundle) if source.is_file() else {}
+    most_steps = count_backed_steps(verified.folder)
+    shards = rebuild_bundles(certified, source, bundle, most_steps) if source.is_file() else {}
     if not shards and source.is_file():
         with compiling_as_0_5() as faults:
-            shards = rebuild_bundles(certified, source, bundle)
+            shards = rebuild_bundles(certified, source, bundle, most_steps)
         if shards:
             warn_of_release(comparison.findings, faults)
     if not shards:

@@ -13,8 +13,15 @@ from solvent.ml.certificates.differences import (
     Comparison,
 )
 from solvent.ml.certificates.parts import cut_inputs_of, list_steps
+from solvent.ml.certificates.program_costs import is_comparable
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
-from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, scalars_differ, uses_randomness
+from solvent.ml.submitter.inputs.equivalence import (
+    Verdict,
+    compare_programs,
+    differ_on_sight,
+    scalars_differ,
+    uses_randomness,
+)
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import Tensors
@@ -110,7 +117,10 @@ def _trains_differently(comparison: Comparison, certified: Certified, spec: Task
     record = replace(bundle.record, train=train, init=init, scalar_names=spec.scalar_names)
     theirs = _Certified(bundle.folder, record, table)
     if train and init and comparison.samples is not None:
-        return compare_programs(theirs, bundle, spec) is Verdict.DIFFERENT
+        own = bundle.padded.record
+        if is_comparable(train, own.train) and is_comparable(init, own.init):
+            return compare_programs(theirs, bundle, spec) is Verdict.DIFFERENT
+        return differ_on_sight(theirs, bundle.with_halves(theirs.halves))
     is_recorded = WEIGHT in spec.scalar_names  # other batches then have other scalars
     return bool(table) and (comparison.samples is not None or not is_recorded) and scalars_differ(theirs, bundle)
 

@@ -1,12 +1,18 @@
-"""What a stranger's program takes to run. Finding out takes time by its nodes, never by the sizes that it states."""
+"""What a stranger's task takes to run. Finding out takes time by its bytes, never by the sizes that it states."""
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from solvent.certificates.statement import SCALARS_FILE
+from solvent.certificates.validation import SCALAR_BYTES
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.loss_loops import SPARE_BYTES
 from solvent.ml.exact.placement import place_compactly
+from solvent.ml.training.saved_models.input_files import list_input_files
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import prefers_recomputation, require_schedule
 
@@ -17,6 +23,8 @@ COMPARABLE_FACTOR = 4
 SMALL_OPERATIONS = 10**9
 SMALL_BYTES = 2**27
 """A program within these two is run beside any other."""
+SMALL_STEPS = 2**18
+"""The steps whose learning rates the compiler computes in about a second."""
 
 
 def count_rows(program: CheckedProgram) -> int:
@@ -44,7 +52,15 @@ def _measure_executor(program: CheckedProgram) -> int:
     return place_compactly(program, instructions).size
 
 
-def is_comparable(theirs: CheckedProgram, own: CheckedProgram) -> bool:
+def is_comparable(certified_program: bytes, own_program: bytes) -> bool:
     """Return whether a certificate's program costs about as much as the reader's, so that it may run unannounced."""
+    theirs = check_bytes(certified_program)
+    own = check_bytes(own_program)
     has_operations = theirs.gas <= max(COMPARABLE_FACTOR * own.gas, SMALL_OPERATIONS)
     return has_operations and measure_memory(theirs, 1) <= max(COMPARABLE_FACTOR * measure_memory(own, 1), SMALL_BYTES)
+
+
+def count_backed_steps(folder: Path) -> int:
+    """Return the most steps that a folder may have the reader's file compiled for. Each takes time and memory."""
+    tables = [folder / name for name in (SCALARS_FILE, *list_input_files(folder, "scalars"))]
+    return max(SMALL_STEPS, sum(table.stat().st_size for table in tables if table.is_file()) // SCALAR_BYTES)

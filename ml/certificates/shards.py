@@ -10,6 +10,7 @@ from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.ml.certificates.formats import is_same_init
+from solvent.ml.certificates.program_costs import SMALL_STEPS
 from solvent.ml.certificates.scalar_draws import read_scalars, with_scalars
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import with_init
@@ -30,11 +31,15 @@ def measure_shards(certified: Certified) -> tuple[int, int, int]:
     return max(map(len, rounds)), steps, rounds[-2][0].spec.data.batch_size
 
 
-def rebuild_bundles(certified: Certified, file: Path, bundle: Bundle) -> dict[bytes, Bundle]:
+def rebuild_bundles(
+    certified: Certified, file: Path, bundle: Bundle, most_steps: int = SMALL_STEPS
+) -> dict[bytes, Bundle]:
     """Return the bundle of every shard and merge by task, in training order, if the task file gives all their programs,
     samples and learning rates. Otherwise return none. ``bundle`` is what `open_source` made of the file.
 
     The plan is inferred from the lineage. That fails for a training that stopped early, so failure proves nothing.
+
+    :param most_steps: The file is compiled for no more steps than these, or than its own.
     """
     rounds = _list_rounds(certified)
     if max(map(len, rounds)) < 2:
@@ -44,7 +49,8 @@ def rebuild_bundles(certified: Certified, file: Path, bundle: Bundle) -> dict[by
     is_alone = len(rounds[0]) == 1
     round_count = len(rounds) - 2 if is_alone else len(rounds) - 1
     # A file that returns a trainer refuses to be given its sizes.
-    for name, sizes in (("resized", (steps, batch_size)), ("as-written", (None, None))):
+    resized = [("resized", (steps, batch_size))] if steps <= max(most_steps, bundle.record.steps) else []
+    for name, sizes in (*resized, ("as-written", (None, None))):
         compile_shard = partial(_compile_shard, file, sizes, bundle, rounds[0][0].spec.program)
         folder = bundle.folder / "shards" / name
         with suppress(InvalidRequest, CaptureFailed):

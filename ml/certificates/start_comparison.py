@@ -23,6 +23,7 @@ from solvent.ml.certificates.differences import (
 )
 from solvent.ml.certificates.folder_tensors import map_model, read_leaves
 from solvent.ml.certificates.formats import is_same_init
+from solvent.ml.certificates.program_costs import is_comparable
 from solvent.ml.certificates.reader_base import list_cached, list_weights
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.sample_comparison import OTHER_CPU
@@ -184,7 +185,7 @@ def _compare_init(comparison: Comparison, certified: Certified, spec: TaskSpec, 
     if is_same_init(certified, spec, own_init):
         return
     init = certified.programs.get(spec.init_program)
-    if not init or not own_init:
+    if not init or not own_init or not is_comparable(init, own_init):
         comparison.doubt(f"{UNCONFIRMED}: the {comparison.source} compiles to another init program.")
         return
     assert comparison.start is not None

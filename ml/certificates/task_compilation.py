@@ -10,9 +10,10 @@ from pathlib import Path
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING
-from solvent.certificates.evidence import quote, require
+from solvent.certificates.evidence import NotChecked, quote, require
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.statement import SCALARS_FILE
 from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.differences import (
@@ -23,6 +24,7 @@ from solvent.ml.certificates.differences import (
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.parts import is_cut, list_first_tasks, list_parts
 from solvent.ml.certificates.program_comparison import has_scalars, has_sizes, is_same_training
+from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.start_comparison import compare_start, lacks_halves
@@ -116,13 +118,14 @@ def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundl
     if last.origins:
         bundle = _bind_compiler(verified, source)(scratch).with_halves(halves)
         return _take_drawn_scalars(verified, bundle, source, scratch)
-    bundle = _compile_closest(_bind_compiler(verified, source), scratch, last.spec, halves)
+    most_steps = count_backed_steps(verified.folder)
+    bundle = _compile_closest(_bind_compiler(verified, source), scratch, last.spec, halves, most_steps)
     comparison = _compare_inputs(verified, bundle)
     # A script keeps what it drew, its casts to half precision round, and its batches follow from its own seed.
     if not comparison.agrees:
         with suppress(CaptureFailed):
             compile_file = _bind_compiler(verified, source, as_script=True)
-            as_script = _compile_closest(compile_file, scratch / AS_SCRIPT, last.spec, halves)
+            as_script = _compile_closest(compile_file, scratch / AS_SCRIPT, last.spec, halves, most_steps)
             if _compare_inputs(verified, as_script).closeness > comparison.closeness:
                 bundle = as_script
     return _take_drawn_scalars(verified, bundle, source, scratch)
@@ -180,9 +183,11 @@ def _confirm_scalar(findings: Findings, name: str, value: float, bounds: tuple[f
     )
 
 
-def _compile_closest(compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec, halves: Formats) -> Bundle:
+def _compile_closest(
+    compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec, halves: Formats, most_steps: int
+) -> Bundle:
     bundles = []
-    for compiled in _compile_variants(compile_file, scratch, spec):
+    for compiled in _compile_variants(compile_file, scratch, spec, most_steps):
         bundle = compiled.with_halves(halves).with_program(spec.program)
         if is_same_training(bundle, spec):
             return bundle
@@ -191,15 +196,27 @@ def _compile_closest(compile_file: Callable[..., Bundle], scratch: Path, spec: T
     return next((bundle for bundle in bundles if has_sizes(bundle, spec)), bundles[0])
 
 
-def _compile_variants(compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec) -> Iterator[Bundle]:
-    """Compile a file in the ways in which it may have been submitted. Raises `CaptureFailed` if none works."""
+def _compile_variants(
+    compile_file: Callable[..., Bundle], scratch: Path, spec: TaskSpec, most_steps: int
+) -> Iterator[Bundle]:
+    """Compile a file in the ways in which it may have been submitted. Raises `CaptureFailed` if none works.
+
+    :raises NotChecked: The task has more steps than the file, and than ``most_steps``.
+    """
     certified_sizes = (spec.scalar_rows, spec.data.batch_size)
     try:
         bundle = compile_file(scratch / AS_WRITTEN)
     except CaptureFailed:
+        if spec.scalar_rows > most_steps:
+            raise
         yield compile_file(scratch / RESIZED, *certified_sizes)
         return
     yield bundle
+    if spec.scalar_rows > max(most_steps, bundle.record.steps):
+        raise NotChecked(
+            f"the certified schedule has {spec.scalar_rows:,} steps and the task file {bundle.record.steps:,}, and the "
+            f"folder lacks its learning rates. Download {SCALARS_FILE}, or give the file that many steps"
+        )
     # A trainer refuses a batch size, and counts optimizer updates, each of which may take several steps.
     updates = max(1, spec.scalar_rows * len(bundle.update_ends) // bundle.record.steps)
     needs_batch_size = bundle.record.batch_size != spec.data.batch_size

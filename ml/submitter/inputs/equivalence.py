@@ -66,9 +66,13 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
         return Verdict.UNKNOWN
 
 
+def differ_on_sight(old: Bundle, new: Bundle) -> bool:
+    """Return whether two bundles have other tensors or learning rates. It runs neither."""
+    return _read_model_types(old) != _read_model_types(new) or scalars_differ(old, new)
+
+
 def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
-    model_types = _read_model_types(old)
-    if model_types != _read_model_types(new) or scalars_differ(old, new):
+    if differ_on_sight(old, new):
         return Verdict.DIFFERENT
 
     # A few steps can show that the trainings differ.
@@ -88,7 +92,8 @@ def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
         return Verdict.UNKNOWN
     old_replay = _run(old, spec, start, steps)
     new_replay = _run(new, spec, start, steps)
-    if old_replay.losses == new_replay.losses and _are_equal(old_replay.state, new_replay.state, model_types):
+    has_same_weights = _are_equal(old_replay.state, new_replay.state, _read_model_types(old))
+    if old_replay.losses == new_replay.losses and has_same_weights:
         return Verdict.SAME
     return Verdict.UNKNOWN
 
@@ -141,6 +146,8 @@ def scalars_differ(old: Bundle, new: Bundle) -> bool:
 
 def _read_scalar_columns(bundle: Bundle) -> dict[str, np.ndarray]:
     names = bundle.record.scalar_names
+    if not names:
+        return {}
     table = np.frombuffer(bundle.scalars, "<f4").reshape(-1, len(names))
     return dict(zip(names, table.T, strict=True))
 
