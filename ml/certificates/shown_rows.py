@@ -15,6 +15,7 @@ import numpy as np
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import quote
 from solvent.certificates.folder import read_file
+from solvent.certificates.parsing import count_json_values
 from solvent.certificates.records import SettledTask
 from solvent.certificates.redirects import TOKENIZER_FILE
 from solvent.certificates.score_findings import name_score
@@ -27,6 +28,8 @@ SHOWN_ROWS = 3
 SHOWN_FIELDS = 6
 SHOWN_VALUES = 6
 SHOWN_CHARACTERS = 400
+MAX_TOKENIZER_VALUES = 3_000_000
+"""Enough for 262,144 tokens with 600,000 merges. Each value takes some eighty bytes of memory."""
 TOKEN_IDS = "input_ids"
 MASK = "attention_mask"
 BYTE_TOKEN = re.compile(r"<0x([0-9A-F]{2})>")
@@ -47,7 +50,9 @@ class Vocabulary:
 
     @classmethod
     def parse(cls, text: bytes) -> Vocabulary | None:
-        """Read a stranger's ``tokenizer.json``. Return None if it is malformed."""
+        """Read a stranger's ``tokenizer.json``. Return None if it is malformed, or has too many values."""
+        if count_json_values(text) > MAX_TOKENIZER_VALUES:
+            return None
         try:
             document = json.loads(text)
             vocab = document["model"]["vocab"]

@@ -120,7 +120,7 @@ class _Proven:
         self._values = values
 
     def get(self, key: bytes, /) -> bytes | None:
-        require(key in self._values, f"the certificate has no proof of storage key {show_hash(key)}")
+        require(key in self._values, f"the certificate has no proof of storage key {show_hash(key[:MAX_QUOTED])}")
         return self._values[key]
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:

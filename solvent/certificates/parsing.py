@@ -29,14 +29,23 @@ def parse_json(text: bytes, source: str) -> Any:
 
     Duplicate keys are refused, since other parsers might pick the other value.
     """
-    require(len(text) <= MAX_JSON_BYTES, f"{source} has more than {MAX_JSON_BYTES:,} bytes of JSON")
-    # Every value but the outermost follows one of these marks. Those inside strings only make the bound stricter.
-    marks = sum(text.count(mark) for mark in (b",", b"[", b"{"))
-    require(marks <= MAX_JSON_VALUES, f"{source} has more than {MAX_JSON_VALUES:,} JSON values")
+    validate_json_size(text, source)
     try:
         return json.loads(text.decode(), object_pairs_hook=_build_object, parse_int=_parse_integer)
     except (ValueError, RecursionError) as error:
         raise InvalidCertificate(f"{source} is not valid JSON: {error}") from None
+
+
+def validate_json_size(text: bytes, source: str) -> None:
+    """Raise `InvalidCertificate` if JSON has too many bytes or values to be parsed."""
+    require(len(text) <= MAX_JSON_BYTES, f"{source} has more than {MAX_JSON_BYTES:,} bytes of JSON")
+    require(count_json_values(text) <= MAX_JSON_VALUES, f"{source} has more than {MAX_JSON_VALUES:,} JSON values")
+
+
+def count_json_values(text: bytes) -> int:
+    """Return an upper bound on the values inside a JSON text, without parsing it."""
+    # Every value but the outermost follows one of these marks. Those inside strings only make the bound stricter.
+    return sum(text.count(mark) for mark in (b",", b"[", b"{"))
 
 
 def parse_object(text: bytes, source: str) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from typing import Any
 
 from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote, require
 from solvent.certificates.folder import INPUTS_FOLDER, IncompleteFile, read_file, require_file
-from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
+from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_json_size
 from solvent.certificates.weights import Leaf
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
@@ -29,6 +29,7 @@ from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors, note_root
 from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.tensor_files import (
+    LENGTH_BYTES,
     MAX_DIMENSIONS,
     MAX_HEADER_BYTES,
     TruncatedFile,
@@ -193,8 +194,12 @@ def read_environment(folder: Path, task_id: bytes) -> Environment | None:
 
 def _map(folder: Path, path: str, largest: Layout) -> Tensors:
     file = require_file(folder, path, file_limit(largest) + MAX_HEADER_BYTES)
-    with file.open("rb"):  # `map_file` would report a file that may not be read as malformed
-        return map_file(file)
+    with file.open("rb") as opened:  # `map_file` would report a file that may not be read as malformed
+        length = int.from_bytes(opened.read(LENGTH_BYTES), "little")
+        # `map_file` accepts a header of 100 MB, whose values could take gigabytes.
+        if length <= file.stat().st_size - LENGTH_BYTES:
+            validate_json_size(opened.read(min(length, MAX_JSON_BYTES + 1)), f"the header of {quote(path)}")
+    return map_file(file)
 
 
 @contextmanager
