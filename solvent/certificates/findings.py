@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
+from functools import lru_cache
 from itertools import groupby
 
 from solvent.amounts import show_amount
@@ -431,4 +432,9 @@ def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
     """Return whether the origins cover every tensor that the task's init program reads."""
     init = certified.programs.get(settled.spec.init_program)
     traced = sum(origin.tensors for origin in settled.origins)
-    return init is not None and traced == sum(spec.kind == "state" for spec in decode_program(init).inputs)
+    return init is not None and traced == _count_state_inputs(init)
+
+
+@lru_cache(maxsize=64)  # thousands of tasks may share a few large programs
+def _count_state_inputs(program: bytes) -> int:
+    return sum(source.kind == "state" for source in decode_program(program).inputs)

@@ -14,6 +14,7 @@ import json
 import mmap
 import os
 from collections.abc import Iterable
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -84,10 +85,13 @@ def is_format_outdated(certified: Certified, model_format: ModelFormat) -> bool:
     lineage = certified.lineage.values()
     if not any(has_outdated_mark(task.spec.salt) for task in lineage):  # reading a format takes time
         return False
+    if model_format == PLAIN:
+        return True
+    has_format = cache(lambda root: read_format(certified.programs.get(root, b"")) == model_format)
     for task in lineage:
         if has_outdated_mark(task.spec.salt):
             return True
-        if read_format(certified.programs.get(task.spec.init_program, b"")) == model_format:
+        if has_format(task.spec.init_program):
             break
     return False
 

@@ -32,6 +32,8 @@ MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 """The most characters of an encoded format, and the most bytes that it may expand to."""
 MAX_CONTAINERS = 100_000
 """The most lists and objects in a format's JSON. Each takes two bytes there, and some eighty in memory."""
+MAX_TRIED = 6
+"""The most different formats of a lineage that are decoded. A few kilobytes of each may expand to `MAX_JSON`."""
 MAX_COMPANIONS = 64
 MAX_UNFIXED = 128
 """The most unfixed files that a format names. Any one of them keeps a folder from being verified."""
@@ -220,8 +222,13 @@ def _read_stream(data: bytes) -> tuple[Any, bytes]:
 
 def read_format(init: bytes) -> ModelFormat | None:
     """Return the format in an init program, if it has one."""
+    text = _read_encoded(init)
+    return decode_format(text) if text else None
+
+
+def _read_encoded(init: bytes) -> str:
     names = [metric.name for metric in decode_program(init).metrics if metric.name.startswith(PREFIX)] if init else []
-    return decode_format("".join(name[len(PREFIX) + DIGITS :] for name in names)) if names else None
+    return "".join(name[len(PREFIX) + DIGITS :] for name in names)
 
 
 def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelFormat:
@@ -229,11 +236,15 @@ def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelF
 
     The search ends at a program that is None, for pruned: an older format may have other settings.
     """
-    for init in inits:
-        if init is None:
+    tried: set[str] = set()
+    for init in dict.fromkeys(inits):
+        if init is None or len(tried) == MAX_TRIED:
             break
-        if (model_format := read_format(init)) and model_format.fits(names):
-            return model_format
+        text = _read_encoded(init)
+        if text and text not in tried:
+            tried.add(text)
+            if (model_format := decode_format(text)) and model_format.fits(names):
+                return model_format
     return PLAIN
 
 
