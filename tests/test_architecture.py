@@ -32,6 +32,7 @@ SHIMS = ROOT / "solvent" / "compat" / "shims"
 SHARED = (
     "solvent.amounts",
     "solvent.formats.evaluation_format",
+    "solvent.formats.model_format",
     "solvent.formats.state_files",
     "solvent.terminal",
     "solvent.text_files",

@@ -183,7 +183,7 @@ class BucketStore(BlobStore):
                 self.path(root).with_suffix(OWNER_SUFFIX).write_text(owner)
                 self.path(root).with_suffix(UNITS_SUFFIX).write_bytes(unit_roots)
                 self._mark_saved(root, sizes[root])
-                self.release(root)  # it is no new upload
+                self.release(root, owner)  # it is no new upload
 
     async def _step(self) -> None:
         """Copy or delete one blob; if there is none, wait."""

@@ -2,9 +2,12 @@
 
 The chain forgets a task's start when it ends, and never knows its checkpoints. So the node writes them down, in one
 file for each task under ``blobs/tasks``. A store without that folder is catalogued from what the chain still has.
+A task that continues a catalogued one is added too, since it may need that model.
 
 Until a proof is registered, and always in a private task, the node has no manifest that it can read. It then assumes
-that all the solver's uploads since the task began belong to it, except those that another task names.
+that all the solver's uploads since the task began belong to it, except those that the solver's other tasks explain.
+Anybody can learn a root once the proof is registered, and name it in a task or manifest. So from then on, no other task
+takes a blob out of the assumed final state.
 """
 
 from __future__ import annotations
@@ -13,8 +16,8 @@ import logging
 from collections.abc import Iterable
 from contextlib import suppress
 
+from solvent.formats.model_format import read_format
 from solvent.node.blobs.errors import BlobUnavailable
-from solvent.node.blobs.eviction import CACHED
 from solvent.node.blobs.manifests import read_manifests, read_omitted
 from solvent.node.blobs.store import BlobStore
 from solvent.runtime.codec import U63, Hash, Record, decode, encode, replace
@@ -51,7 +54,7 @@ class TaskBlobs(Record):
     manifest: bytes = b""
     """The manifest that the chain names, if there is a proof."""
     summaries: tuple[Hash, ...] = ()
-    """Its manifests and loss curve."""
+    """Its manifests, its loss curve and its tokenizer's files."""
     frozen: tuple[Hash, ...] = ()
     """The blobs of its start that its final state refers to."""
     final: tuple[Hash, ...] = ()
@@ -64,6 +67,15 @@ class TaskBlobs(Record):
     def is_accepted(self) -> bool:
         """Whether a solver is bound to it."""
         return self.status in WITH_SOLVER and self.status != ASSIGNED
+
+    @property
+    def parties(self) -> set[str]:
+        """The addresses that upload for it."""
+        return {*self.submitters, *self.solvers}
+
+    def involves(self, account: str) -> bool:
+        """Return whether an account itself is its submitter or solver. Anybody can name an address as its proxy."""
+        return account in (*self.submitters[:1], *self.solvers[:1])
 
     @property
     def roots(self) -> set[bytes]:
@@ -110,14 +122,12 @@ class Catalog:
         open_ids = [task_id for task_id, record in self.tasks.items() if not record.ended]
         for task_id in open_ids:
             self._put(task_id, _read_task(best, task_id, self.tasks[task_id]))
-        named = delivered | {root for task_id in open_ids for root in self.tasks[task_id].named}
         # Proofs come first, or their requested checkpoints would pass for the final state of a task in training.
-        requested = {root for task_id in open_ids for root in self.tasks[task_id].checkpoints}
         for task_id in sorted(open_ids, key=lambda task_id: not self.tasks[task_id].manifest):
             record = self.tasks[task_id]
             if record.solvers and not record.is_listed:
-                self._put(task_id, self._assume_states(record, named, requested))
-                requested.update(self.tasks[task_id].checkpoints)
+                related = [self.tasks[other] for other in open_ids if self.tasks[other].involves(record.solvers[0])]
+                self._put(task_id, self._assume_states(record, related, delivered))
         for task_id in open_ids:  # only now, since it releases uploads that another task may have to assume
             if self.tasks[task_id].status in tasks.OVER and _has_ended(best, finalized, task_id):
                 self._put(task_id, replace(self.tasks[task_id], ended=self._now()))
@@ -144,7 +154,7 @@ class Catalog:
         return int(self._store.now() * MICROSECONDS)
 
     def _add_tasks(self, state: State, task_ids: Iterable[bytes]) -> None:
-        uploaders = {entry.owner for entry in self._store.entries.values()} - {CACHED}
+        uploaders = {account for entry in self._store.entries.values() for account in entry.offers}
         if not uploaders:
             return
         for task_id in task_ids:
@@ -154,26 +164,35 @@ class Catalog:
             task = tasks.require_task(state, task_id)
             if known is not None and task.status in tasks.OVER:
                 continue
-            if uploaders.isdisjoint(list_keys(state, task.submitter) + list_keys(state, task.solver)):
+            keys = list_keys(state, task.submitter) + list_keys(state, task.solver)
+            if uploaders.isdisjoint(keys) and self.tasks.keys().isdisjoint(_list_bases(state, task_id, task.spec)):
                 continue
-            record = _read_task(state, task_id, TaskBlobs(first_seen=self._now(), solver_since=self._now()))
+            companions = _read_companions(state, task.spec)
+            record = TaskBlobs(first_seen=self._now(), solver_since=self._now(), summaries=companions)
+            record = _read_task(state, task_id, record)
             if record.is_accepted:  # the node has missed its beginning
                 record = replace(record, solver_since=0)
             self._put(task_id, record)
 
-    def _assume_states(self, record: TaskBlobs, named: set[bytes], requested: set[bytes]) -> TaskBlobs:
-        """Attribute the solver's uploads to a task. The final state precedes the manifest, and requests follow it."""
+    def _assume_states(self, record: TaskBlobs, related: list[TaskBlobs], delivered: set[bytes]) -> TaskBlobs:
+        """Attribute the solver's uploads to a task. The final state precedes the manifest, and requests follow it.
+
+        :param related: the open tasks that its solver takes part in, itself among them.
+        """
+        named = delivered.union(*(other.named for other in related))
+        requested = {root for other in related for root in other.checkpoints}
         manifest = self._store.entries.get(record.manifest)
-        final = set(record.final)
-        checkpoints = set(record.checkpoints)
+        final = set(record.final) - (record.named if record.manifest else named)
+        checkpoints = set(record.checkpoints) - named
         for root, entry in self._store.entries.items():
-            if entry.owner not in record.solvers or entry.offered_at * MICROSECONDS <= record.solver_since:
+            offered_at = max(map(entry.get_offered_at, record.solvers))
+            if root in named or offered_at * MICROSECONDS <= record.solver_since:
                 continue
-            if root not in requested and (manifest is None or entry.offered_at <= manifest.offered_at):
+            if root not in requested and (manifest is None or offered_at <= manifest.offered_at):
                 final.add(root)
             elif entry.was_requested:
                 checkpoints.add(root)
-        return replace(record, final=_join(final - named), checkpoints=_join(checkpoints - named))
+        return replace(record, final=_join(final), checkpoints=_join(checkpoints))
 
     async def _read_proof(self, task_id: bytes, root: bytes) -> None:
         manifests = await read_manifests(self._store, root)
@@ -201,7 +220,7 @@ class Catalog:
         )
         self._put(task_id, listed)
         for other_id, other in self.tasks.items():
-            if not other.is_listed and not states.isdisjoint(other.final):
+            if not other.manifest and other.solvers[:1] == record.solvers[:1]:
                 self._put(other_id, replace(other, final=_join(set(other.final) - states)))
 
     def _put(self, task_id: bytes, record: TaskBlobs) -> None:
@@ -219,10 +238,10 @@ class Catalog:
     def _release_uploads(self, record: TaskBlobs) -> None:
         """Release what was uploaded for an ended task. What was offered again since then is meant for another."""
         last_offers = dict.fromkeys(record.submitters, record.first_seen) | dict.fromkeys(record.solvers, record.ended)
-        for root in record.roots:
-            entry = self._store.entries.get(root)
-            if entry is not None and entry.offered_at * MICROSECONDS <= last_offers.get(entry.owner, 0):
-                self._store.release(root)
+        for root in record.roots & self._store.entries.keys():
+            for account, offered_at in self._store.entries[root].offers.items():
+                if offered_at * MICROSECONDS <= last_offers.get(account, 0):
+                    self._store.release(root, account)
 
 
 def _read_task(state: State, task_id: bytes, record: TaskBlobs) -> TaskBlobs:
@@ -243,15 +262,12 @@ def _read_task(state: State, task_id: bytes, record: TaskBlobs) -> TaskBlobs:
         start = record.start or tuple(item.root for item in tasks.STARTS.get(state, task_id) or ())
         frozen = record.frozen if record.is_listed else start
 
-    continues = [origin.base for origin in proofs.ORIGINS.get(state, task_id) or ()]
-    if not spec.init_program:  # with one, it fine-tunes its base into another model
-        continues.append(spec.base)
     return replace(
         record,
         status=task.status,
         submitters=list_keys(state, task.submitter),
         solvers=list_keys(state, task.solver) or record.solvers,
-        continues=_join(continues),
+        continues=_list_bases(state, task_id, spec),
         inputs=_join((spec.data_blob, spec.scalars_blob)),
         start=start,
         manifest=manifest,
@@ -259,6 +275,21 @@ def _read_task(state: State, task_id: bytes, record: TaskBlobs) -> TaskBlobs:
         frozen=frozen,
         is_listed=record.is_listed and manifest == record.manifest,
     )
+
+
+def _list_bases(state: State, task_id: bytes, spec: tasks.TaskSpec) -> tuple[bytes, ...]:
+    """Return the tasks whose training a task continues."""
+    bases = [origin.base for origin in proofs.ORIGINS.get(state, task_id) or ()]
+    if not spec.init_program:  # with one, it fine-tunes its base into another model
+        bases.append(spec.base)
+    return _join(bases)
+
+
+def _read_companions(state: State, spec: tasks.TaskSpec) -> tuple[bytes, ...]:
+    """Return the blob with a task's tokenizer files, if its init program names one."""
+    init_program = tasks.PROGRAMS.get(state, spec.init_program) if spec.init_program else None
+    model_format = read_format(init_program or b"")
+    return _join([bytes.fromhex(model_format.companions_blob)]) if model_format else ()
 
 
 def _has_ended(best: State, finalized: State, task_id: bytes) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 CACHED = ""
@@ -14,7 +14,7 @@ RELEASED = 0.0
 
 @dataclass(slots=True)
 class Entry:
-    """A stored blob: its bytes, its owner, and the store's clock when it was last used. Mutable."""
+    """A stored blob: its bytes, its first uploader, and the store's clock when it was last used. Mutable."""
 
     size: int
     owner: str
@@ -29,6 +29,21 @@ class Entry:
     """Whether it was uploaded after somebody had asked for it. A restart forgets that."""
     was_served: bool = False
     """Whether it was read to its end."""
+    later_offers: dict[str, float] = field(default_factory=dict)
+    """The other accounts that would have uploaded it, each with its own `offered_at`."""
+
+    @property
+    def offers(self) -> dict[str, float]:
+        """When each account last offered it, its owner first."""
+        return {} if self.owner == CACHED else {self.owner: self.offered_at} | self.later_offers
+
+    def get_offered_at(self, account: str) -> float:
+        """Return when an account last offered it; `RELEASED` if it never did."""
+        return self.offered_at if account == self.owner else self.later_offers.get(account, RELEASED)
+
+    def is_offered_by(self, account: str) -> bool:
+        """Return whether an account is among `offers`."""
+        return account == self.owner or account in self.later_offers
 
 
 class Purpose(Enum):
@@ -58,6 +73,10 @@ class EvictionPolicy:
         """Return whether a stored blob is kept for somebody, so that offering it again takes no quota."""
         return self._entries[root].owner != CACHED
 
+    def list_claimants(self, root: bytes) -> list[str]:
+        """Return the accounts for which a stored blob is kept, of those that offered it. The first is charged."""
+        return list(self._entries[root].offers)[:1]
+
     def has_paid_work(self, owner: str) -> bool:
         """Return whether an account is the submitter or solver of an accepted task."""
         return False
@@ -71,8 +90,13 @@ class EvictionPolicy:
         return []
 
     def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
-        """Return the uploaded blobs that may make room, in the order in which they go."""
+        """Return the blobs that may make room, in the order in which they go."""
         if purpose is Purpose.FETCH:
-            return []
+            return self._list_copies()
         uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)
-        return sorted(uploaded, key=lambda root: self._entries[root].used)
+        return [*self._list_copies(), *sorted(uploaded, key=lambda root: self._entries[root].used)]
+
+    def _list_copies(self) -> list[bytes]:
+        """Return the blobs that were only fetched from peers, the least recently used first."""
+        copies = (root for root, entry in self._entries.items() if entry.owner == CACHED)
+        return sorted(copies, key=lambda root: self._entries[root].used)

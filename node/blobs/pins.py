@@ -8,6 +8,7 @@ from solvent.node.blobs.catalog import list_keys
 from solvent.node.blobs.eviction import CACHED
 from solvent.runtime.pallets import blobs, proofs, tasks
 from solvent.runtime.pallets.proofs.demands import BACKLOG
+from solvent.runtime.pallets.tasks.calls import start_items
 from solvent.runtime.state import State
 
 
@@ -15,7 +16,8 @@ def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") 
     """Return those of the stored blobs (root -> owner's address) that must not be evicted.
 
     These are the inputs and manifests of open tasks, the blobs that the node's ``holder`` has a seat for, and uploads
-    that a committee has yet to fetch. `solvent.node.blobs.retention` keeps the other uploads that open tasks need.
+    that an open task starts from or a committee has yet to fetch. It does not matter who uploaded them.
+    `solvent.node.blobs.retention` keeps what else open tasks need.
     """
     named: set[bytes] = set()
     for task in tasks.list_open(state):
@@ -24,13 +26,18 @@ def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") 
         proof = proofs.PROOFS.get(state, task)
         if proof is not None:
             named.add(proof.manifest)
-    awaited: set[bytes] = set()
+    awaited = find_starts(state)
     for name, placement in blobs.PLACEMENTS.items(state):
         if any(seat.holder == holder for seat in placement.seats):
             named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
         elif placement.status in (blobs.PlacementStatus.DRAWING, blobs.PlacementStatus.PLACING):
             awaited |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
     return {root for root, owner in owners.items() if root in named or (owner != CACHED and root in awaited)}
+
+
+def find_starts(state: State) -> set[bytes]:
+    """Return the blobs that open tasks start from: tensors, or the encrypted blobs of a private task."""
+    return {item.root for task in tasks.list_open(state) for item in start_items(state, task)}
 
 
 def find_delivered(state: State) -> set[bytes]:

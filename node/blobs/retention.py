@@ -2,8 +2,10 @@
 
 An upload is *claimed* while an open task needs it, or while it is recent and waits for its task. Only claimed uploads
 count against a quota, and they stay. The rest is finished work, which makes room in the order of `usage.Worth`.
+Each account that offers a blob has its own claim, and the first of them is charged.
 
-A node evicts copies from peers, then the uploader's finished work, then that of others, and runs' last models last.
+A node evicts copies from peers, then the uploader's finished work, then that of others, then models that were
+continued, and runs' last models last.
 
 - Before a run's last checkpoints are deleted, they get ten idle minutes, or a day in a submitter's newest task.
 - A checkpoint that was uploaded on request may go once it was read, or idle for ten minutes: its solver uploads it
@@ -11,6 +13,8 @@ A node evicts copies from peers, then the uploader's finished work, then that of
 - Only paid work evicts another account's last model.
 - A solver's result or demanded state may evict that solver's requested checkpoints, and unnamed uploads of accounts
   without an accepted task. A demanded state is exempt from the quota.
+- A copy of an open task's start goes only if a result, a demanded state or another copy fits in no other way. Peers
+  still have it, and a worker must be able to fetch more through its node than that can store.
 - A private task's manifest is encrypted, so the solver's unnamed uploads during the task count as the task's.
 """
 
@@ -25,7 +29,7 @@ import trio
 from solvent.chain.ledger import Ledger
 from solvent.node.blobs.catalog import Catalog
 from solvent.node.blobs.eviction import CACHED, EvictionPolicy, Purpose
-from solvent.node.blobs.pins import find_delivered
+from solvent.node.blobs.pins import find_delivered, find_starts
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.usage import Usage, Worth
 from solvent.rpc.notifier import Notifier
@@ -40,7 +44,7 @@ AWAITED_SECONDS = 24 * 3600.0
 CHECKPOINTS_SHARE = 1 / 20
 """The part of the capacity that superseded states may take, even while there is room."""
 MODELS_SHARE = 1 / 2
-"""The part that models may take. A new submitter uploads before it pays and cannot evict them, so it needs the rest."""
+"""The part that all models may take. A new submitter cannot evict them before it pays, so it needs the rest."""
 SWEEP_SECONDS = 60.0
 """The time between two sweeps while no task changes."""
 PAUSE_FACTOR = 20
@@ -61,7 +65,7 @@ class Retention(EvictionPolicy):
         self._catalog.recover(ledger.state())
         self._head = b""
         self._delivered: set[bytes] = set()
-        self._usage = Usage(self._catalog.tasks)
+        self._usage = Usage(self._catalog.tasks, self._entries)
         self._usage_version = self._catalog.version
         self._swept_version = -1
         self._swept_at = 0.0
@@ -72,12 +76,16 @@ class Retention(EvictionPolicy):
 
     def count_charged(self, owner: str) -> int:
         self._follow_chain()
-        owned = (root for root, entry in self._entries.items() if entry.owner == owner)
-        return sum(self._entries[root].size for root in owned if self._is_charged(root))
+        offered = (root for root, entry in self._entries.items() if entry.is_offered_by(owner))
+        return sum(self._entries[root].size for root in offered if self._list_claimants(root)[:1] == [owner])
 
     def is_claimed(self, root: bytes) -> bool:
         self._follow_chain()
         return self._is_claimed(root)
+
+    def list_claimants(self, root: bytes) -> list[str]:
+        self._follow_chain()
+        return self._list_claimants(root)
 
     def has_paid_work(self, owner: str) -> bool:
         self._follow_chain()
@@ -95,28 +103,38 @@ class Retention(EvictionPolicy):
 
     def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
         self._follow_chain()
+        copies = self._list_copies()
+        starts = find_starts(self._ledger.state()) if copies else set()
+        unneeded = [root for root in copies if root not in starts]
+        last_resort = [root for root in copies if root in starts] if purpose in (Purpose.FETCH, Purpose.OWED) else []
+        return [*unneeded, *self._list_uploads(purpose, uploader), *last_resort]
+
+    def _list_uploads(self, purpose: Purpose, uploader: str) -> list[bytes]:
+        """Return the uploads that may make room, in the order in which they go."""
         uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)
         evictable = (root for root in uploaded if self._may_evict(root, purpose, uploader))
         return sorted(evictable, key=lambda root: self._rank(root, uploader))
 
     def _is_claimed(self, root: bytes) -> bool:
-        entry = self._entries[root]
-        if entry.owner == CACHED:
-            return False
+        return self._entries[root].owner != CACHED and (self._is_needed(root) or bool(self._list_claimants(root)))
+
+    def _is_needed(self, root: bytes) -> bool:
+        """Return whether an open task of the catalog needs a blob."""
         if root in self._usage.essential:
             return True
-        if root in self._usage.parties:
-            # A solver that has uploaded a checkpoint on request will do so again, and all of them may not fit at once.
-            return not (entry.was_requested and (entry.was_served or self._is_idle(root)))
-        return self._is_recent(root)
+        # A solver that has uploaded a checkpoint on request will do so again, and all of them may not fit at once.
+        entry = self._entries[root]
+        return root in self._usage.parties and not (entry.was_requested and (entry.was_served or self._is_idle(root)))
 
-    def _is_charged(self, root: bytes) -> bool:
-        """Return whether a blob counts against its owner's quota. The task of a third party cannot make it count."""
-        is_for_owner = self._entries[root].owner in self._usage.parties.get(root, ()) or self._is_recent(root)
-        return is_for_owner and self._is_claimed(root)
-
-    def _is_recent(self, root: bytes) -> bool:
-        return self._store.now() - self._entries[root].offered_at < RECENT_SECONDS
+    def _list_claimants(self, root: bytes) -> list[str]:
+        """Return who has offered a blob for an open task, or recently. A third party's task changes neither."""
+        parties = self._usage.parties.get(root, ())
+        recently = self._store.now() - RECENT_SECONDS
+        return [
+            account
+            for account, offered_at in self._entries[root].offers.items()
+            if (self._is_needed(root) if account in parties else offered_at > recently)
+        ]
 
     def _is_idle(self, root: bytes) -> bool:
         return self._store.now() - self._entries[root].used_at >= IDLE_SECONDS
@@ -129,7 +147,7 @@ class Retention(EvictionPolicy):
         usage = self._usage
         if self._is_claimed(root):
             # Uploads are free, so they must not be a way to cost a solver its stake.
-            is_unpaid = root not in usage.parties and self._entries[root].owner not in usage.working
+            is_unpaid = not self._is_needed(root) and usage.working.isdisjoint(self._list_claimants(root))
             return purpose is Purpose.OWED and is_unpaid
         if purpose is Purpose.FETCH and usage.get_worth(root) is Worth.UNKNOWN:
             return False
@@ -139,29 +157,35 @@ class Retention(EvictionPolicy):
         usage = self._usage
         entry = self._entries[root]
         worth = usage.get_worth(root)
-        is_model = worth is Worth.MODEL
-        is_others = usage.is_others_model(root, uploader) if is_model else entry.owner != uploader
-        # Models go one by one, each with its largest blob first: its small ones would free nothing.
-        age = (usage.settled_at[root], -entry.size) if is_model else (entry.used,)
-        return self._is_claimed(root), is_model, is_others, worth, *age
+        is_model = worth >= Worth.EARLIER_MODEL
+        if is_model:  # they go one by one, each with its largest blob first: its small ones would free nothing
+            order = [worth, usage.is_others_model(root, uploader), usage.settled_at[root], -entry.size]
+        else:
+            order = [not entry.is_offered_by(uploader), worth, entry.used]
+        return self._is_claimed(root), is_model, *order
 
     def _follow_chain(self) -> None:
         head = self._ledger.head + self._ledger.finalized
         if head != self._head and self._entries:
             self._head = head
             best = self._ledger.state()
-            self._release_delivered(best)
-            self._catalog.update(best, State(self._ledger.state_at(self._ledger.finalized)), self._delivered)
+            delivered = find_delivered(best)
+            self._catalog.update(best, State(self._ledger.state_at(self._ledger.finalized)), delivered)
+            self._release_delivered(delivered - self._delivered)
+            self._delivered = delivered
         if self._usage_version != self._catalog.version:
             self._usage_version = self._catalog.version
-            self._usage = Usage(self._catalog.tasks)
+            self._usage = Usage(self._catalog.tasks, self._entries)
 
-    def _release_delivered(self, state: State) -> None:
+    def _release_delivered(self, roots: set[bytes]) -> None:
         """Release demanded states once they are placed: else third parties could fill a node by demanding them all."""
-        delivered = find_delivered(state)
-        for root in (delivered - self._delivered) & self._entries.keys():
-            self._store.release(root)
-        self._delivered = delivered
+        if not roots:
+            return
+        # A submitter may have uploaded the same tensors, for a task that is yet to come.
+        solvers = {solver for record in self._catalog.tasks.values() for solver in record.solvers}
+        for root in roots & self._entries.keys():
+            for solver in solvers.intersection(self._entries[root].offers):
+                self._store.release(root, solver)
 
     # --- deleting what is superseded, before its room is needed
 
@@ -195,16 +219,19 @@ class Retention(EvictionPolicy):
     def _sweep(self) -> None:
         usage = self._usage
         finished: dict[Worth, list[bytes]] = {worth: [] for worth in Worth}
-        for root in self.list_evictable(Purpose.PAID, CACHED):
+        for root in self._list_uploads(Purpose.PAID, CACHED):
             finished[usage.get_worth(root)].append(root)
 
         abandoned = filter(self._is_abandoned, finished[Worth.CHECKPOINT])
-        states = [*finished[Worth.SUPERSEDED], *abandoned, *finished[Worth.EARLIER_MODEL]]
+        states = [*finished[Worth.SUPERSEDED], *abandoned]
         self._store.evict(self._list_excess(states, CHECKPOINTS_SHARE))
         if self._store.follows_disk:  # nothing else would evict them until the disk is full
             self._store.evict(self._list_excess([*finished[Worth.INPUT], *finished[Worth.UNKNOWN]], 1 - MODELS_SHARE))
 
-        # Only a new model displaces older ones, and it stays however large it is.
+        excess = self._list_excess([*finished[Worth.EARLIER_MODEL], *finished[Worth.MODEL]], MODELS_SHARE)
+        self._store.evict([root for root in excess if usage.get_worth(root) is Worth.EARLIER_MODEL])
+
+        # Only a new model displaces the last ones of other runs, and it stays however large it is.
         previous = self._last_settlement
         self._last_settlement = max(usage.settled_at.values(), default=0)
         if self._last_settlement > previous:

@@ -3,15 +3,16 @@
 A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent.runtime.commitments.tensor_root`). An
 *upload* writes into ``incoming/`` and may be resumed where it broke off; a *fetch* from peers writes into
 ``fetching/``. Only when all bytes are there and hash to the name does the file move to its place, so a file under its
-root is always complete and correct. The *owner* of a blob is the account whose quota it counts against; a *cached* one
-was fetched and has none. A *pinned* blob is named by the chain, and a *reserved* one is owed to it by a validator.
-Both stay. When space is needed, cached blobs go first, the least recently used before others. The store's
-`EvictionPolicy` says which uploads may follow, and which count against a quota.
+root is always complete and correct. The *owner* of a blob is the account that uploaded it first; a *cached* one was
+fetched and has none. Whoever uploads it again only *offers* it. A *pinned* blob is named by the chain, and a *reserved*
+one is owed to it by a validator. Both stay. The store's `EvictionPolicy` says which others go when space is needed, and
+whose quota each counts against.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import time
@@ -29,6 +30,8 @@ from solvent.node.keystore import sync_folder
 
 OWNER_SUFFIX = ".owner"
 """The suffix of the file with a blob's owner. Its modification time is `Entry.offered_at`."""
+OFFERS_SUFFIX = ".offers"
+"""The suffix of the file with `Entry.later_offers` as JSON, if there are any."""
 FREE_DISK_SHARE = 0.9
 """The part of the free disk that a store which follows its disk offers. The chain's database needs the rest."""
 
@@ -69,9 +72,12 @@ class BlobStore:
         owner_path = path.with_suffix(OWNER_SUFFIX)
         used_at = path.stat().st_mtime if path.exists() else self.now()  # a bucket may have the only copy
         try:
-            return Entry(size, owner_path.read_text(), used, offered_at=owner_path.stat().st_mtime, used_at=used_at)
+            entry = Entry(size, owner_path.read_text(), used, offered_at=owner_path.stat().st_mtime, used_at=used_at)
         except OSError:
             return Entry(size, CACHED, used)
+        with contextlib.suppress(OSError, ValueError):  # missing, or torn by a crash
+            entry.later_offers = json.loads(path.with_suffix(OFFERS_SUFFIX).read_text())
+        return entry
 
     @property
     def entries(self) -> Mapping[bytes, Entry]:
@@ -209,14 +215,20 @@ class BlobStore:
         return Purpose.PAID if self.policy.has_paid_work(owner) else Purpose.UNPAID
 
     def _check_account(self, owner: str, size: int) -> None:
-        if self.follows_disk or self.used(owner) + size <= self.account_capacity:
-            return
-        charged = self.charged(owner)
-        if charged + size > self.account_capacity and not self._is_owing(owner):
+        if not self._fits_quota(owner, size):
             raise BlobQuotaExceeded(
                 f"{size} more bytes would exceed this node's quota of {self.account_capacity} per account, of which "
-                f"open tasks and recent uploads take {charged}; wait for those, or raise the node's --blob-capacity"
+                f"open tasks and recent uploads take {self.charged(owner)}; wait for those, or raise the node's "
+                "--blob-capacity"
             )
+
+    def _fits_quota(self, owner: str, size: int) -> bool:
+        if self.follows_disk:
+            return True
+        shared = sum(entry.size for entry in self._entries.values() if owner in entry.later_offers)
+        if self.used(owner) + shared + size <= self.account_capacity:  # much quicker than asking the policy
+            return True
+        return self.charged(owner) + size <= self.account_capacity or self._is_owing(owner)
 
     def begin_fetch(self, root: bytes, size: int) -> PartialBlob:
         """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobTooLarge` or ``OSError``."""
@@ -264,8 +276,7 @@ class BlobStore:
             self.remove(root)
 
     def _list_evictable(self, purpose: Purpose, uploader: str, held: set[bytes]) -> list[bytes]:
-        cached = sorted(filter(self.is_cached, self._entries), key=lambda root: self._entries[root].used)
-        return [root for root in (*cached, *self.policy.list_evictable(purpose, uploader)) if root not in held]
+        return [root for root in self.policy.list_evictable(purpose, uploader) if root not in held]
 
     def evict(self, roots: Collection[bytes]) -> None:
         """Delete those of some blobs that are neither pinned nor reserved."""
@@ -274,31 +285,40 @@ class BlobStore:
                 self.remove(root)
 
     def is_cached(self, root: bytes) -> bool:
-        """Return whether a stored blob was only fetched, and so may be evicted at any time."""
+        """Return whether a stored blob was only fetched, and uploaded by nobody."""
         return self._entries[root].owner == CACHED
 
     def adopt(self, root: bytes, owner: str) -> None:
-        """Treat a stored blob as an account's new upload, unless it is kept for another. Raises `BlobQuotaExceeded`."""
+        """Treat a stored blob as an account's new upload, beside those of others. Raises `BlobQuotaExceeded`."""
         entry = self._entries[root]
         if not self.policy.is_claimed(root):
             self._check_account(owner, entry.size)
-        elif entry.owner != owner:
-            return
-        if entry.owner != owner:
+        elif owner in entry.later_offers and not self._fits_quota(owner, 0):
+            return  # its first offer took no quota, so renewing such offers could keep any amount
+        if entry.owner == CACHED:
             self.path(root).with_suffix(OWNER_SUFFIX).write_text(owner)
             entry.owner = owner
-        entry.was_requested = False
+        if entry.owner == owner:
+            entry.was_requested = False
+        else:
+            claimants = set(self.policy.list_claimants(root))
+            entry.later_offers = {account: at for account, at in entry.later_offers.items() if account in claimants}
         self._mark_used(entry)
-        self._set_offered(root, self.now())
+        self._set_offered(root, owner, self.now())
 
-    def release(self, root: bytes) -> None:
-        """Note that an upload has served its purpose, so that it no longer counts as recent."""
-        self._set_offered(root, RELEASED)
+    def release(self, root: bytes, account: str) -> None:
+        """Note that an account's upload or offer has served its purpose, so that it no longer counts as recent."""
+        self._set_offered(root, account, RELEASED)
 
-    def _set_offered(self, root: bytes, offered_at: float) -> None:
-        self._entries[root].offered_at = offered_at
-        with contextlib.suppress(OSError):  # a cached blob has no such file
-            os.utime(self.path(root).with_suffix(OWNER_SUFFIX), (offered_at, offered_at))
+    def _set_offered(self, root: bytes, account: str, offered_at: float) -> None:
+        entry = self._entries[root]
+        with contextlib.suppress(OSError):  # a cached blob has no owner's file, and the disk may be full
+            if account == entry.owner:
+                entry.offered_at = offered_at
+                os.utime(self.path(root).with_suffix(OWNER_SUFFIX), (offered_at, offered_at))
+            else:
+                entry.later_offers[account] = offered_at
+                self.path(root).with_suffix(OFFERS_SUFFIX).write_text(json.dumps(entry.later_offers))
 
     def _mark_used(self, entry: Entry) -> None:
         entry.used = self._tick()
@@ -341,7 +361,7 @@ class BlobStore:
         sync_folder(path.parent)
         was_requested = bool(self.wanted.among([root]))
         self._entries[root] = Entry(size, owner, self._tick(), used_at=self.now(), was_requested=was_requested)
-        self._set_offered(root, self.now())
+        self._set_offered(root, owner, self.now())
         self.wanted.forget(root)
 
     def _write_unit_roots(self, root: bytes, unit_roots: list[bytes]) -> None:
@@ -370,7 +390,7 @@ class BlobStore:
         """Delete a blob."""
         self._entries.pop(root, None)
         self.path(root).unlink(missing_ok=True)
-        for suffix in (OWNER_SUFFIX, UNITS_SUFFIX):
+        for suffix in (OWNER_SUFFIX, OFFERS_SUFFIX, UNITS_SUFFIX):
             self.path(root).with_suffix(suffix).unlink(missing_ok=True)
 
     def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:

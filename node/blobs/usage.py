@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum, auto
 
 from solvent.node.blobs.catalog import TaskBlobs
+from solvent.node.blobs.eviction import Entry
 from solvent.runtime.pallets.tasks.storage import SETTLED, TRAINING
 
 
@@ -16,12 +17,12 @@ class Worth(IntEnum):
     """A checkpoint of a task that its run has gone on from."""
     CHECKPOINT = auto()
     """Any other state before a task's last. Its submitter may still be downloading it."""
-    EARLIER_MODEL = auto()
-    """The final state of a task whose continuation has settled."""
     INPUT = auto()
     """Samples, step scalars and uploaded weights."""
     UNKNOWN = auto()
     """An upload that no task has named."""
+    EARLIER_MODEL = auto()
+    """The final state of a task whose continuation has settled."""
     MODEL = auto()
     """A run's last model with its frozen weights, and the manifests and loss curves of all its parts."""
 
@@ -29,7 +30,8 @@ class Worth(IntEnum):
 class Usage:
     """A catalog's records, by blob."""
 
-    def __init__(self, records: Mapping[bytes, TaskBlobs]) -> None:
+    def __init__(self, records: Mapping[bytes, TaskBlobs], entries: Mapping[bytes, Entry]) -> None:
+        self._entries = entries
         self.parties: dict[bytes, set[str]] = {}
         """Blob of open tasks -> their submitters and solvers."""
         self.essential: set[bytes] = set()
@@ -38,7 +40,9 @@ class Usage:
         """The submitters and solvers of accepted tasks."""
         self.training: set[str] = set()
         """The solvers of accepted tasks that have no proof yet."""
-        self.worth: dict[bytes, Worth] = {}
+        self._worth: dict[bytes, Worth] = {}
+        self._users: dict[bytes, set[str]] = {}
+        """Blob -> the submitters and solvers of its tasks, open or ended."""
         self.buyers: dict[bytes, set[str]] = {}
         """Blob of models -> the accounts that paid for them."""
         self.settled_at: dict[bytes, int] = {}
@@ -60,25 +64,32 @@ class Usage:
             if record.ended and record.status == SETTLED:
                 replaced |= own_bases
         for task_id, record in records.items():
+            parties = record.parties
+            for root in record.roots:
+                self._users.setdefault(root, set()).update(parties)
             if record.ended:
                 self._add_ended(record, task_id in continued, task_id in replaced)
             else:
-                self._add_open(record)
+                self._add_open(record, [records[base] for base in record.continues if base in records])
 
     def get_worth(self, root: bytes) -> Worth:
-        """Return what a blob is worth once no open task needs it."""
-        default = Worth.CHECKPOINT if root in self.parties else Worth.UNKNOWN
-        return self.worth.get(root, default)
+        """Return what a stored blob is worth once no open task needs it. Only its uploader's tasks make it cheap."""
+        worth = self._worth.get(root, Worth.CHECKPOINT)
+        is_uploaders = self._entries[root].owner in self._users.get(root, ())
+        return worth if is_uploaders else max(worth, Worth.UNKNOWN)
 
     def is_others_model(self, root: bytes, address: str) -> bool:
         """Return whether a blob is part of a model for which another account has paid."""
         return any(buyer != self.accounts.get(address) for buyer in self.buyers.get(root, ()))
 
-    def _add_open(self, record: TaskBlobs) -> None:
-        parties = {*record.submitters, *record.solvers}
+    def _add_open(self, record: TaskBlobs, bases: Iterable[TaskBlobs]) -> None:
+        parties = record.parties
         for root in record.roots:
             self.parties.setdefault(root, set()).update(parties)
         self.essential.update(record.inputs, record.start, record.summaries, record.final)
+        if not record.start or any(root not in self._entries for root in record.start):
+            for base in bases:  # their models are then all that this node has of its start
+                self.essential.update(base.final, base.frozen, base.summaries)
         if record.is_accepted:
             self.working |= parties
         if record.status == TRAINING:
@@ -102,4 +113,4 @@ class Usage:
 
     def _raise(self, roots: Iterable[bytes], worth: Worth) -> None:
         for root in roots:
-            self.worth[root] = max(worth, self.worth.get(root, worth))
+            self._worth[root] = max(worth, self._worth.get(root, worth))

@@ -6,18 +6,24 @@ import json
 import random
 import shutil
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple, cast
 
+import fsspec
 import pytest
 import trio
 
 from solvent.chain.ledger import Ledger
+from solvent.formats.model_format import ModelFormat, with_format
 from solvent.formats.state_files import LISTING, Elsewhere, Listing, Manifest, StoredState
+from solvent.node.blobs.bucket import Bucket
+from solvent.node.blobs.bucket_store import BucketStore
 from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
+from solvent.node.blobs.eviction import CACHED
 from solvent.node.blobs.manifests import read_manifests, read_omitted
 from solvent.node.blobs.pins import find_pinned, owes_states
 from solvent.node.blobs.retention import AWAITED_SECONDS, IDLE_SECONDS, RECENT_SECONDS, Retention
@@ -25,15 +31,16 @@ from solvent.node.blobs.store import BlobStore
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, caps, proofs, tasks
+from solvent.runtime.pallets import balances, blobs, caps, groups, proofs, tasks
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.proofs.demands import BACKLOG
 from solvent.runtime.pallets.proofs.lineage import Origin
 from solvent.runtime.pallets.tasks.accounting import escrow_reason
 from solvent.runtime.state import State
+from tests.node.blobs.sites import until
 from tests.runtime.market.market import Market
 
-ALICE, BOB, CAROL, SOLVER = (bytes([number]) * 32 for number in range(1, 5))
+ALICE, BOB, CAROL, SOLVER, OTHER_SOLVER = (bytes([number]) * 32 for number in range(1, 6))
 STATE = 10_000
 CAPACITY = 10 * STATE
 
@@ -54,16 +61,17 @@ def build_file(header: object, content: bytes = b"") -> bytes:
 class Site:
     """A node's store, on a chain whose task records the test writes. Mutable; it also stands in for the ledger."""
 
-    def __init__(self, folder: Path, market: Market) -> None:
+    def __init__(self, folder: Path, market: Market, bucket: Bucket | None = None) -> None:
         self.folder = folder
-        self._market = market
+        self._bucket = bucket
+        self.market = market
         self._state = State(market.state)
         self._numbers = count(1)
         self.time = 2e9
         self.head = b"head"
         self.finalized = b""
         self.finalized_state = self._state
-        self.restart()
+        self._start()
 
     def state(self) -> State:
         return self._state
@@ -71,9 +79,21 @@ class Site:
     def state_at(self, block: bytes) -> State:
         return self.finalized_state
 
+    async def _move_to_bucket(self, store: BucketStore) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(store.run)
+            await until(lambda: store.is_settled and not any(store.path(root).exists() for root in store.entries))
+            nursery.cancel_scope.cancel()
+
     def restart(self) -> None:
+        if isinstance(self.store, BucketStore):
+            trio.run(self._move_to_bucket, self.store)
+        self._start()
+
+    def _start(self) -> None:
         pinned = partial(find_pinned, self._state)
-        self.store = BlobStore(self.folder, CAPACITY, CAPACITY // 2, pinned, partial(owes_states, self._state))
+        open_store = BlobStore if self._bucket is None else partial(BucketStore, self._bucket, 0)
+        self.store = open_store(self.folder, CAPACITY, CAPACITY // 2, pinned, partial(owes_states, self._state))
         self.store.now = lambda: self.time
         self.retention = Retention(self.store, cast(Ledger, self))
         self.store.policy = self.retention
@@ -97,6 +117,21 @@ class Site:
         upload.finish()
         return upload.root
 
+    def fetch(self, size: int = STATE) -> bytes:
+        content = self._make_unique().ljust(size, b"x")
+        upload = self.store.begin(tensor_root(content), size, CACHED, 0)
+        upload.write(content)
+        list(upload.verify())
+        upload.finish()
+        return upload.root
+
+    def flood(self, account: bytes = CAROL) -> None:
+        """Upload for no task, until everything that an unpaid upload may evict is gone."""
+        for stranger in (account, self._make_unique()):
+            with suppress(BlobQuotaExceeded):
+                while True:
+                    self.upload(stranger)
+
     def has(self, *roots: bytes) -> list[bool]:
         return [root in self.store.entries for root in roots]
 
@@ -107,26 +142,32 @@ class Site:
         tasks.TASKS.put(self._state, task_id, replace(tasks.require_task(self._state, task_id), **changes))
         self.advance()
 
-    def begin(self, submitter: bytes, *start: bytes, after: bytes = b"") -> bytes:
+    def submit(self, submitter: bytes, *start: bytes, after: bytes = b"", **spec: object) -> bytes:
         task_id = self._make_unique()
-        tasks.TASKS.put(self._state, task_id, self._market.record)
+        tasks.TASKS.put(self._state, task_id, self.market.record)
         tasks.STARTS.put(self._state, task_id, tuple(Item(root, STATE) for root in start))
         balances.HOLDS.put(self._state, (submitter, escrow_reason(task_id)), 1)
         if after:
             proofs.ORIGINS.put(self._state, task_id, (Origin(after, bytes(32), 1, 0),))
-        self._set(task_id, submitter=submitter, solver=b"", status="pooled")
-        self._set(task_id, solver=SOLVER, status="training")
+        changed_spec = replace(self.market.record.spec, **spec)
+        self._set(task_id, submitter=submitter, spec=changed_spec, solver=b"", status="pooled")
+        return task_id
+
+    def begin(self, submitter: bytes, *start: bytes, after: bytes = b"", solver: bytes = SOLVER) -> bytes:
+        task_id = self.submit(submitter, *start, after=after)
+        self._set(task_id, solver=solver, status="training")
         return task_id
 
     def prove(self, task_id: bytes, frozen: bytes = b"", lazy: bytes = b"", is_encrypted: bool = False) -> Uploaded:
-        checkpoint = tensor_root(lazy) if lazy else self.upload(SOLVER)
+        solver = tasks.require_task(self._state, task_id).solver
+        checkpoint = tensor_root(lazy) if lazy else self.upload(solver)
         omitted = (Elsewhere("w", "f32", (1,), frozen, frozen, STATE, 0, b""),) if frozen else ()
         listing = encode(Listing(omitted))
         file = build_file({LISTING: {"data_offsets": [0, len(listing)]}}, listing + task_id)
-        final = self.upload(SOLVER, file.ljust(STATE))
+        final = self.upload(solver, file.ljust(STATE))
         states = tuple(StoredState(step, blob, blob, STATE) for step, blob in enumerate((checkpoint, final)))
-        manifest = self.upload(SOLVER, 200 if is_encrypted else encode(Manifest(task_id, states, "")))
-        proof = proofs.PROOFS.get(self._state, self._market.task)
+        manifest = self.upload(solver, 200 if is_encrypted else encode(Manifest(task_id, states, "")))
+        proof = proofs.PROOFS.get(self._state, self.market.task)
         assert proof is not None
         proofs.PROOFS.put(self._state, task_id, replace(proof, manifest=manifest))
         self._set(task_id, status="proved")
@@ -155,9 +196,15 @@ def site(tmp_path: Path, market: Market) -> Site:
     return Site(tmp_path, market)
 
 
+@pytest.fixture(params=["disk", "bucket"])
+def any_site(tmp_path: Path, market: Market, request: pytest.FixtureRequest) -> Site:
+    bucket = Bucket(fsspec.filesystem("file", auto_mkdir=True), str(tmp_path / "bucket"))
+    return Site(tmp_path / "disk", market, bucket if request.param == "bucket" else None)
+
+
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("is_encrypted", [False, True])
-def test_a_run_larger_than_the_node_leaves_only_its_last_model(site: Site, is_encrypted: bool, restarts: bool) -> None:
+def test_a_run_larger_than_the_node_leaves_its_last_models(site: Site, is_encrypted: bool, restarts: bool) -> None:
     task_id = b""
     parts = []
     for _ in range(6):
@@ -169,9 +216,10 @@ def test_a_run_larger_than_the_node_leaves_only_its_last_model(site: Site, is_en
         assert site.charged(SOLVER) // STATE == 2
         site.end(task_id)
         assert site.charged(ALICE) == site.charged(SOLVER) == 0
-    assert site.has(*(part.final for part in parts)) == [False] * 5 + [True]
+    kept = 2 if is_encrypted else 4  # without a manifest to read, its checkpoint passes for part of each model
+    assert site.has(*(part.final for part in parts)) == [False] * (6 - kept) + [True] * kept
     assert all(site.has(*(part.manifest for part in parts)))
-    assert site.store.used() < 5 * STATE
+    assert site.store.room() == CAPACITY
 
 
 def test_an_open_task_keeps_its_own_blobs_however_old_but_not_its_solvers_others(site: Site) -> None:
@@ -291,12 +339,25 @@ def test_models_leave_a_new_submitter_its_quota(site: Site) -> None:
 
 
 def test_a_model_is_superseded_only_by_its_submitters_settled_continuation(site: Site) -> None:
+    older = [site.train(CAROL)[1].final for _ in range(2)]
     base, uploaded = site.train(ALICE)
     site.train(BOB, after=base)
     site.end(site.begin(ALICE, after=base), "failed")
-    assert site.has(uploaded.final) == [True]
+    site.train(CAROL)
+    assert site.has(*older, uploaded.final) == [False, True, True]
     site.train(ALICE, after=base)
-    assert site.has(uploaded.final) == [False]
+    assert site.has(*older, uploaded.final) == [False, True, False]
+
+
+def test_a_continued_model_stays_while_all_models_fit_into_half_of_the_node(site: Site) -> None:
+    samples = site.upload(ALICE)
+    base, uploaded = site.train(ALICE, samples)
+    site.train(ALICE, after=base)
+    site.advance(AWAITED_SECONDS)
+    site.restart()
+    site.begin(BOB)
+    site.flood(ALICE)
+    assert site.has(samples, uploaded.final) == [False, True]
 
 
 def test_a_blob_that_is_offered_for_the_next_task_outlasts_the_one_before(site: Site) -> None:
@@ -314,6 +375,167 @@ def test_a_third_partys_task_neither_charges_nor_releases_an_upload(site: Site) 
     assert site.charged(ALICE) == STATE
     site.end(task_id, "failed")
     assert site.charged(ALICE) == STATE
+
+
+def test_an_upload_waits_for_each_account_that_offered_it(any_site: Site) -> None:
+    site = any_site
+    start = site.upload(ALICE)
+    task_id = site.begin(ALICE, start)
+    site.advance(RECENT_SECONDS)
+    site.store.adopt(start, to_ss58(BOB))
+    assert (site.charged(ALICE), site.charged(BOB)) == (STATE, 0)
+    site.end(task_id, "failed")
+    site.restart()
+    site.flood()
+    assert (site.has(start), site.charged(ALICE), site.charged(BOB)) == ([True], 0, STATE)
+    site.advance(RECENT_SECONDS)
+    assert (site.charged(BOB), site.store.room()) == (0, CAPACITY)
+
+
+def test_a_stranger_that_offers_an_upload_and_ends_its_task_does_not_release_it(site: Site) -> None:
+    start = site.upload(ALICE)
+    site.store.adopt(start, to_ss58(BOB))
+    site.end(site.submit(BOB, start), "cancelled")
+    site.flood()
+    assert (site.has(start), site.charged(ALICE)) == ([True], STATE)
+
+
+def test_offers_beyond_the_quota_cannot_be_renewed(site: Site) -> None:
+    roots = [site.upload(account, 4 * STATE) for account in (ALICE, BOB)]
+    site.advance(RECENT_SECONDS / 2)
+    for _ in range(2):
+        for root in roots:
+            site.store.adopt(root, to_ss58(CAROL))
+        site.advance(RECENT_SECONDS * 0.6)
+    assert site.store.room() == CAPACITY
+
+
+def test_a_task_keeps_a_start_that_another_uploaded_first_and_so_does_its_model(any_site: Site) -> None:
+    site = any_site
+    start = site.upload(ALICE)
+    first = site.begin(ALICE, start)
+    site.store.adopt(start, to_ss58(BOB))
+    second = site.submit(BOB, start)
+    site.end(first, "failed")
+    site.advance(RECENT_SECONDS)
+    site.restart()
+    site.flood()
+    assert (site.has(start), site.charged(BOB)) == ([True], STATE)
+
+    proof = proofs.PROOFS.get(site.state(), site.market.task)
+    proofs.PROOFS.put(site.state(), second, proof)  # its solver uses another node, and may omit all of the start
+    site.end(second)
+    site.advance(RECENT_SECONDS)
+    site.flood()
+    assert site.has(start) == [True]
+
+
+@pytest.mark.parametrize("kind", ["start", "encrypted start", "pack", "data_blob", "scalars_blob"])
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_an_open_task_keeps_what_its_submitter_never_offered(site: Site, kind: str, is_copy: bool) -> None:
+    root = site.fetch() if is_copy else site.upload(ALICE)
+    task_id = site.submit(BOB, *[root] * (kind == "start"), **({kind: root} if kind.endswith("_blob") else {}))
+    if kind in ("encrypted start", "pack"):
+        start = (Item(bytes(32), 1),) * (kind == "pack") + (Item(root, STATE),)
+        groups.READERS.put(site.state(), task_id, groups.Readers(BOB, "", (), start, ()))
+    site.advance(RECENT_SECONDS)
+    site.restart()
+    site.begin(CAROL)
+    site.flood()
+    assert site.has(root) == [True]
+    site.end(task_id, "cancelled")
+    site.flood()
+    assert site.has(root) == [False]
+
+
+def test_a_worker_can_fetch_a_start_that_is_larger_than_its_node(site: Site) -> None:
+    first = site.fetch(6 * STATE)
+    site.submit(BOB, first)
+    unneeded = site.fetch(4 * STATE)
+    site.fetch(4 * STATE)
+    assert site.has(first, unneeded) == [True, False]
+    assert site.has(site.fetch(6 * STATE), first) == [True, False]
+
+
+def test_an_open_task_keeps_its_tokenizer_files(site: Site, market: Market) -> None:
+    files = site.upload(ALICE)
+    model_format = ModelFormat("", companions={"vocab.txt": "0" * 64}, companions_blob=files.hex())
+    program = tasks.PROGRAMS.get(site.state(), market.record.spec.program)
+    tasks.PROGRAMS.put(site.state(), b"i" * 32, with_format(program, model_format))
+    site.submit(ALICE, init_program=b"i" * 32)
+    site.advance(RECENT_SECONDS)
+    site.flood()
+    assert site.has(files) == [True]
+
+
+@pytest.mark.parametrize("has_start", [False, True])
+def test_an_open_task_keeps_the_model_that_it_continues_unless_the_node_has_its_start(
+    site: Site, has_start: bool
+) -> None:
+    base, uploaded = site.train(ALICE)
+    site.submit(BOB, site.upload(BOB, 1) if has_start else bytes(32), after=base)
+    site.begin(CAROL)
+    site.flood()
+    site.flood(SOLVER)
+    assert site.has(uploaded.final) == [not has_start]
+
+
+def test_a_delivered_state_releases_no_submitters_upload_of_the_same_tensor(site: Site) -> None:
+    shared = site.upload(ALICE)
+    site.prove(site.begin(BOB))
+    before = site.charged(SOLVER)
+    own = site.upload(SOLVER)
+    site.store.adopt(shared, to_ss58(SOLVER))
+    name = bytes(32)
+    blobs.PLACEMENTS.put(site.state(), name, blobs.Placement(SOLVER, blobs.PLACED, 1, 0, 0, (), 0, 0, 0))
+    blobs.FALLBACKS.put(site.state(), name, blobs.storage.Fallback((), ()))
+    blobs.ITEMS.put(site.state(), name, (Item(shared, STATE), Item(own, STATE)))
+    site.advance()
+    assert (site.charged(ALICE), site.charged(SOLVER)) == (STATE, before)
+
+
+@pytest.mark.parametrize("claim", ["checkpoint", "start", "samples"])
+@pytest.mark.parametrize("solver", [SOLVER, OTHER_SOLVER], ids=["same solver", "other solver"])
+@pytest.mark.parametrize("has_settled", [False, True])
+def test_no_other_task_frees_a_private_model(site: Site, has_settled: bool, solver: bytes, claim: str) -> None:
+    site.upload(BOB, 100)
+    other = site.begin(BOB, solver=solver) if claim == "checkpoint" else b""
+    private = site.begin(ALICE, site.upload(ALICE, 100))
+    model = site.prove(private, lazy=b"checkpoint", is_encrypted=True).final
+    if has_settled:
+        site.end(private)
+    site.store.adopt(model, to_ss58(solver if claim == "checkpoint" else BOB))
+    if claim == "checkpoint":
+        site.prove(other, lazy=site.store.path(model).read_bytes())
+    else:
+        other = site.begin(BOB, model, solver=solver) if claim == "start" else site.submit(BOB, data_blob=model)
+    if not has_settled:
+        site.end(private)
+    site.end(other, "failed")
+    site.advance(AWAITED_SECONDS)
+    site.flood(BOB)
+    assert site.has(model) == [True]
+
+
+def test_a_strangers_manifest_does_not_make_a_checkpoint_of_an_upload_that_no_task_explains(site: Site) -> None:
+    content = bytes(STATE)
+    model = site.upload(SOLVER, content)  # as a private model that a release without a catalog stored
+    site.advance(RECENT_SECONDS)
+    site.store.adopt(model, to_ss58(OTHER_SOLVER))
+    other = site.begin(BOB, solver=OTHER_SOLVER)
+    site.prove(other, lazy=content)
+    site.end(other, "failed")
+    site.advance(AWAITED_SECONDS)
+    assert site.has(model) == [True]
+
+
+def test_a_public_proofs_checkpoint_is_no_part_of_the_private_model_that_its_solver_is_training(site: Site) -> None:
+    private = site.begin(ALICE, site.upload(ALICE, 100))
+    _, public = site.train(BOB)
+    model = site.prove(private, lazy=b"checkpoint", is_encrypted=True).final
+    site.end(private)
+    site.advance(AWAITED_SECONDS)
+    assert site.has(public.checkpoint, public.final, model) == [False, True, True]
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
