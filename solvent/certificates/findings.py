@@ -435,6 +435,6 @@ def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
     return init is not None and traced == _count_state_inputs(init)
 
 
-@lru_cache(maxsize=64)  # thousands of tasks may share a few large programs
+@lru_cache(maxsize=256)  # thousands of tasks may share a few large programs
 def _count_state_inputs(program: bytes) -> int:
     return sum(source.kind == "state" for source in decode_program(program).inputs)

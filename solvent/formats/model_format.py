@@ -13,6 +13,7 @@ import zlib
 from base64 import b85decode, b85encode
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass, field
+from functools import cache
 from typing import Any, TypeVar
 
 from solvent.runtime.codec import encode, replace
@@ -237,10 +238,11 @@ def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelF
     The search ends at a program that is None, for pruned: an older format may have other settings.
     """
     tried: set[str] = set()
-    for init in dict.fromkeys(inits):
+    read_once = cache(_read_encoded)
+    for init in inits:
         if init is None or len(tried) == MAX_TRIED:
             break
-        text = _read_encoded(init)
+        text = read_once(init)
         if text and text not in tried:
             tried.add(text)
             if (model_format := decode_format(text)) and model_format.fits(names):
