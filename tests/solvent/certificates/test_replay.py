@@ -181,7 +181,7 @@ def test_a_folder_without_rows_still_shows_whose_start_it_has(whole: Settled, tm
     next(whole.original.rglob("data-*")).unlink()
     document = replay(whole, "--base", save_base(tmp_path / "base"))
     assert "--include-data" in document["unconfirmed"][0]
-    assert "100 %" in read_training(document)
+    assert read_training(document).endswith("first weights: from your copy of the base model")
 
 
 @pytest.mark.parametrize("mistake", ["other base", "empty base", "broken base", "other data"])
