@@ -43,6 +43,8 @@ FAUCET_AMOUNT = 2_000 * TOKEN
 FAUCET_GRANTS = 5
 """One for each role on a machine."""
 BLOB_CACHE = 2 * 1024**3
+RELAY_BANDWIDTH = 64 * 1024**2
+"""Bytes a second for all relayed blobs together: what a node serves one peer of its own."""
 MIN_WINDOW = 16
 """Fewer past blocks would be gone before a peer that is a little behind can ask for them."""
 

@@ -179,6 +179,11 @@ class AddressBook:
         entry = self._entries.get(peer)
         return None if entry is None else entry.address
 
+    def get_due(self, peer: PeerId, now: int) -> Address | None:
+        """Return a peer's address, unless its next dial is still delayed."""
+        entry = self._entries.get(peer)
+        return None if entry is None or entry.next_try > now else entry.address
+
     def learn(self, text: str, trusted: bool = False) -> bool:
         """Add a reported address, and return whether it was accepted. ``trusted`` ones (boot nodes) stay for ever."""
         try:

@@ -74,6 +74,10 @@ class BaseHost(ABC):
         """Return False: the base class knows nothing about its peers' send queues."""
         return False
 
+    def hidden_from(self, requester: PeerId) -> tuple[PeerId, ...]:
+        """Return no peers: the base class knows nothing about their addresses."""
+        return ()
+
     async def reach_out(self, count: int) -> bool:
         """Dial nobody: the base class has no address book."""
         return False

@@ -24,7 +24,7 @@ from solvent.p2p import dial_problems
 from solvent.p2p.addresses import Address, AddressBook, parse_address, parse_public_address, subnet_of
 from solvent.p2p.base_host import BaseHost, now_milliseconds
 from solvent.p2p.containment import Guard, GuardedHost, create_keys, protocol_name
-from solvent.p2p.dial_back import DialBack
+from solvent.p2p.dial_back import DialBack, is_libp2p_node
 from solvent.p2p.discovery import ASK_SECONDS, PeerExchange
 from solvent.p2p.engine import Engine, Notifee, close_host, first_error, reserve, resolve
 from solvent.p2p.identify import OTHER_CHAIN_BAN_MILLISECONDS, PACED, PARTING_SECONDS, confirm, is_alive, read_identity
@@ -46,6 +46,7 @@ from solvent.p2p.interface import (
     Verdict,
 )
 from solvent.p2p.pubsub import GuardedPubsub
+from solvent.p2p.reachability import list_hidden
 from solvent.p2p.requests import Responder, ask, open_pipe
 from solvent.p2p.reserved import ReservedPeers
 
@@ -53,6 +54,8 @@ _log = logging.getLogger(__name__)
 VIOLATION_POINTS = -50
 _CHOSEN_PEERS = 4
 """Peers that a node dials however many have dialled it."""
+_KEPT_BOOTNODES = 4
+"""Boot nodes that a node stays connected to if nobody dials it. Two such nodes exchange blobs through a common peer."""
 _REACH_SECONDS = 5.0
 _MAINTENANCE_SECONDS = 2.0
 _RESTART_SECONDS = 1.0
@@ -117,6 +120,8 @@ class SocketHost(BaseHost):
             if parse_address(bootnode).peer not in self.reserved and not self.book.learn(bootnode, trusted=True):
                 is_itself = parse_address(bootnode).peer == self._id
                 self.bootnode_problems[bootnode] = dial_problems.ITSELF if is_itself else dial_problems.INCOMPLETE
+        bootnodes = dict.fromkeys(parse_address(bootnode).peer for bootnode in contacts.bootnodes)
+        self._kept_bootnodes = [peer for peer in bootnodes if self.book.is_trusted(peer)][:_KEPT_BOOTNODES]
         self._responder = Responder(self._limits)
         self._dialled: set[PeerId] = set()
         self._next_reach = 0.0
@@ -124,6 +129,8 @@ class SocketHost(BaseHost):
         self._since: dict[PeerId, int] = {}
         self.announced: dict[PeerId, Address] = {}
         """The first address that each connected peer claims, unverified."""
+        self._confirmed: dict[PeerId, Address] = {}
+        """Where this node has reached each connected peer, if it has."""
         self._engine: Engine | None = None
         self.restarts = 0
         self.foreign_bootnodes: set[PeerId] = set()
@@ -159,6 +166,7 @@ class SocketHost(BaseHost):
                 _log.exception("the network host failed; restarting it in %s s", _RESTART_SECONDS)
             finally:
                 ended, self._engine = self._engine, None
+                self._confirmed.clear()
                 for peer in () if ended is None else tuple(ended.peers):
                     self.inbox.put_peer(PeerDisconnected(peer))
             self.restarts += 1
@@ -214,7 +222,15 @@ class SocketHost(BaseHost):
             missing = self._target_peers - len(engine.peers.keys() - reserved.keys())
             missing_outbound = min(self._target_peers, _CHOSEN_PEERS) - len(self._chosen(engine))
             self._dial_some(engine, max(missing, missing_outbound) - len(self._dialled - reserved.keys()))
+            if self._target_peers and not any(peer.inbound for peer in engine.peers.values()):
+                self._redial_bootnodes(engine)
             await trio.sleep(_MAINTENANCE_SECONDS)
+
+    def _redial_bootnodes(self, engine: Engine) -> None:
+        for peer in self._kept_bootnodes:
+            address = self.book.get_due(peer, now_milliseconds())
+            if address is not None and peer not in engine.peers and peer not in self._dialled:
+                self._start_dial(engine, address)
 
     def _chosen(self, engine: Engine) -> list[PeerId]:
         """Return the peers that this node has chosen from its address book, and dialled."""
@@ -308,6 +324,8 @@ class SocketHost(BaseHost):
         if peer.id not in engine.peers:
             self._since[peer.id] = now_milliseconds()
             engine.peers[peer.id] = peer
+            if not peer.inbound:
+                self._confirmed[peer.id] = parse_address(peer.address)
             self.inbox.put_peer(PeerConnected(peer))
             engine.nursery.start_soon(self._care_for, engine, peer)
 
@@ -317,6 +335,7 @@ class SocketHost(BaseHost):
             del engine.peers[peer]
             del self._hosts[peer]
             self.announced.pop(peer, None)
+            self._confirmed.pop(peer, None)
             engine.paced.discard(peer)
             now = now_milliseconds()
             self.book.on_left(peer, now - self._since.pop(peer, now), now)
@@ -362,8 +381,21 @@ class SocketHost(BaseHost):
                 if peer.inbound:
                     confirmed = await confirm(public, seen_at) if public else None
                     self.book.on_seen(peer.id, confirmed or next(iter(named), None))
+                    if confirmed is not None:
+                        self._on_confirmed(engine, peer, confirmed)
+                    elif named:
+                        engine.nursery.start_soon(self._dial_back, engine, peer, named[0])
         except Exception as error:
             _log.debug("identify of %s: %r", peer.id, error)
+
+    async def _dial_back(self, engine: Engine, peer: Peer, address: Address) -> None:
+        """Check the port that an inbound peer names at its own IP address. Behind NAT, that takes seconds to fail."""
+        if await is_libp2p_node(address.host, address.port):
+            self._on_confirmed(engine, peer, address)
+
+    def _on_confirmed(self, engine: Engine, peer: Peer, address: Address) -> None:
+        if engine.peers.get(peer.id) is peer:
+            self._confirmed[peer.id] = address
 
     async def _disconnect_foreign(self, peer: PeerId, network: str) -> None:
         """Disconnect a node of another chain, without a penalty for others at its address."""
@@ -438,6 +470,13 @@ class SocketHost(BaseHost):
 
     def peers(self) -> tuple[Peer, ...]:
         return () if self._engine is None else tuple(self._engine.peers.values())
+
+    def hidden_from(self, requester: PeerId) -> tuple[PeerId, ...]:
+        peers = {peer.id: peer for peer in self.peers()}
+        if requester not in peers:
+            return ()
+        hidden = list_hidden(peers.values(), self._confirmed, peers[requester])
+        return tuple(peer for peer in hidden if peer not in self.reserved)
 
     def publish(self, topic: str, data: bytes) -> None:
         self._check_message(topic, data)

@@ -200,6 +200,13 @@ class Host(Protocol):
 
     def peers(self) -> tuple[Peer, ...]: ...
 
+    def hidden_from(self, requester: PeerId) -> tuple[PeerId, ...]:
+        """Return the peers that another peer cannot dial, as far as this node knows, and for which it may relay.
+
+        A node that cannot be dialled itself has none. Reserved peers are never among them.
+        """
+        ...
+
     async def reach_out(self, count: int) -> bool:
         """Dial up to ``count`` known nodes that are not connected, and return whether one connected.
 

@@ -97,6 +97,19 @@ class PeerView:
     finalized_number: int
 
 
+@dataclass(slots=True)
+class RelayCounts:
+    """What a node's blob relay has done since the node started. Mutable."""
+
+    bytes: int = 0
+    streams: int = 0
+    """Ranges of units that are being relayed now."""
+    found: int = 0
+    """Searches that found a holder; the others ended as ``missing``, or were ``refused`` at a limit."""
+    missing: int = 0
+    refused: int = 0
+
+
 class NodeView(Protocol):
     """A running node as its RPC methods see it."""
 

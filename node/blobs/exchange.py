@@ -1,8 +1,8 @@
 """The blob exchange: serves a node's blobs, and fetches missing ones from its peers.
 
 Users ask with `BlobExchange.find`. For one blob there is one fetch, however many ask for it. Peers fetch and never
-push, and a node fetches for its own users alone, so a question is never passed on. The one exception is
-`solvent.node.blobs.sentries`.
+push, and a node stores only what its own users ask for, or a validator whose sentry it is
+(`solvent.node.blobs.sentries`). For other peers it may relay (`solvent.node.blobs.relay`).
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobMissing
 from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch, Streams
+from solvent.node.blobs.relay import Relay
 from solvent.node.blobs.server import BlobServer
 from solvent.node.blobs.store import BlobStore
+from solvent.node.config import RELAY_BANDWIDTH
 from solvent.p2p.interface import Host
+from solvent.rpc.node_view import RelayCounts
 
 FETCHES = 8
 """Blobs that are fetched at once."""
@@ -57,9 +60,16 @@ class ArrivingBlob:
 
 
 class BlobExchange:
-    """Serves this node's blobs to peers, and fetches theirs. Mutable; `run` must be running."""
+    """Serves this node's blobs to peers, and fetches theirs. Mutable; `run` must be running.
 
-    def __init__(self, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS) -> None:
+    ``relay_bandwidth`` is in bytes a second. With 0, nothing is relayed or searched for.
+    """
+
+    def __init__(
+        self, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS, relay_bandwidth: int = RELAY_BANDWIDTH
+    ) -> None:
+        self._relay_bandwidth = relay_bandwidth
+        self.relay_counts = RelayCounts()
         self._host, self._store, self._idle_seconds = host, store, idle_seconds
         self._server = BlobServer(host, store)
         self._fetches: dict[bytes, Fetch] = {}
@@ -68,13 +78,17 @@ class BlobExchange:
         self._nursery: trio.Nursery | None = None
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run fetches until cancelled. Their partial data is kept."""
+        """Run fetches and the relay until cancelled. The fetches' partial data is kept."""
         try:
             async with trio.open_nursery() as self._nursery:
+                if self._relay_bandwidth:
+                    self._server.relay = Relay(
+                        self._host, self._streams, self._relay_bandwidth, self.relay_counts, self._nursery
+                    )
                 task_status.started()
                 await trio.sleep_forever()
         finally:
-            self._nursery = None
+            self._nursery = self._server.relay = None
 
     async def find(self, root: bytes, is_owed: bool = False) -> StoredBlob | ArrivingBlob:
         """Return a blob to read, once its size is known. One that this node ``is_owed`` to hold does not wait for its

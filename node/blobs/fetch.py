@@ -71,12 +71,39 @@ class Streams:
         return self._free.setdefault(peer, trio.Semaphore(STREAMS_PER_PEER))
 
 
-class _Unit(NamedTuple):
-    """A verified unit, and its unit root."""
+class VerifiedUnit(NamedTuple):
+    """A verified unit, with its unit root and its Merkle path."""
 
     number: int
     data: bytes
     root: bytes
+    path: tuple[bytes, ...]
+
+
+async def ask_size(host: Host, peer: PeerId, root: bytes) -> int:
+    """Return the size that a peer claims for a blob. Raises `NetworkError` or `MalformedMessage`."""
+    question = encode_message(BlobSizeRequest(root))
+    answer = await host.request(peer, f"/{BLOB_SIZE}", question, limit=MAX_REQUEST_BYTES, timeout=ASK_SECONDS)
+    return decode_message(BlobSize, answer).size
+
+
+async def request_units(
+    host: Host, peer: PeerId, root: bytes, size: int, units: range, timeout: float = UNIT_SECONDS
+) -> AsyncGenerator[VerifiedUnit, None]:
+    """Ask for consecutive units and yield them. Raises `NetworkError`, or `MalformedMessage` for a false unit."""
+    question = encode_message(BlobUnitsRequest(root, units.start, len(units)))
+    limit = len(units) * MAX_UNIT_MESSAGE_BYTES
+    async with host.stream(peer, f"/{BLOB_UNITS}", question, limit=limit, timeout=timeout, ahead=len(units)) as chunks:
+        index = units.start
+        async for chunk in chunks:
+            unit = decode_message(BlobUnit, chunk)
+            if index == units.stop:
+                raise MalformedMessage("it sent more units than were asked for")
+            unit_root = verify_unit(root, size, index, unit.data, unit.path)
+            if unit_root is None:
+                raise MalformedMessage(f"unit {index} does not belong to the blob")
+            yield VerifiedUnit(index, unit.data, unit_root, unit.path)
+            index += 1
 
 
 @dataclass
@@ -237,7 +264,7 @@ class Fetch:
         self._next_ask[peer], is_bold = trio.current_time() + AGAIN_SECONDS, False
         try:
             began = trio.current_time()
-            size = await self._ask_size(peer)
+            size = await ask_size(self._host, peer, self.root)
             # A large first window delays the votes of a peer that is not paced, and times out on a very slow link.
             is_bold = self._host.is_paced(peer) and peer not in self._tried
             window = Window(LARGEST if is_bold else 1, trio.current_time() - began)
@@ -264,11 +291,6 @@ class Fetch:
     def _give_up(self, error: BlobError) -> None:
         self._failure = error
         self._scope.cancel()
-
-    async def _ask_size(self, peer: PeerId) -> int:
-        question = encode_message(BlobSizeRequest(self.root))
-        answer = await self._host.request(peer, f"/{BLOB_SIZE}", question, limit=MAX_REQUEST_BYTES, timeout=ASK_SECONDS)
-        return decode_message(BlobSize, answer).size
 
     async def _get_units(self, source: _Source) -> None:
         """Keep a source's window full until the blob is whole. Raises the first error of one of its ranges."""
@@ -301,7 +323,7 @@ class Fetch:
                 async for unit in arriving:
                     await self._open_partial_blob(source.size, unit)
 
-    async def _open_partial_blob(self, size: int, unit: _Unit) -> None:
+    async def _open_partial_blob(self, size: int, unit: VerifiedUnit) -> None:
         """Open the partial file once the size is proven, and recover an earlier fetch's data."""
         async with self._opening:
             if self._partial_blob is not None:
@@ -310,7 +332,7 @@ class Fetch:
             try:
                 for _ in partial_blob.recover():
                     await trio.lowlevel.checkpoint()
-                partial_blob.write(*unit)
+                partial_blob.write(unit.number, unit.data, unit.root)
             finally:
                 self._partial_blob = partial_blob
             self._on_progress()
@@ -377,7 +399,7 @@ class Fetch:
                 async for unit in arriving:
                     await source.is_proven.wait()
                     assert self._partial_blob is not None
-                    self._partial_blob.write(*unit)
+                    self._partial_blob.write(unit.number, unit.data, unit.root)
                     source.delivered, source.in_flight, count = source.delivered + 1, source.in_flight - 1, count + 1
                     self._on_progress()
         finally:
@@ -385,20 +407,5 @@ class Fetch:
         source.is_short = source.is_short or count < len(units)
         source.window.on_range(source.delivered - before, trio.current_time() - began)
 
-    async def _units(self, source: _Source, units: range) -> AsyncGenerator[_Unit, None]:
-        """Ask for consecutive units and yield them, verified. Raises `MalformedMessage` for a false one."""
-        question = encode_message(BlobUnitsRequest(self.root, units.start, len(units)))
-        limit = len(units) * MAX_UNIT_MESSAGE_BYTES
-        async with self._host.stream(
-            source.peer, f"/{BLOB_UNITS}", question, limit=limit, timeout=UNIT_SECONDS, ahead=len(units)
-        ) as chunks:
-            index = units.start
-            async for chunk in chunks:
-                unit = decode_message(BlobUnit, chunk)
-                if index == units.stop:
-                    raise MalformedMessage("it sent more units than were asked for")
-                unit_root = verify_unit(self.root, source.size, index, unit.data, unit.path)
-                if unit_root is None:
-                    raise MalformedMessage(f"unit {index} does not belong to the blob")
-                yield _Unit(index, unit.data, unit_root)
-                index += 1
+    def _units(self, source: _Source, units: range) -> AsyncGenerator[VerifiedUnit, None]:
+        return request_units(self._host, source.peer, self.root, source.size, units)

@@ -1,7 +1,7 @@
 """Serving blobs to peers: their sizes, and their units with Merkle proofs.
 
-Only complete blobs are served, and a request for a missing one is not forwarded. Every unit is hashed before it is
-sent, so that disk corruption loses the blob but does not lower this node's peer score.
+Only complete blobs are served; a request for another goes to the relay (`solvent.node.blobs.relay`). Every unit is
+hashed before it is sent, so that disk corruption loses the blob but does not lower this node's peer score.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import logging
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 import trio
 
@@ -32,6 +32,9 @@ from solvent.node.blobs.units import UNIT_BYTES, compute_unit_root, unit_tree
 from solvent.p2p.interface import Host, PeerId, RequestRefused
 from solvent.runtime.trees import Tree
 
+if TYPE_CHECKING:
+    from solvent.node.blobs.relay import Relay
+
 STREAMS_PER_PEER = 8
 STREAMS = 64
 """Answers under way at once; more are refused as "busy". A peer's only one never is: else a few slow readers could keep
@@ -47,20 +50,21 @@ logger = logging.getLogger("solvent.blobs")
 
 
 class BandwidthLimits:
-    """Per-peer bandwidth limits: the bytes recently served to each peer. Mutable, bounded."""
+    """Per-peer limits on a rate: of bytes by default, or of any amount. Mutable, bounded."""
 
-    def __init__(self) -> None:
+    def __init__(self, per_second: int = BYTES_PER_SECOND, burst: int = BURST_BYTES) -> None:
+        self._per_second, self._burst = per_second, burst
         self._spent: OrderedDict[PeerId, tuple[float, float]] = OrderedDict()
-        """Peer -> bytes beyond its due, and when that was."""
+        """Peer -> the amount beyond its due, and when that was."""
 
     def wait_for(self, peer: PeerId, size: int, now: float) -> float:
-        """Count ``size`` bytes; return how many seconds the peer has to wait for them."""
+        """Count an amount of ``size``; return how many seconds the peer has to wait for it."""
         debt, since = self._spent.pop(peer, (0.0, now))
-        debt = max(0.0, debt - (now - since) * BYTES_PER_SECOND) + size
+        debt = max(0.0, debt - (now - since) * self._per_second) + size
         self._spent[peer] = (debt, now)
         while len(self._spent) > 1024:
             self._spent.popitem(last=False)
-        return max(0.0, debt - BURST_BYTES) / BYTES_PER_SECOND
+        return max(0.0, debt - self._burst) / self._per_second
 
 
 class BlobServer:
@@ -71,6 +75,8 @@ class BlobServer:
         self._trees: OrderedDict[bytes, Tree] = OrderedDict()
         self._open: Counter[PeerId] = Counter()
         self._allowances = BandwidthLimits()
+        self.relay: Relay | None = None
+        """Answers for the blobs that this node lacks."""
         host.serve(f"/{BLOB_SIZE}", self._tell_size)
         host.serve_stream(f"/{BLOB_UNITS}", self._send_units)
 
@@ -81,19 +87,36 @@ class BlobServer:
             self._host.report(peer, _MALFORMED_POINTS, f"a malformed request: {error}")
             raise RequestRefused("malformed") from None
 
+    def _require_relay(self) -> Relay:
+        if self.relay is None:
+            raise RequestRefused("not here")
+        return self.relay
+
     async def _tell_size(self, peer: PeerId, data: bytes) -> bytes:
         root = self._read(BlobSizeRequest, peer, data).root
         size = self._store.size(root)
         if size is None:
             self._store.wanted.note(root)
-            raise RequestRefused("not here")
+            size = await self._require_relay().find_size(peer, root)
         return encode_message(BlobSize(size))
 
     async def _send_units(self, peer: PeerId, data: bytes) -> AsyncGenerator[bytes, None]:
         request = self._read(BlobUnitsRequest, peer, data)
         if self._open[peer] >= STREAMS_PER_PEER or (self._open[peer] and self._open.total() >= STREAMS):
             raise RequestRefused("busy")
+        is_stored = self._store.size(request.root) is not None
+        units = self._read_units(peer, request) if is_stored else self._require_relay().forward(peer, request)
         self._open[peer] += 1
+        try:
+            async with aclosing(units):
+                async for unit in units:
+                    yield unit
+        finally:
+            self._open[peer] -= 1
+            if not self._open[peer]:
+                del self._open[peer]
+
+    async def _read_units(self, peer: PeerId, request: BlobUnitsRequest) -> AsyncGenerator[bytes, None]:
         try:
             tree = await self._tree(request.root)
             stop = min(request.first + request.count, tree.width)
@@ -108,15 +131,9 @@ class BlobServer:
                     yield encode_message(BlobUnit(tree.path(index), unit))
         except BlobUnavailable:
             raise RequestRefused("not available now") from None
-        finally:
-            self._open[peer] -= 1
-            if not self._open[peer]:
-                del self._open[peer]
 
     async def _tree(self, root: bytes) -> Tree:
         """Return the top of a blob's tree, from memory, from its file, or computed from the blob."""
-        if self._store.size(root) is None:
-            raise RequestRefused("not here")
         tree = self._trees.pop(root, None)
         if tree is None:
             tree = unit_tree(self._store.unit_roots(root) or [])

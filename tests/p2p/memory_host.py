@@ -76,6 +76,8 @@ class MemoryHost(BaseHost):
         self._answers: dict[int, tuple[PeerId, trio.MemorySendChannel[tuple[str, bytes]]]] = {}
         self._credits: dict[tuple[PeerId, int], tuple[trio.Semaphore, trio.CancelScope]] = {}
         self._nursery: trio.Nursery | None = None
+        self.is_hidden = False
+        """Whether its peers take it for a node behind NAT."""
 
     def addresses(self) -> tuple[str, ...]:
         return () if self._nursery is None else (f"/memory/{self._id}",)
@@ -198,6 +200,10 @@ class MemoryHost(BaseHost):
 
     def peers(self) -> tuple[Peer, ...]:
         return tuple(self._peers.values())
+
+    def hidden_from(self, requester: PeerId) -> tuple[PeerId, ...]:
+        hidden = {name for name, host in self._world.hosts.items() if host.is_hidden}
+        return tuple(peer for peer in self._peers if peer in hidden and peer != requester)
 
     def publish(self, topic: str, data: bytes) -> None:
         self._check_message(topic, data)

@@ -21,6 +21,7 @@ from solvent.chain.network.messages import (
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, unit_tree
+from solvent.node.config import RELAY_BANDWIDTH
 from solvent.p2p.interface import Host, PeerId
 from tests.p2p.conftest import hosts
 
@@ -35,10 +36,10 @@ def content(units: int, salt: int = 0) -> bytes:
 class Site:
     """A node's host, store and exchange."""
 
-    def __init__(self, host: Host, folder: Path, capacity: int, idle_seconds: float) -> None:
+    def __init__(self, host: Host, folder: Path, capacity: int, idle_seconds: float, relay_bandwidth: int) -> None:
         self.host = host
         self.store = BlobStore(folder, capacity, capacity)
-        self.exchange = BlobExchange(host, self.store, idle_seconds)
+        self.exchange = BlobExchange(host, self.store, idle_seconds, relay_bandwidth)
 
     async def get(self, root: bytes, start: int = 0, end: int | None = None) -> bytes:
         blob = await self.exchange.find(root)
@@ -47,7 +48,9 @@ class Site:
 
 
 class StartSite(Protocol):
-    async def __call__(self, number: int, capacity: int = 256 * MIB, idle_seconds: float = 30.0) -> Site: ...
+    async def __call__(
+        self, number: int, capacity: int = 256 * MIB, idle_seconds: float = 30.0, relay_bandwidth: int = RELAY_BANDWIDTH
+    ) -> Site: ...
 
 
 @asynccontextmanager
@@ -55,8 +58,10 @@ async def sites(kind: str, folder: Path) -> AsyncIterator[StartSite]:
     """Yield a function that starts the site of a number; a number used again finds the same disk."""
     async with hosts(kind) as make, trio.open_nursery() as nursery:
 
-        async def start(number: int, capacity: int = 256 * MIB, idle_seconds: float = 30.0) -> Site:
-            site = Site(await make(number), folder / str(number % 10), capacity, idle_seconds)
+        async def start(
+            number: int, capacity: int = 256 * MIB, idle_seconds: float = 30.0, relay_bandwidth: int = RELAY_BANDWIDTH
+        ) -> Site:
+            site = Site(await make(number), folder / str(number % 10), capacity, idle_seconds, relay_bandwidth)
             await nursery.start(site.exchange.run)
             return site
 
