@@ -19,7 +19,7 @@ from solvent.cli.task.options import name_options
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
 from solvent.runtime.errors import SolventError
@@ -49,7 +49,7 @@ def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool
 
 def start_run(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> Run:
     """Show what a run costs at most, and start it if the user agrees."""
-    maximum = quote_maximum(run)
+    maximum = cap.quote(run)
     limit, covers_fees = cap.choose_limit(run, maximum)
     if run.quote.rounds and not as_json:
         show_quote(run)

@@ -21,7 +21,6 @@ from solvent.development import is_own_chain
 from solvent.keys import account_of
 from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.launch.cost_cap import quote_maximum
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -58,8 +57,8 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         sizes = options["steps"], options["batch_size"]
         create = partial(Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes)
         run = cap.create_run(client, request, SINGLE, create, public_name)
+        maximum = cap.quote(run, public_name)
         offer = run.quote.rounds[0][0].offer
-        maximum = quote_maximum(run, public_name)
         limit, covers_fees = cap.choose_limit(run, maximum)
         if not as_json:
             show_estimate(

@@ -112,7 +112,8 @@ class Request:
         default=None,
         metadata=task_option(
             Count(),
-            help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",
+            help="Maximum gas price in nano-SOLV. It is raised for a tiny task, towards its workers' transaction fees. "
+            "The default also covers a verifier's proxy key, if the budget allows.",
             shown_default=(DEFAULT_PRICE_LIMIT, f"the market price, at most {DEFAULT_PRICE_LIMIT}"),
         ),
     )
@@ -227,6 +228,13 @@ class Request:
         precision = self.precision or "bf16"
         tau_max = self.tau_max or DEFAULT_TOLERANCE[precision]
         return precision, round(PARTS * tau_max)
+
+
+class DefaultPricedRequest(Request):
+    """A request whose ``price_limit`` is the market's, and not the user's. So it may be raised for verifiers' proxies.
+
+    It adds no field, since a request's fields identify a paid training.
+    """
 
 
 TASK_OPTIONS = find_options(Request)

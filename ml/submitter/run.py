@@ -17,7 +17,7 @@ import secrets
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
@@ -33,6 +33,7 @@ from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
+    DEFAULT_PRICED,
     JOURNAL_FILE,
     Entry,
     EntryState,
@@ -62,7 +63,8 @@ from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskR
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_warnings
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
-from solvent.ml.submitter.pricing.task_terms import with_price_limit
+from solvent.ml.submitter.pricing.proxy_fees import read_spendable
+from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.results import PROVEN, Trained
@@ -111,6 +113,7 @@ def submit(
     secret_key, client = connect(account, node)
 
     def require_affordable(run: Run) -> None:
+        fit_price_limits([run], lambda: run.quote.total <= limit)
         if run.quote.total > limit:
             maximum = show_amount(run.quote.total, "up")
             raise BudgetExceeded(f"it may cost {maximum}, more than `budget` {format_amount(limit)}")
@@ -255,6 +258,15 @@ class Run:
         self.journal.request = describe_request(request)
         vars(self).pop("quote", None)
 
+    def _stop_covering_proxies(self) -> None:
+        """Price the run as if the user had given its default price limit."""
+        self.request = Request(**vars(with_price_limit(self.client, self.request)))
+        self.builder.request = self.request
+        self.builder.reprice(self.builder.worker_snapshot)
+        vars(self).pop("quote", None)
+        self.journal.request.pop(DEFAULT_PRICED, None)
+        self.journal.request["price_limit"] = self.request.price_limit
+
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
         """Before `start`, make a task that was sent without this journal the run's first, so that it is not paid again.
 
@@ -272,6 +284,7 @@ class Run:
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
         if not self.journal.entries:
+            fit_price_limits([self], lambda: self.quote.total - (0 if covers_fees else self.quote.fees) <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit
         self.journal.covers_fees = covers_fees
@@ -321,7 +334,7 @@ class Run:
             jobs = context.list_jobs()
             if jobs and self._has_room(interim):
                 # 4. Submit the jobs that the journal does not have as submitted. Each task is journaled first.
-                yield from submit_jobs(context, jobs, lambda: self.quote)
+                yield from self._submit_jobs(context, jobs)
 
                 # 5. Wait for their models, score them and journal the round. Until that write, a crash only repeats
                 # downloads and scoring.
@@ -340,6 +353,16 @@ class Run:
         best = journal.rounds[-1].ranking[0]
         yield RunFinished(best.task, journal.paid, journal.fees)
         return True
+
+    def _submit_jobs(self, context: RunContext, jobs: Sequence[Job]) -> Iterator[Event]:
+        """Submit jobs. If what is left of the budget does not also cover verifiers' proxies, do without that."""
+        if covers_proxies(self.request):
+            try:
+                yield from submit_jobs(context, jobs, lambda: self.quote)
+                return
+            except BudgetExceeded:
+                self._stop_covering_proxies()
+        yield from submit_jobs(context, jobs, lambda: self.quote)
 
     def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
         """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
@@ -402,7 +425,7 @@ class Run:
         """Do only the stages of `_advance` that submit. Return whether the round's tasks are on chain."""
         if not context.budget.recover():
             return False
-        yield from submit_jobs(context, context.list_jobs(), lambda: self.quote)
+        yield from self._submit_jobs(context, context.list_jobs())
         return True
 
     def rounds(self, timeout: float | None = None) -> Iterator[RoundFinished]:
@@ -502,6 +525,24 @@ class Run:
             offer, _ = self.builder.price(job, self.journal.rounds)
             guarantees.append(offer.guarantee)
         return guarantees
+
+
+def fit_price_limits(runs: Sequence[Run], is_within_cap: Callable[[], bool]) -> None:
+    """Let the unpaid runs of one payer cover verifiers' proxies only if the user's cap and balance allow that.
+
+    A budget or balance that suffices without this allowance must never be refused because of it.
+
+    :param is_within_cap: compares the runs' quotes with the cap.
+    """
+    covering = [run for run in runs if covers_proxies(run.request)]
+    if not covering:
+        return
+    client, secret_key = runs[0].client, runs[0]._secret_key
+    spendable = patiently(client, partial(read_spendable, client, secret_key))
+    if is_within_cap() and sum(run.quote.total for run in runs) <= spendable:
+        return
+    for run in covering:
+        run._stop_covering_proxies()
 
 
 def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:

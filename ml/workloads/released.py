@@ -12,7 +12,15 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import plan
-from solvent.ml.submitter.accounting.journal import Entry, Journal, describe_plan, describe_request, find_run, read_plan
+from solvent.ml.submitter.accounting.journal import (
+    DEFAULT_PRICED,
+    Entry,
+    Journal,
+    describe_plan,
+    describe_request,
+    find_run,
+    read_plan,
+)
 from solvent.ml.submitter.accounting.task_names import free_name, read_note
 from solvent.ml.submitter.compat.submitter import Submitter
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable
@@ -107,6 +115,8 @@ def resume_shards(
     overrides = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
     with run.editing() as journal:
         journal.request |= overrides
+        if request.price_limit:
+            journal.request.pop(DEFAULT_PRICED, None)
         journal.limit = journal.limit if max_fee is None else max_fee
         journal.plan = describe_plan(shards if rule == NEVER else replace(shards, until=rule))
     run.retry()

@@ -22,7 +22,7 @@ from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
-from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.request import DefaultPricedRequest, Request
 from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime import codec
@@ -220,6 +220,9 @@ class Journal:
 
 # --- Plans and requests as JSON
 
+DEFAULT_PRICED = "is_default_priced"
+"""The key that marks a stored `DefaultPricedRequest`."""
+
 
 def describe_plan(plan: Plan) -> StoredPlan:
     """Return a plan as the journal stores it."""
@@ -240,6 +243,8 @@ def read_plan(journal: Journal) -> Plan:
 def describe_request(request: Request) -> dict[str, Any]:
     """Return a request as the journal stores it: every field by its name, and the id of its base task in hex."""
     stored = asdict(request)
+    if isinstance(request, DefaultPricedRequest):
+        stored[DEFAULT_PRICED] = True
     start = request.start
     if start.base:
         base_field = "continues" if start.continues else "fine_tunes"
@@ -254,7 +259,7 @@ def read_request(journal: Journal) -> Request:
     values["start"] = _read_start(stored["start"])
     values["hosting"] = msgspec.convert(stored["hosting"], Hosting)
     values["readers"] = tuple(stored["readers"])
-    return Request(**values)
+    return DefaultPricedRequest(**values) if stored.get(DEFAULT_PRICED) else Request(**values)
 
 
 def _read_start(stored: dict[str, Any]) -> Start:

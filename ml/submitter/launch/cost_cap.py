@@ -11,10 +11,10 @@ from solvent.ml.submitter.accounting.budget import estimate_naming_fee
 from solvent.ml.submitter.accounting.journal import Journal
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.launch.max_fee import limit_of
+from solvent.ml.submitter.launch.max_fee import is_within, limit_of
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request, parse_solv
-from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.run import Run, fit_price_limits
 
 
 @dataclass(frozen=True)
@@ -47,12 +47,23 @@ class Cap:
         """Return ``create()``. If ``budget`` is too small, raises `BudgetExceeded` before the comparison."""
 
         def require_affordable(run: Run) -> None:
-            self.choose_limit(run, quote_maximum(run, public_name))
+            self.choose_limit(run, self.quote(run, public_name))
 
         return compile_within_budget(client, request, plan, self.budget, create, require_affordable)
 
+    def quote(self, run: Run, public_name: str = "") -> int:
+        """Fit the default price limit of a run that has not started to this cap, and return its `quote_maximum`."""
+
+        def is_within_cap() -> bool:
+            if self.budget is not None:
+                return quote_maximum(run, public_name) <= self.budget
+            return is_within(run, self.max_fee)
+
+        fit_price_limits([run], is_within_cap)
+        return quote_maximum(run, public_name)
+
     def choose_limit(self, run: Run, maximum: int) -> tuple[int, bool]:
-        """Return the limit for `Run.start`, and whether it covers fees. ``maximum`` is the run's `quote_maximum`.
+        """Return the limit for `Run.start`, and whether it covers fees. ``maximum`` is the result of `quote`.
 
         Raises `BudgetExceeded` if the cap is below the price.
         """

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.matching.detection_guarantee import log_warnings
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.costs import require_affordable
-from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.run import Run, fit_price_limits
 
 
 def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
@@ -33,8 +34,18 @@ def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
     return limit + uncounted_deposits, covers_fees
 
 
+def is_within(run: Run, max_fee: int | None) -> bool:
+    """Return whether `limit_of` accepts ``max_fee``."""
+    try:
+        limit_of(run, max_fee)
+    except BudgetExceeded:
+        return False
+    return True
+
+
 def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
     """Start a run within ``max_fee`` nano-SOLV, or else within its quote. Raises `BudgetExceeded`."""
+    fit_price_limits([run], lambda: is_within(run, max_fee))
     limit, covers_fees = limit_of(run, max_fee)
     log_warnings(run.quote.guarantees)
     run.start(limit, covers_fees, **extras)

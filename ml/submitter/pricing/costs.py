@@ -9,6 +9,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.matching.market import reserves_for
+from solvent.ml.submitter.pricing.proxy_fees import find_limit_for_proxies
 from solvent.ml.submitter.tasks.results import MODEL
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.runtime.codec import encode, replace
@@ -73,14 +74,20 @@ def _validate_runtime_version(bundle: Bundle, spec: TaskSpec, version: int) -> N
 
 
 def price_covering_fees(
-    client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS, for_proxies: bool = False
 ) -> tuple[TaskSpec, Estimate]:
-    """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees."""
+    """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees.
+
+    :param for_proxies: whether it also covers those of verifiers that sign with a proxy key.
+    """
     estimate = price(client, bundle, spec, options)
     fee_parameters = client.read(system.PARAMETERS).fees
     multiplier = client.read(transaction_payment.MULTIPLIER)
     reserves = reserves_for(client, bundle, spec, estimate, options)
     minimum_limit = least_limit(estimate, fee_parameters, multiplier, reserves.demands)
+    if for_proxies:
+        program = check_bytes(bundle.record.train)
+        minimum_limit = max(minimum_limit, find_limit_for_proxies(client, program, spec, estimate, options))
     if minimum_limit <= spec.price_limit:
         return spec, estimate
     raised_spec = replace(spec, price_limit=minimum_limit)

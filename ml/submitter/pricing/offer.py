@@ -18,7 +18,7 @@ from solvent.ml.submitter.pricing.block_space import build_placeholder, require_
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
-from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
+from solvent.ml.submitter.pricing.task_terms import covers_proxies, options_for, spec_of
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.runtime.codec import encode, replace
@@ -93,7 +93,19 @@ def offer_with_options(
 ) -> Offer:
     """Size a task's audits and its solver's stake for the workers of a ``worker_snapshot``, and price it."""
     pools = _build_pools(client, bundle, request, worker_snapshot)
+    if not covers_proxies(request):
+        return _size_offer(client, bundle, spec, options, request, pools, for_proxies=False)
+    offer = _size_offer(client, bundle, spec, options, request, pools, for_proxies=True)
+    if not offer.needs.obstacle or offer.spec.price_limit == spec.price_limit:
+        return offer
+    # A higher limit locks more of the workers' bonds, which may be why the task would wait.
+    cheaper = _size_offer(client, bundle, spec, options, request, pools, for_proxies=False)
+    return offer if cheaper.needs.obstacle else cheaper
 
+
+def _size_offer(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, pools: Pools, for_proxies: bool
+) -> Offer:
     def split(unsplit: TaskSpec, audit_options: Options) -> TaskSpec:
         divided = split_audit(pools, unsplit, audit_options)
         if request.checkpoint_interval is not None:
@@ -101,7 +113,7 @@ def offer_with_options(
         return shorten_segments(client, bundle, pools, unsplit, divided, audit_options)
 
     # The price limit decides who could be drawn, so it is settled first.
-    spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0))
+    spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0), for_proxies)
     if options.deterred:
         unsplit = list_alternatives(
             client, spec, options, may_add=request.audits is None, may_be_full=request.assurance is None
@@ -112,7 +124,7 @@ def offer_with_options(
         spec, options = choose_cheapest_audit(client, bundle, alternatives, pools)
     else:
         spec = split(spec, options)
-    spec, estimate = price_covering_fees(client, bundle, spec, options)
+    spec, estimate = price_covering_fees(client, bundle, spec, options, for_proxies)
 
     needs = find_needs(client, bundle, spec, estimate, options, pools)
     base_url, base_model_note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))

@@ -8,7 +8,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.development import is_own_chain
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess
 from solvent.ml.submitter.launch.max_fee import limit_of
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
@@ -30,7 +30,7 @@ def confirm_price(
     :raises BudgetExceeded: if the price is above the cap, or the user declines it.
     :raises InvalidRequest: if there is no cap, and nobody can be asked; or a development chain cannot take the run.
     """
-    maximum = quote_maximum(run, public_name)
+    maximum = cap.quote(run, public_name)
     limit, covers_fees = choose_limit(run, cap, maximum)
     require_possible(run.client, run.quote, run.journal.account)
 

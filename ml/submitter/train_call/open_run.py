@@ -21,7 +21,7 @@ from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
 from solvent.ml.submitter.accounting.task_names import is_public
 from solvent.ml.submitter.engine.adoption import adopt_task
-from solvent.ml.submitter.launch.cost_cap import Cap, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
@@ -98,7 +98,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
 def require_within_cap(payer: Payer, requested: RequestedTraining) -> None:
     """Raise the `BudgetExceeded` that `open_run` would, for a training that is not paid for. Nothing is stored."""
     run = _create_run(payer, requested, sent=None)
-    choose_limit(run, payer.cap, quote_maximum(run, _choose_public_name(run, requested)))
+    choose_limit(run, payer.cap, payer.cap.quote(run, _choose_public_name(run, requested)))
 
 
 def reopen(run: Run, cap: Cap) -> Run:

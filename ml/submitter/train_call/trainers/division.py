@@ -174,7 +174,7 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
         print_line("With a `seed` in the request and dropout, each part waits for the one before to settle.")
         return False
     try:
-        maximum = quote_maximum(run, name)
+        maximum = cap.quote(run, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         return False
     # A cut part starts from an uploaded state, which workers of the first release do not support.

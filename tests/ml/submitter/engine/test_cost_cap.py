@@ -2,6 +2,7 @@
 
 import json
 import re
+from dataclasses import replace
 from decimal import Decimal
 
 import pytest
@@ -10,10 +11,15 @@ from click.testing import CliRunner
 
 import solvent
 from solvent.cli.task.main import command
-from solvent.keys import account_of
+from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
+from solvent.keys import account_of, seed_of
+from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.runtime.pallets import balances
+from solvent.ml.submitter.matching.market import default_price_limit
+from solvent.ml.submitter.plan import Parts
+from solvent.ml.submitter.run import Run
+from solvent.runtime.pallets import balances, tasks
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -25,6 +31,8 @@ def build():
     model = torch.nn.Linear(3, 1)
     return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=0.1)
 """
+ONE_AUDIT = Request(audits=1)
+"""With it, the fees of that task's verifier decide its price limit, not those of its solver."""
 
 
 def read_free(me):
@@ -105,3 +113,63 @@ def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path
     assert trained.exit_code == 0, trained.output
     assert "never beyond the budget of 5 SOLV" in trained.output
     assert 0 < before - read_free(me) <= find_maximum(trained.output) * TOKEN
+
+
+@pytest.fixture
+def bundle(me, tmp_path):
+    (tmp_path / "line.py").write_text(TASK_FILE)
+    return me.compile(tmp_path / "line.py")
+
+
+def without_proxies(me):
+    """`ONE_AUDIT` as it was priced up to release 0.6.1."""
+    return replace(ONE_AUDIT, price_limit=default_price_limit(me.client))
+
+
+def read_limit(me, task_id):
+    return me.client.read(tasks.TASKS, task_id).spec.price_limit
+
+
+@pytest.mark.thorough
+def test_the_default_limit_covers_proxies_only_within_the_cap_and_the_balance(me, bundle):
+    covering, plain = me.price(bundle, ONE_AUDIT), me.price(bundle, without_proxies(me))
+    assert covering.spec.price_limit > plain.spec.price_limit
+    assert read_limit(me, me.submit(bundle, ONE_AUDIT).name) == covering.spec.price_limit
+    for offer in (covering, plain):
+        assert read_limit(me, me.submit(bundle, ONE_AUDIT, offer.estimate.escrow).name) == offer.spec.price_limit
+
+    just_enough = plain.estimate.escrow + LEFT_FOR_FEES
+    transfer = balances.Transfer(account_of(seed_of("//Newcomer")), just_enough)
+    assert me.client.submit_and_wait(me.seed, "balances", transfer).ok
+    with Submitter("//Newcomer", me.client) as newcomer:
+        assert read_limit(me, newcomer.submit(bundle, ONE_AUDIT).name) == plain.spec.price_limit
+
+
+@pytest.mark.thorough
+def test_a_budget_without_room_for_proxies_suffices_for_every_part_also_after_resuming(me, bundle):
+    quote = Run.create(me.seed, me.client, bundle, Parts(4), without_proxies(me)).quote
+    assert quote.total < Run.create(me.seed, me.client, bundle, Parts(4), ONE_AUDIT).quote.total
+    budget = f"{Decimal(quote.total) / TOKEN:f}"
+    name = solvent.submit(bundle, budget=budget, plan=Parts(4), request=ONE_AUDIT, account=me.seed, node=me.client).name
+    run = Run.open(name, me.seed, me.client)
+    run.result()
+    limits = [read_limit(me, entry.task) for entry in run.journal.entries]
+    assert limits == [price.offer.spec.price_limit for price in quote.prices]
+
+
+@pytest.mark.thorough
+def test_a_resumed_run_covers_proxies_until_its_budget_has_no_room_for_that(me, bundle):
+    plan = Parts(2)
+    plain = Run.create(me.seed, me.client, bundle, plan, without_proxies(me)).quote.prices
+    name = solvent.submit(bundle, budget=50, plan=plan, request=ONE_AUDIT, account=me.seed, node=me.client).name
+    run = Run.open(name, me.seed, me.client)
+    covering = run.quote.prices
+    for event in run.rounds():
+        if event.number == 2:
+            break
+    spent = run.journal.fees + sum(entry.max_cost for entry in run.journal.entries)
+    run.set_budget(f"{Decimal(spent + plain[3].escrow_and_fees) / TOKEN:f}")
+    run.result()
+    limits = [read_limit(me, entry.task) for entry in run.journal.entries]
+    assert limits == [price.offer.spec.price_limit for price in (*covering[:3], plain[3])]
+    assert covering[3].offer.spec.price_limit > limits[3]
