@@ -16,6 +16,7 @@ from solvent.cli.task.report import relative_error, show_payments, task_document
 from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.runtime.market_parameters import PARTS
@@ -45,7 +46,12 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
         key_watch = KeyWatch.of_task(client, name, secret_key)
         secure = secure_model(client, name, secret_key)
         last_window: Board | None = None
-        for snapshot in follow(client, name, timeout, key_watch, secure):
+
+        def notify(notice: Waiting) -> None:
+            display.clear()  # or the next bar would overwrite the notice's last line
+            log(notice)
+
+        for snapshot in follow(client, name, timeout, key_watch, secure, notify):
             if as_json:
                 continue
             if snapshot.board is not None and snapshot.board.phase == WINDOW:
@@ -94,4 +100,11 @@ def _progress_document(snapshot: Snapshot) -> dict[str, Any]:
             "distance": relative_error(finding.worst.distance),
             "threshold": finding.worst.threshold / PARTS,
         }
-    return {"step": snapshot.step, "loss": snapshot.loss, "waits_for": snapshot.shortage or None, "profile": profile}
+    declines = snapshot.declines
+    return {
+        "step": snapshot.step,
+        "loss": snapshot.loss,
+        "waits_for": snapshot.shortage or None,
+        "declined": {"solvers": declines.count, "others": declines.others} if declines else None,
+        "profile": profile,
+    }

@@ -131,6 +131,7 @@ class Collector:
             snapshot = snapshots[entry.task]
             if snapshot is None:  # it has ended, but in a block that is not final yet
                 continue
+            yield from context.watcher.advise(entry.task, snapshot)
             yield from self.report(context, entry, snapshot)
 
             if snapshot.task.status == TRAINING and not context.delivery.is_missing(entry.task):

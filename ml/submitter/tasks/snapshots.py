@@ -16,6 +16,7 @@ from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.matching.missing_workers import describe_shortage, do_all_workers_support, find_shortage
 from solvent.ml.submitter.retry import Waiting, log, repeat
+from solvent.ml.submitter.tasks.declines import Declines, count_other_solvers, read_declines
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.training.updates import ENDS, find_update_ends
@@ -70,6 +71,8 @@ class Snapshot:
     """The workers that it requires and lacks, if it waits for that reason."""
     is_version_common: bool = False
     """Whether a `Watcher` has found that all workers support its runtime version, so that this is not why it waits."""
+    declines: Declines | None = None
+    """The solvers that have declined it, until one accepts."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -103,7 +106,8 @@ class Snapshot:
     def failure(self) -> str:
         """Why the task expired or was unfit for tolerant mode; otherwise empty."""
         if self.task.status == EXPIRED:
-            return f"no solver{self._worker_terms}, or too few verifiers, could be found in time at its price limit"
+            missing = f"no solver{self._worker_terms}, or too few verifiers, could be found in time at its price limit"
+            return missing + self._declines_note
         if self.task.status == FAILED and self.finding is not None and not self.finding.fit:
             return profiles.explain_unfit(self.task, self.finding)
         return ""
@@ -111,6 +115,14 @@ class Snapshot:
     @property
     def stage(self) -> str:
         """The current stage, in a few words."""
+        return self._activity + self._declines_note
+
+    @property
+    def _declines_note(self) -> str:
+        return f" ({self.declines})" if self.declines else ""
+
+    @property
+    def _activity(self) -> str:
         status = self.task.status
         if self.is_demanded:
             return "waiting for the demanded model"
@@ -127,7 +139,7 @@ class Snapshot:
                 return f"waiting for a verifier{self._worker_terms} to profile its noise"
             return "profile open to challenges" if self.finding else "a verifier is profiling its noise"
         if status == POOLED:
-            solver = "another solver" if self.task.attempt else "a solver"
+            solver = "another solver" if self.task.attempt or self.declines else "a solver"
             return f"waiting for {solver}{self._worker_terms}"
         return status
 
@@ -188,6 +200,7 @@ def take_snapshot(client: Client, task_id: bytes, at: bytes | None = None) -> Sn
         is_demanded=demand is not None,
         min_speed=_read_min_speed(client, task_id, task, runtime_version, at),
         shortage=_read_verifier_shortage(client, task_id, task, board, at),
+        declines=read_declines(client, task_id, task, at),
     )
 
 
@@ -299,10 +312,13 @@ def poll_task(client: Client, task_id: bytes) -> Snapshot | None:
 
 
 class _Diagnosis(NamedTuple):
-    """The workers that a waiting task lacked at a block; empty if it lacked none."""
+    """What a waiting task lacked at a block, after ``excluded`` workers had left it."""
 
     block_number: int
+    excluded: int
     shortage: str
+    """The workers that it required and lacked; empty if it lacked none."""
+    declines: Declines | None
 
 
 class _PollReader(CachingClient):
@@ -321,6 +337,8 @@ class Watcher:
         self._diagnoses: dict[bytes, _Diagnosis] = {}
         self._versions: dict[int, tuple[int, bool]] = {}
         """By runtime version: the block at which the workers were read, and whether all supported it."""
+        self._advised: set[tuple[bytes, bool]] = set()
+        """The tasks whose declines were explained, and whether no solver was left then."""
 
     def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
         """Return what `poll_task` returns for each task, with the reason if it gets no solver."""
@@ -337,13 +355,31 @@ class Watcher:
         if snapshot.rules > system.FIRST_RULES:
             snapshot = replace(snapshot, is_version_common=self._is_version_common(snapshot.rules))
         block_number = self._reader.read(system.NUMBER)
-        if block_number < snapshot.task.pooled + FIRST_DIAGNOSIS:
+        task, declines = snapshot.task, snapshot.declines
+        if declines is None and block_number < task.pooled + FIRST_DIAGNOSIS:
             return snapshot
         diagnosis = self._diagnoses.get(task_id)
-        if diagnosis is None or block_number >= diagnosis.block_number + DIAGNOSIS_BLOCKS:
-            diagnosis = _Diagnosis(block_number, find_shortage(self._reader, task_id, snapshot.task))
+        excluded = len(task.excluded)
+        if (
+            diagnosis is None
+            or diagnosis.excluded != excluded
+            or block_number >= diagnosis.block_number + DIAGNOSIS_BLOCKS
+        ):
+            if declines is not None:
+                declines = replace(declines, others=count_other_solvers(self._reader, task_id, task))
+            diagnosis = _Diagnosis(block_number, excluded, find_shortage(self._reader, task_id, task), declines)
             self._diagnoses[task_id] = diagnosis
-        return replace(snapshot, shortage=diagnosis.shortage)
+        return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
+
+    def advise(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
+        """Yield what to check if solvers have declined a task: once, and again when no other is left."""
+        declines = snapshot.declines
+        if declines is None or snapshot.over:
+            return
+        occasion = (task_id, declines.others == 0)
+        if occasion not in self._advised:
+            self._advised.add(occasion)
+            yield Waiting(declines.advise(task_id))
 
     def _is_version_common(self, version: int) -> bool:
         """Return whether all workers support a runtime version. The answer is kept, since it reads every worker."""
@@ -361,11 +397,13 @@ def follow(
     timeout: float | None = None,
     keys: KeyWatch | None = None,
     secure: Callable[[bytes], Iterable[Waiting]] = lambda _: (),
+    notify: Callable[[Waiting], object] = log,
 ) -> Iterator[Snapshot]:
     """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
 
     :param keys: rotates a private task's keys when a worker leaves its group.
-    :param secure: downloads or demands the task's model, as `Delivery.secure` does. Its notices are logged.
+    :param secure: downloads or demands the task's model, as `Delivery.secure` does.
+    :param notify: gets its notices, and advice if solvers decline the task.
     """
     watcher = Watcher(client)
     worker_watch = WorkerWatch(client)
@@ -380,6 +418,7 @@ def follow(
         snapshot = watcher.poll([task_id])[task_id]
         if snapshot is None:
             return False
+        yield from watcher.advise(task_id, snapshot)
         if snapshot != last_snapshot:
             last_snapshot = snapshot
             yield snapshot
@@ -387,6 +426,6 @@ def follow(
 
     for event in repeat(client, poll, timeout):
         if isinstance(event, Waiting):
-            log(event)
+            notify(event)
         else:
             yield event
