@@ -36,6 +36,11 @@ BLOCK_BYTES = 800
 PAST_STATE_BYTES = 10_000
 """What keeping the state before such a block adds."""
 YEAR_SECONDS = 365 * 24 * 3600
+WITHOUT_INBOUND = (
+    "The node dials them instead, so it syncs and can validate. With another node that cannot be dialled, it exchanges "
+    "tasks' data only through a reachable peer of both that relays, at that peer's bandwidth. Releases up to 0.6.1 do "
+    "not relay. Without such a peer, solvers decline the task."
+)
 
 
 def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Iterator[Check]:
@@ -195,7 +200,8 @@ def judge(heard: ProbeResult, port: int, has_bootnodes: bool, is_public: bool = 
     if True in heard.reached:
         yield Check("port", f"peers can reach port {port}")
     elif heard.reached and not is_public:
-        yield Check("port", f"peers cannot reach port {port}, as is usual behind NAT; the node dials them instead")
+        found = f"peers cannot reach port {port}, as is usual behind NAT. {WITHOUT_INBOUND}"
+        yield Check("port", found, note={"number": port, "reachable": False})
     elif heard.reached:
         yield Check("port", f"peers cannot reach port {port}", "open it in the firewall, and forward it in the router")
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import shutil
 import socket
@@ -13,6 +14,7 @@ import trio
 from click.testing import CliRunner
 
 from solvent.chain.storage.db import Database
+from solvent.cli.checks import print_checks
 from solvent.cli.node import readiness
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
@@ -106,7 +108,7 @@ async def test_a_boot_node_on_another_chain_is_reported_without_a_log_line(
         (ProbeResult(2, 5, "", False, {True, False}), {"peers": "ok", "clock": "ok", "port": "ok"}),
         (
             ProbeResult(2, 5, "its clock is 9 seconds behind: have NTP set it", False, {False}),
-            {"clock": "wrong", "port": "ok"},
+            {"clock": "wrong", "port": "note"},
         ),
         (ProbeResult(1, foreign={"12D3KooW"}), {"chain": "wrong"}),
         (ProbeResult(1, 1, mistaken={"12D3KooWa": "12D3KooWb"}), {"bootnode": "wrong", "peers": "ok"}),
@@ -123,6 +125,20 @@ def test_only_a_node_that_announces_an_address_has_to_be_reachable() -> None:
     assert all(one.is_good for one in judge(behind_nat, 30333, has_bootnodes=True))
     (wrong,) = (one for one in judge(behind_nat, 30333, has_bootnodes=True, is_public=True) if not one.is_good)
     assert wrong.name == "port"
+
+
+def test_a_port_that_cannot_be_dialled_is_noted_with_its_consequence_and_fails_nothing(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    checks = list(judge(ProbeResult(2, 5, reached={False}), 30333, has_bootnodes=True))
+    print_checks(checks, "solvent node", as_json=False)
+    output = " ".join(capsys.readouterr().out.split())
+    assert "note port peers cannot reach port 30333" in output
+    assert "only through a reachable peer of both that relays" in output
+    print_checks(checks, "solvent node", as_json=True)
+    document = json.loads(capsys.readouterr().out)
+    assert (document["ok"], document["checks"][-1]["ok"]) == (True, True)
+    assert document["port"] == {"number": 30333, "reachable": False}
 
 
 def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
