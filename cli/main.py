@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import sys
-
-from solvent.cli.interrupts import interrupted_at_once
+from solvent.cli.interrupts import exit_interrupted, interrupted_at_once
 
 
 def main() -> None:
@@ -14,8 +12,7 @@ def main() -> None:
             from solvent.cli.root import run
         run()
     except KeyboardInterrupt:
-        sys.stderr.write("\nStopped.\n")
-        sys.exit(130)
+        exit_interrupted()
 
 
 if __name__ == "__main__":

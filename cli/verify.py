@@ -21,6 +21,7 @@ from solvent.certificates.redirects import is_hub_name
 from solvent.certificates.report import format_claims, format_list, format_summary
 from solvent.certificates.scores import count_texts, render_score
 from solvent.cli.commands import Command
+from solvent.cli.interrupts import exiting_on_interrupt
 from solvent.cli.output import BlockHashType, print_json, say
 from solvent.cli.paths import UserPath
 from solvent.cli.verification import FILE_HINT, TITLES, Verification, has_rows, list_further_options, run_verification
@@ -123,6 +124,7 @@ SECTIONS = {
 )
 @click.option("--verbose", is_flag=True, help="Also print hashes, accounts, all assumptions and a few published rows.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@exiting_on_interrupt()
 def command(
     folder: Path,
     genesis: bytes | None,
@@ -140,7 +142,7 @@ def command(
     --replay needs the extra [replay], and --task and --spot-check need [ml].
 
     Exits with 0 if DIR is verified, with 3 if its weights are certified but something that is present or was asked for
-    is not confirmed, with 1 if a claim is false, and with 4 if nothing could be checked.
+    is not confirmed, with 1 if a claim is false, with 4 if nothing could be checked, and with 130 after Ctrl-C.
     """
     is_anchored = bool(genesis or checkpoint or url)
     if not is_anchored and not inputs["replay"]:

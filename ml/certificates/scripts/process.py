@@ -5,10 +5,13 @@ from __future__ import annotations
 import os
 import runpy
 import secrets
+import signal
 import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, redirect_stdout
 from pathlib import Path
+from typing import Any
 
 import torch
 
@@ -30,7 +33,7 @@ class StopScript(BaseException):
 def run_script(path: Path, arguments: Sequence[str], stand_in: StandIn, threads: int | None) -> str:
     """Run a script until it ends or is stopped. Return how it failed; empty if it did not."""
     try:
-        with _as_own_process(path, arguments), using_threads(threads), standing_in(stand_in):
+        with _keeping_interrupts(), _as_own_process(path, arguments), using_threads(threads), standing_in(stand_in):
             runpy.run_path(str(path), run_name="__main__")
     except StopScript:
         pass
@@ -60,6 +63,33 @@ def _as_own_process(path: Path, arguments: Sequence[str]) -> Iterator[None]:
         stack.enter_context(torch.enable_grad())
         stack.callback(torch.set_default_dtype, torch.get_default_dtype())
         yield
+
+
+@contextmanager
+def _keeping_interrupts() -> Iterator[None]:
+    """Keep Ctrl-C for the verification: a script cannot take over the signal, and one that it catches is repeated."""
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    set_handler = signal.signal
+    interrupts = []
+
+    def note(*arguments: Any) -> None:
+        interrupts.append(arguments)
+        handler(*arguments)
+
+    def set_other_handler(number: int, action: Any) -> Any:
+        return note if number == signal.SIGINT else set_handler(number, action)
+
+    set_handler(signal.SIGINT, note)
+    try:
+        with assigning(signal, signal=set_other_handler):
+            yield
+    finally:
+        set_handler(signal.SIGINT, handler)
+        if interrupts:
+            handler(*interrupts[0])
 
 
 def _forget_neighbours(folder: Path, earlier: set[str]) -> None:
