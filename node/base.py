@@ -35,7 +35,7 @@ from solvent.node.signals import get_stop_signals
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
 from solvent.rpc.answers.node import OwnWorkerJson
 from solvent.rpc.index.follower import Indexes, follow
-from solvent.rpc.node_view import FoundBlob, PeerView
+from solvent.rpc.node_view import FoundBlob, PeerView, RelayCounts
 from solvent.rpc.notifier import Notifier
 from solvent.rpc.transport.server import PortUnavailable, Server, bind_socket, serve_metrics, serve_rpc
 from solvent.rpc.views.scores import Scores
@@ -146,6 +146,10 @@ class BaseNode:
     def peers(self) -> Sequence[PeerView]:
         """Return the connected peers: none without a network."""
         return ()
+
+    def relay_counts(self) -> RelayCounts:
+        """Return what the blob relay has done: nothing without a network."""
+        return RelayCounts()
 
     def peer_id(self) -> str:
         """Return this node's peer id: empty without a network."""

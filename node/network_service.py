@@ -63,7 +63,7 @@ from solvent.p2p.interface import (
     RequestRefused,
     Verdict,
 )
-from solvent.rpc.node_view import FoundBlob, PeerView
+from solvent.rpc.node_view import FoundBlob, PeerView, RelayCounts
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import trusted_checkpoint
@@ -137,7 +137,7 @@ class NetworkNode(BaseNode):
             ),
             limits=replace(Limits(), connections_per_address=config.connections_per_address),
         )
-        self.exchange = BlobExchange(self.host, self.blobs)
+        self.exchange = BlobExchange(self.host, self.blobs, relay_bandwidth=config.relay_bandwidth)
         self._sentries = Sentries(self.host, self.exchange) if config.reserved_only else None
         if config.reserved and not config.reserved_only:
             BlobRelay(self.host, self.exchange, self.host.reserved.addresses)
@@ -269,6 +269,9 @@ class NetworkNode(BaseNode):
             best = (status.best_hash, status.best_number, status.finalized_number) if status else (b"", 0, 0)
             shown.append(PeerView(peer.id, self.host.address_of(peer.id), *best))
         return shown
+
+    def relay_counts(self) -> RelayCounts:
+        return self.exchange.relay_counts
 
     def peer_id(self) -> str:
         return self.host.id

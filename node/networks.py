@@ -14,7 +14,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from solvent.node.config import DEVELOPMENT_ACCOUNTS, DEVELOPMENT_BALANCE, NodeConfig, development_genesis
+from solvent.node.config import (
+    DEVELOPMENT_ACCOUNTS,
+    DEVELOPMENT_BALANCE,
+    RELAY_BANDWIDTH,
+    NodeConfig,
+    development_genesis,
+)
 from solvent.node.keystore import KeystoreError, SeedSigner, development_signer, write_private
 from solvent.node.session_keys import SessionKeys
 from solvent.p2p.addresses import Address, parse_address
@@ -220,6 +226,8 @@ class NetworkConfig:
     inviter: Inviter | None = None
     is_state_window_default: bool = False
     """Whether nobody chose ``node.state_window``. A database that has kept more states then continues to."""
+    relay_bandwidth: int = RELAY_BANDWIDTH
+    """Bytes a second for relaying blobs between peers that cannot dial each other; 0 turns that off."""
     is_full_sync: bool = False
     """Whether the operator chose to execute every block."""
 

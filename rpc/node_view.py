@@ -169,6 +169,9 @@ class NodeView(Protocol):
     def peers(self) -> Sequence[PeerView]:
         """Return the connected peers."""
 
+    def relay_counts(self) -> RelayCounts:
+        """Return what the blob relay has done."""
+
     def peer_id(self) -> str:
         """Return this node's peer id; empty without a network."""
 

@@ -12,7 +12,8 @@ from solvent.cli.node.invitation import Invitation, InvitationType
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.syncing import Syncing, syncing_options
 from solvent.cli.node.validating import Validating, validating_options
-from solvent.cli.options import gather, option_with_default
+from solvent.cli.options import SizeType, gather, option_with_default
+from solvent.node.config import RELAY_BANDWIDTH
 from solvent.node.networks import NetworkConfig
 from solvent.p2p.addresses import parse_public_address
 from solvent.p2p.interface import AddressInvalid, Limits
@@ -37,6 +38,7 @@ class Joining:
     invitation: Invitation | None = None
     reserved_nodes: tuple[str, ...] = ()
     reserved_only: bool = False
+    relay_bandwidth: int = RELAY_BANDWIDTH
 
     @property
     def listen(self) -> str:
@@ -67,6 +69,7 @@ class Joining:
             is_state_window_default=self.syncing.is_state_window_default,
             inviter=self.invitation,
             is_full_sync=not self.syncing.warp and not self.syncing.is_mode_default,
+            relay_bandwidth=self.relay_bandwidth,
         )
 
 
@@ -147,6 +150,13 @@ joining_options = gather(
         Limits().connections_per_address,
         click.IntRange(1),
         "Accept at most this many peers per IP address. Raise it for nodes behind one NAT, as in containers.",
+    ),
+    option_with_default(
+        "--relay-bandwidth",
+        f"{RELAY_BANDWIDTH // 2**20}MiB",
+        SizeType(),
+        "Relay at most this many bytes of blobs a second, on average, between peers that cannot dial each other. "
+        "0 turns relaying off.",
     ),
     serving_options,
     syncing_options,

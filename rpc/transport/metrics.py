@@ -42,6 +42,7 @@ class NodeCollector:
         yield from self._chain()
         yield from self._market()
         yield from self._rpc()
+        yield from self._relay()
         if self._node.indexes is not None:
             yield from self._index(self._node.indexes)
 
@@ -96,6 +97,17 @@ class NodeCollector:
             "Connections closed for exceeding the buffer limit",
             self._gate.overdrawn,
         )
+
+    def _relay(self) -> Iterator[Metric]:
+        counts = self._node.relay_counts()
+        yield CounterMetricFamily(PREFIX + "relay_bytes", "Bytes of blobs relayed between peers", counts.bytes)
+        yield _gauge("relay_streams", "Ranges of blobs that are being relayed", counts.streams)
+        searches = CounterMetricFamily(
+            PREFIX + "relay_searches", "Searches for a blob on a peer's behalf, by outcome", labels=["outcome"]
+        )
+        for outcome, count in (("found", counts.found), ("missing", counts.missing), ("refused", counts.refused)):
+            searches.add_metric([outcome], count)
+        yield searches
 
     def _index(self, indexes: Indexes) -> Iterator[Metric]:
         yield _gauge("index_height", "Last indexed block", indexes.cursor.number)

@@ -54,6 +54,7 @@ def test_metrics_report_heights_and_calls(running: Running) -> None:
     assert float(height.group(1)) >= 1
     assert re.search(r'^solvent_rpc_calls_total\{is_error="true",method="unknown"\} 1.0$', text, re.MULTILINE)
     assert re.search(r"^solvent_chain_extrinsics_total 1.0$", text, re.MULTILINE)
+    assert 'solvent_relay_searches_total{outcome="refused"} 0.0' in text
     families = re.findall(r"^# TYPE (\S+)", text, re.MULTILINE)
     assert len(families) == len(set(families)), "Prometheus refuses a page that has a family twice"
     assert "solvent_process_start_time_seconds" in families
