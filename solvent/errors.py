@@ -13,11 +13,13 @@
     ├── InsufficientBalance  the balance is insufficient; nothing was sent
     ├── WouldFail            a dry run of the call failed; nothing was sent
     ├── BadAnswer            the response is malformed, or a proof is invalid
-    │   └── StaleHead            the node's latest finalized block is too old
+    │   ├── StaleHead            the node's latest finalized block is too old
+    │   └── UnknownNetwork       the node names another genesis than expected
     ├── ExtrinsicExpired     the extrinsic can no longer be included; sign a new one
     │   └── ExtrinsicUsurped     ... because another one was finalized with its nonce
     ├── SubscriptionEnded    the WebSocket was closed
     ├── WaitTimedOut         a timeout passed; an extrinsic may still be included
+    │   └── NotFinalized         ... before a change that a private task depends on was finalized
     ├── UnknownTask          the task does not exist
     ├── DevChainFailed       `solvent.dev` could not start its chain
     ├── BlobFailed           a blob upload or download failed
@@ -124,6 +126,10 @@ class StaleHead(BadAnswer):
     """The latest finalized block that the node can prove is too old. Try another node."""
 
 
+class UnknownNetwork(BadAnswer):
+    """The node names another genesis than the user gave, or than this machine first saw at its URL."""
+
+
 class ExtrinsicExpired(ClientError):
     """The extrinsic can no longer be included: its era ended, or its fork was abandoned. Sign a new one."""
 
@@ -134,6 +140,10 @@ class ExtrinsicUsurped(ExtrinsicExpired):
 
 class WaitTimedOut(ClientError):
     """A wait for inclusion, finality or a notification timed out. An extrinsic may still be included later."""
+
+
+class NotFinalized(WaitTimedOut):
+    """A change that decides who can read a private task was not finalized in time."""
 
 
 class UnknownTask(ClientError):

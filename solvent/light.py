@@ -9,6 +9,7 @@ the latest finalized block (`solvent.runtime.finality`). While the same validato
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Callable
 from itertools import chain
@@ -24,7 +25,7 @@ from solvent.runtime.block import Header, genesis_header, header_hash, slot_of
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.finality import TrustedSet
-from solvent.runtime.genesis import build_genesis, parse_genesis
+from solvent.runtime.genesis import GenesisError, build_genesis, parse_genesis
 from solvent.runtime.known_answers import validate_library
 from solvent.runtime.pallets import session, system, timestamp
 from solvent.runtime.pallets.session import Session
@@ -90,7 +91,8 @@ class LightClient:
             raise
         except (SolventError, AttributeError, KeyError, TypeError) as error:
             raise BadAnswer(f"the node's proof is invalid: {error}") from None
-        self._require_fresh(header_hash(self._head))
+        if self._max_age < math.inf:
+            self._require_fresh(header_hash(self._head))
         return self._head
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY) -> Any:
@@ -111,7 +113,10 @@ class LightClient:
     def _first_state(self) -> State:
         """Return the genesis state, rebuilt from the node's genesis file and verified."""
         if self._genesis is None:
-            state = build_genesis(parse_genesis(json.dumps(self.client.call("chain_getGenesis"))))
+            try:
+                state = build_genesis(parse_genesis(json.dumps(self.client.call("chain_getGenesis"))))
+            except GenesisError as error:
+                raise BadAnswer(f"the node's genesis file is invalid: {error}") from None
             root = merkle.update(lambda path: None, state.changes()).root
             if header_hash(genesis_header(root)) != self.genesis_hash:
                 raise BadAnswer(f"the node is on another network: its genesis hash is not 0x{self.genesis_hash.hex()}")

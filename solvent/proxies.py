@@ -68,4 +68,9 @@ def list_proxies(chain: Reader, account: bytes) -> tuple[caps.Proxy, ...]:
 
 def find_worker_key(chain: Reader, account: bytes) -> bytes | None:
     """Return the key of an account's worker proxy, or None."""
-    return next((listed.key for listed in list_proxies(chain, account) if listed.kind == caps.WORKER), None)
+    return get_worker_key(list_proxies(chain, account))
+
+
+def get_worker_key(proxies: tuple[caps.Proxy, ...]) -> bytes | None:
+    """Return the key of the worker proxy among an account's proxies, or None."""
+    return next((listed.key for listed in proxies if listed.kind == caps.WORKER), None)

@@ -23,6 +23,7 @@ from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import ChildProcesses
 from solvent.cli.service import Service
+from solvent.known_networks import forget_network
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
@@ -179,6 +180,7 @@ def run_development(
             node = Node(config, on_block, watch_workers(folder) if workers else None, own_workers)
 
             def start() -> None:
+                forget_network(local_url(serving.rpc_interface, node.rpc_port))
                 print_welcome(node, folder)
                 if workers:
                     url = local_url(serving.rpc_interface, node.rpc_port)

@@ -26,7 +26,8 @@ from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
 from solvent.connection.outdated_runtime import describe_outdated_runtime
-from solvent.node.config import has_one_author, http_url
+from solvent.known_networks import forget_network
+from solvent.node.config import has_one_author, http_url, local_url
 from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import LATEST, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
@@ -42,7 +43,7 @@ SECTIONS = {
     "Test validators": ("--alice", "--bob", "--charlie", "--dave", "--eve", "--ferdie"),
     "Peers": (
         *("--bootnodes", "--reserved-nodes", "--reserved-only"),
-        *("--port", "--listen-addr", "--public-addr", "--connections-per-address"),
+        *("--port", "--listen-addr", "--public-addr", "--connections-per-address", "--relay-bandwidth"),
     ),
     "Syncing and pruning": ("--sync", "--checkpoint", "--state-pruning", "--blocks-pruning"),
     **SERVING_SECTIONS,
@@ -194,6 +195,7 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
     warn_of_outdated_runtime(node.ledger)
 
     def welcome() -> None:
+        forget_network(local_url(config.node.rpc_host, node.rpc_port))
         say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
         say(f"Name     {name}, {'full node' if config.keys is None else 'validator'}, process {os.getpid()}")
         for signer in config.keys.signers if config.keys else ():

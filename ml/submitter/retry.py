@@ -52,6 +52,8 @@ def describe_obstacle(error: BaseException) -> str:
     """Describe an error that is temporary; return an empty string for any other."""
     if isinstance(error, errors.NodeUnreachable):
         return "The node does not answer"
+    if isinstance(error, errors.NotFinalized | errors.StaleHead):
+        return f"Waiting for finality ({error})"
     if isinstance(error, errors.WaitTimedOut | errors.ExtrinsicExpired):
         return "No block has included the call yet"
     if isinstance(error, MarketBusy):

@@ -70,6 +70,7 @@ from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.results import PROVEN, Trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
+from solvent.proven import expect_development_chain
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
@@ -553,6 +554,8 @@ def connect(account: str | bytes | None, node: Client | str | None) -> tuple[byt
         raise InvalidRequest(
             f"`account` is missing: give the secret of the paying account on the chain at {client.url}"
         )
+    if not account:
+        expect_development_chain(client)
     account = account or DEVELOPMENT_ACCOUNT
     secret_key = seed_of(account) if isinstance(account, str) else require_seed(account)
     return secret_key, client

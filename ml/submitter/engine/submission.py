@@ -33,6 +33,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.submitter.tasks.results import locate_end
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import locate
+from solvent.proven import note_network
 from solvent.proxies import batch_all
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
@@ -102,6 +103,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     :raises InsufficientBalance: before anything is uploaded.
     :raises ChainRefused: if the chain rejects a call, or would not place the data.
     """
+    note_network(client)
     require_kept_private(client, spec, allowlist)
     sender = sender or client
     state = state or {}

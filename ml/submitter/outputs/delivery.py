@@ -28,7 +28,7 @@ from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.retry import Waiting, is_transient
-from solvent.ml.submitter.tasks.private_tasks import lacks_newest_key, restore_keys
+from solvent.ml.submitter.tasks.private_tasks import has_kept_keys, lacks_newest_key, restore_keys
 from solvent.ml.submitter.tasks.results import End, fetch_end, keep_end, kept_folder, read_layout
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
@@ -39,6 +39,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Session, read_options
 from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.proven import read_task
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
@@ -108,7 +109,7 @@ class Delivery:
 
     def secure(self, task_id: bytes) -> Generator[Waiting, None, bool]:
         """Take the next step for a task, and return whether the final state of its unsettled proof is downloaded."""
-        task: Task | None = self._client.read(tasks.TASKS, task_id)
+        task = read_task(self._client, task_id)
         if task is None:
             return False
         proof: Proof | None = None
@@ -171,7 +172,8 @@ class Delivery:
         yield from self._notify_once(task_id, _Notice.BASE_MODEL, text)
 
     def _is_base_model_wanted(self, task_id: bytes) -> bool:
-        if not read_options(self._session, task_id).base_url:
+        # The upload is not encrypted, and a node can claim that any task has a base model.
+        if has_kept_keys(task_id) or not read_options(self._session, task_id).base_url:
             return False
         placement = self._client.read(blobs.PLACEMENTS, task_id)
         if placement is not None and placement.status == blobs.PLACED:

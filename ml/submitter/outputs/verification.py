@@ -10,7 +10,7 @@ from enum import StrEnum
 from solvent.amounts import show_amount
 from solvent.certificates.pools import describe_replaced
 from solvent.client import Client
-from solvent.errors import InsufficientBalance
+from solvent.errors import InsufficientBalance, UnknownTask
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.outputs.delivery import Delivery
@@ -22,6 +22,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.inputs.private_tasks import find_readers
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
+from solvent.proven import read_task
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
@@ -129,7 +130,9 @@ class Verification(Whistleblower):
         return self.result is not None
 
     def _read_chain(self) -> tuple[Task, Board | None, Proof | None]:
-        task = self._client.read(tasks.TASKS, self.task_id)
+        task = read_task(self._client, self.task_id)
+        if task is None:
+            raise UnknownTask(f"the chain has no task 0x{self.task_id.hex()}")
         board = self._client.read(proofs.AUDITS, self.task_id)
         proof = self._client.read(proofs.PROOFS, self.task_id)
         return task, board, proof

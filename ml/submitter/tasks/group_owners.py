@@ -10,6 +10,7 @@ from solvent.client import Client
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.proven import is_development_chain
 from solvent.runtime.crypto import to_ss58
 from solvent.text_files import read_text_file
 
@@ -23,7 +24,7 @@ def require_known_owner(client: Client, group: str, owner: bytes, submitter: byt
         if known == address:
             return
         # Development chains share a genesis hash, so the record may be of another one.
-        if owner != submitter and client.call("system_chainType") != "Development":
+        if owner != submitter and not is_development_chain(client):
             raise InvalidRequest(
                 f"group {group!r} belonged to {known}, and now belongs to {address}, whose workers would read your "
                 f"data. Name other readers or, if you trust the new owner, delete {file}"

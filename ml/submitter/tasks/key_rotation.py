@@ -14,7 +14,14 @@ from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest
 from solvent.ml.submitter.retry import is_transient
-from solvent.ml.submitter.tasks.private_tasks import add_kept_keys, find_proxies, get_group_name, require_readers
+from solvent.ml.submitter.tasks.private_tasks import (
+    add_kept_keys,
+    find_proxies,
+    get_group_name,
+    read_group,
+    require_readers,
+)
+from solvent.proven import read_proven, require_proven
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, proofs, tasks, workers
@@ -32,7 +39,10 @@ logger = get_logger("solvent.keys")
 
 def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
     """Return a task's readers that have left its group; none if all have, since a key needs a reader."""
-    group: groups.Group | None = client.read(groups.GROUPS, readers.group) if readers.group else None
+    return _compute_leavers(read_group(client, readers.group) if readers.group else None, readers)
+
+
+def _compute_leavers(group: groups.Group | None, readers: groups.Readers) -> set[bytes]:
     members = set(group.members) if group else set()
     allowlisted = {key.account for key in readers.keys} - {readers.submitter}
     leavers = allowlisted - members
@@ -43,11 +53,7 @@ def change_keys(
     client: Client, secret_key: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
-    readers = require_readers(client, task_id)
-    if readers.submitter != account_of(secret_key):
-        raise ChainRefused(
-            f"only its submitter {to_ss58(readers.submitter)} can rotate the key of task 0x{task_id.hex()}"
-        )
+    readers = _require_own_readers(client, account_of(secret_key), task_id)
     accounts = [key.account for key in readers.keys]
     for account in without:
         if account not in accounts or account == account_of(secret_key):
@@ -55,14 +61,24 @@ def change_keys(
     return _rotate(client, sender or client, secret_key, task_id, {*without, *find_leavers(client, readers)})
 
 
+def _require_own_readers(client: Client, account: bytes, task_id: bytes) -> groups.Readers:
+    """Return the readers of an account's task. Another's task may have copied its boxes, and list any readers."""
+    readers = require_readers(client, task_id)
+    if readers.submitter != account:
+        raise ChainRefused(
+            f"only its submitter {to_ss58(readers.submitter)} can rotate the key of task 0x{task_id.hex()}"
+        )
+    return readers
+
+
 def rescue_task(client: Client, secret_key: bytes, task_id: bytes, sender: Sender | None = None) -> None:
     """Add a tagged key to this account's open task if it has none, since workers would decline it. Logs a failure."""
     readers: groups.Readers | None = client.read(groups.READERS, task_id)
     if readers is None or not _lacks_tag(readers, secret_key) or not _is_open(client, task_id):
         return
-    leavers = {leaver for leaver in find_leavers(client, readers) if not is_audited_by(client, task_id, [leaver])}
     problem = f"Private task 0x{task_id.hex()} has the untagged key of an older release, which workers decline"
     try:
+        leavers = {leaver for leaver in find_leavers(client, readers) if not is_audited_by(client, task_id, [leaver])}
         _rotate(client, sender or client, secret_key, task_id, leavers)
     except SolventError as error:  # workers that have accepted the task still finish it
         if is_transient(error):
@@ -113,18 +129,17 @@ def _try_rotation(
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
     from solvent.ml.privacy.keys import are_tagged_for, make_key, open_keys, public_keys, seal_keys, tag_key
 
-    readers = require_readers(client, task_id)
+    owner = account_of(secret_key)
+    readers = _require_own_readers(client, owner, task_id)
     accounts = dict.fromkeys(key.account for key in readers.keys)
     remaining = [account for account in accounts if account not in without]
     keys = open_keys(readers, secret_key)
-    # Never the submitter that the chain names: a tag for it would hand it keys that it may only have copied.
-    owner = account_of(secret_key)
     if len(remaining) < len(accounts) or not are_tagged_for(keys, owner):
         if len(keys) >= MAXIMUM_KEYS:  # the chain would only complain of the boxes' size
             raise ChainRefused(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
         keys = (*keys, tag_key(make_key(), owner))
         add_kept_keys(task_id, keys)  # before it is sent, so that it is here after a crash
-        submitter_proxy = client.read(caps.BUDGETS, (readers.submitter, tasks.escrow_reason(task_id)))
+        [submitter_proxy] = read_proven(client, caps.BUDGETS, [(readers.submitter, tasks.escrow_reason(task_id))])
         proxies = find_proxies(client, remaining) | {readers.submitter: submitter_proxy}
         call = groups.ChangeKeys(task_id, seal_keys(keys, remaining, proxies), public_keys(keys)[-1])
         outcome = send_and_wait(sender, secret_key, "groups", call)
@@ -132,16 +147,19 @@ def _try_rotation(
             return None
         if not outcome.ok:
             raise ChainRefused(f"the chain refused the key rotation: {describe_refusal(outcome)}")
+        # The node could drop the call, report success, and leave the removed workers their access.
+        require_proven(client, groups.READERS, task_id, lambda rotated: call.public in rotated.publics)
     add_kept_keys(task_id, keys)
     return len(remaining) - 1  # one is the submitter
 
 
 def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple[bytes, set[bytes]]]:
     """Yield a submitter's open tasks for a group that some but not all readers have left, with those readers."""
+    record = read_group(client, group)
     for task_id, readers in client.items(groups.READERS):
         if readers.group != group or readers.submitter != submitter:
             continue
-        leavers = find_leavers(client, readers)
+        leavers = _compute_leavers(record, readers)
         if leavers and _is_open(client, task_id):
             yield task_id, leavers
 

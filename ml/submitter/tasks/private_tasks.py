@@ -2,6 +2,8 @@
 
 The plain keys are in `keys_folder`, which should be backed up. They are also on chain, encrypted for the submitter and
 the workers, so `restore_keys` can recover them. `solvent.ml.submitter.tasks.key_rotation` replaces them.
+
+Whatever decides who gets a key is read with `solvent.proven`, since the node could name itself.
 """
 
 from __future__ import annotations
@@ -13,14 +15,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
+from solvent.errors import UnknownNetwork
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.proxies import find_worker_key
+from solvent.proven import read_proven
+from solvent.proxies import get_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
-from solvent.runtime.pallets import groups, system, workers
+from solvent.runtime.pallets import caps, groups, system, workers
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.text_files import UnreadableFile, read_text_file
@@ -50,6 +54,12 @@ def get_group_name(named: Sequence[str]) -> str:
     return ""
 
 
+def read_group(client: Client, name: str) -> groups.Group | None:
+    """Return a group, with a proof."""
+    group: groups.Group | None = read_proven(client, groups.GROUPS, [name])[0]
+    return group
+
+
 def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b"") -> Allowlist | None:
     """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `InvalidRequest`."""
     if not named:
@@ -58,10 +68,11 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
         raise InvalidRequest(f"`readers` needs runtime version {PRIVATE_SINCE}; this network runs an older one")
     group_name = get_group_name(named)
     if group_name:
-        group = client.read(groups.GROUPS, group_name)
+        # An estimate has no submitter, and encrypts nothing.
+        group = read_group(client, group_name) if submitter else client.read(groups.GROUPS, group_name)
         if group is None:
             raise InvalidRequest(f"`readers` is {group_name!r}, and the chain has no group of that name")
-        if submitter:  # an estimate has none, and encrypts nothing
+        if submitter:
             require_known_owner(client, group_name, group.owner, submitter)
         members = group.members
     else:
@@ -79,7 +90,7 @@ def list_remaining_workers(client: Client, allowlist: Allowlist) -> tuple[bytes,
     """Return the allowlisted workers that are still in their group. Raises `InvalidRequest` if none is."""
     if not allowlist.group:
         return allowlist.accounts
-    group: groups.Group | None = client.read(groups.GROUPS, allowlist.group)
+    group = read_group(client, allowlist.group)
     members = group.members if group is not None else ()
     remaining = tuple(account for account in allowlist.accounts if account in members)
     if not remaining:
@@ -88,8 +99,12 @@ def list_remaining_workers(client: Client, allowlist: Allowlist) -> tuple[bytes,
 
 
 def find_proxies(client: Client, accounts: Sequence[bytes]) -> dict[bytes, bytes | None]:
-    """Return each reader's worker proxy, which gets the task's keys too, or None."""
-    return {account: find_worker_key(client, account) for account in accounts}
+    """Return the readers' proven worker proxies, which get the task's keys too. An unknown network proves none."""
+    try:
+        proxies = read_proven(client, caps.PROXIES, accounts)
+    except UnknownNetwork:  # the user was warned, and has named the accounts themselves
+        return {}
+    return {account: get_worker_key(listed or ()) for account, listed in zip(accounts, proxies, strict=True)}
 
 
 def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, verifiers_needed: int) -> str:
@@ -156,10 +171,14 @@ def keep_keys(task_id: bytes, keys: Keys) -> None:
     write_atomically(folder / task_id.hex(), lines.encode(), PRIVATE)
 
 
+def has_kept_keys(task_id: bytes) -> bool:
+    """Return whether this machine has a task's keys. Then the task is private, whatever a node says."""
+    return (keys_folder() / task_id.hex()).exists()
+
+
 def add_kept_keys(task_id: bytes, keys: Keys) -> None:
     """Store keys in addition to the local ones, since it is not yet known which the chain will accept."""
-    has_keys = (keys_folder() / task_id.hex()).exists()
-    stored = kept_keys(task_id) if has_keys else ()
+    stored = kept_keys(task_id) if has_kept_keys(task_id) else ()
     keep_keys(task_id, tuple(dict.fromkeys((*keys, *stored))))
 
 
@@ -194,8 +213,8 @@ def lacks_newest_key(client: Client, task_id: bytes) -> bool:
 
 
 def require_readers(client: Client, task_id: bytes) -> groups.Readers:
-    """Return a task's readers and their encrypted keys. Raises `InvalidRequest` if the task is public."""
-    readers: groups.Readers | None = client.read(groups.READERS, task_id)
+    """Return a task's readers and their encrypted keys, with a proof. Raises `InvalidRequest` if it is public."""
+    readers: groups.Readers | None = read_proven(client, groups.READERS, [task_id])[0]
     if readers is None:
         raise InvalidRequest(f"task 0x{task_id.hex()} has no keys: everybody can read it")
     return readers
@@ -203,7 +222,7 @@ def require_readers(client: Client, task_id: bytes) -> groups.Readers:
 
 def require_public(client: Client, task_id: bytes) -> None:
     """Raise `InvalidRequest` unless a public task may start from this task's model."""
-    if client.read(groups.READERS, task_id) is not None:
+    if has_kept_keys(task_id) or client.read(groups.READERS, task_id) is not None:
         raise InvalidRequest(
             f"task 0x{task_id.hex()} is private, and a public task would reveal its model: give `readers`"
         )

@@ -1,0 +1,97 @@
+"""Remembering which voting network answers at a URL, as SSH remembers a host's key.
+
+A node could escape every proof by naming another genesis, such as a development chain's. So the user's genesis hash
+counts, or else the first that this machine saw at the URL. Development chains are not remembered: they prove nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import tempfile
+from collections.abc import Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from solvent.errors import BadArgument
+from solvent.machine.directories import data_path
+from solvent.runtime.codec import decode, encode
+from solvent.runtime.errors import CodecError
+from solvent.runtime.finality import TrustedSet
+from solvent.terminal import get_logger
+from solvent.text_files import UnreadableFile, read_text_file
+
+GENESIS_VARIABLE = "SOLVENT_GENESIS"
+CHECKPOINT_VARIABLE = "SOLVENT_CHECKPOINT"
+LOOPBACK = ("localhost", "127.0.0.1", "::1", "0.0.0.0")
+
+logger = get_logger("solvent.keys")
+
+
+@dataclass(frozen=True)
+class KnownNetwork:
+    """What this machine knows of the network at one URL."""
+
+    genesis: bytes
+    trusted: TrustedSet | None = None
+    """The latest validator set that was verified. It is the next process's checkpoint."""
+    checkpoint: bytes = b""
+    """The user's checkpoint from which ``trusted`` was reached; empty for the genesis."""
+
+
+def read_given_hash(variable: str) -> bytes:
+    """Return the block hash in an environment variable; empty if it is not set. Raises `BadArgument`."""
+    text = os.environ.get(variable, "").strip()
+    if text and not re.fullmatch(r"(0x)?[0-9a-fA-F]{64}", text):
+        raise BadArgument(f"{variable} is {text[:80]!r}; it must be a block hash: 0x and 64 hex digits")
+    return bytes.fromhex(text.removeprefix("0x"))
+
+
+def locate_record(url: str) -> Path:
+    """Return the file that remembers a URL's network. Its name has none of the secrets that a URL can hold."""
+    parts = urlsplit(url)
+    host = "localhost" if parts.hostname in LOOPBACK else re.sub(r"[^\w.]", "-", parts.hostname or "")
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    path = parts.path.strip("/")
+    suffix = f"-{sha256(path.encode()).hexdigest()[:8]}" if path else ""
+    return data_path("known-networks") / f"{host}-{port}{suffix}"
+
+
+def recall_networks(urls: Sequence[str]) -> dict[Path, KnownNetwork]:
+    """Return the networks that were seen at these URLs, by their files. Raises `UnreadableFile`."""
+    return {file: _read_record(file) for file in map(locate_record, urls) if os.path.isfile(file)}  # noqa: PTH113
+
+
+def _read_record(file: Path) -> KnownNetwork:
+    try:
+        fields = {name: bytes.fromhex(text) for name, text in json.loads(read_text_file(file)).items()}
+        trusted = decode(fields["trusted"], TrustedSet) if fields["trusted"] else None
+        return KnownNetwork(fields["genesis"], trusted, fields["checkpoint"])
+    except (AttributeError, CodecError, KeyError, TypeError, ValueError):
+        raise UnreadableFile(f"{file} is damaged; delete it to trust the network that its node names now") from None
+
+
+def remember_network(url: str, network: KnownNetwork) -> None:
+    """Record a URL's network. A failure is only logged, since a worker may have no writable home."""
+    file = locate_record(url)
+    trusted = encode(network.trusted) if network.trusted else b""
+    fields = {"genesis": network.genesis.hex(), "trusted": trusted.hex(), "checkpoint": network.checkpoint.hex()}
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile("w", encoding="ascii", dir=file.parent, prefix=".", delete=False) as draft:
+            json.dump(fields, draft)
+            draft.flush()
+            os.fsync(draft.fileno())
+        Path(draft.name).replace(file)
+    except OSError as error:
+        logger.warning("Cannot remember this network in %s (%s); set %s instead.", file, error, GENESIS_VARIABLE)
+
+
+def forget_network(url: str) -> None:
+    """Forget a URL's network, because the user has started a node there, and so has chosen its genesis."""
+    file = locate_record(url)
+    if os.access(file.parent, os.W_OK):
+        file.unlink(missing_ok=True)

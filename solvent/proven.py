@@ -1,0 +1,275 @@
+"""Reading what decides who gets a private task's keys or plaintext, without trusting the node.
+
+On a voting network such a value comes from a finalized block, with a proof that leads to the genesis which
+`solvent.known_networks` expects. That genesis alone says whether the chain is a development chain, which is read as
+usual. The node's unproven answers only tell how long to wait for finality.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import Any
+
+from solvent.client import NO_KEY, Client
+from solvent.connection.transport import split_urls
+from solvent.errors import BadAnswer, NotFinalized, RateLimited, RpcFailed, StaleHead, UnknownNetwork
+from solvent.extrinsics.arguments import storage_key
+from solvent.extrinsics.balance_checks import Reader
+from solvent.known_networks import (
+    CHECKPOINT_VARIABLE,
+    GENESIS_VARIABLE,
+    KnownNetwork,
+    locate_record,
+    logger,
+    read_given_hash,
+    recall_networks,
+    remember_network,
+)
+from solvent.light import MAX_AGE_SECONDS, LightClient
+from solvent.outcomes import bytes_of_hex, decode_entry, decode_proof, hex_of_bytes
+from solvent.runtime.block import Header, header_hash
+from solvent.runtime.errors import SolventError
+from solvent.runtime.merkle import verify_multiproof
+from solvent.runtime.pallets import system, tasks, timestamp
+from solvent.runtime.parameters import BlockParameters
+from solvent.runtime.state import Map
+from solvent.text_files import UnreadableFile
+
+FINALITY_SECONDS = 120.0
+"""How long to wait for a value's block to be finalized."""
+MAX_AGE_SLOTS = 10
+"""A block counts as recent for a minute, or for so many slots on a slow network."""
+RETRY_SECONDS = 10.0
+"""How long a node may fail to prove anything: it can be catching up after a failover, or have just pruned a state."""
+POLL_SECONDS = 1.0
+"""The shortest time between two requests for the latest finalized block."""
+
+_creating = threading.Lock()
+
+
+def read_proven(chain: Reader, descriptor: Map[Any, Any], keys: Sequence[Any]) -> list[Any]:
+    """Return entries of a map as a recent finalized block has them, once the latest changes are final.
+
+    :raises UnknownNetwork: The node names another genesis than expected.
+    :raises BadAnswer: A proof is invalid, or its block is too old (`StaleHead`).
+    :raises NotFinalized: The changes were not finalized in time.
+    """
+    claimed = [chain.read(descriptor, key) for key in keys]
+    prover = _find_prover(chain)
+    if prover is None:
+        return claimed
+    max_age = max(MAX_AGE_SECONDS, MAX_AGE_SLOTS * prover.blocks.slot_milliseconds / 1000)
+    return prover.prove(descriptor, keys, lambda values: values == claimed, max_age)
+
+
+def require_proven(chain: Reader, descriptor: Map[Any, Any], key: Any, holds: Callable[[Any], bool]) -> None:
+    """Wait until a finalized block proves something that was read of an entry. Raises as `read_proven` does.
+
+    The block may be of any age, so a wrong clock cannot make a worker miss a duty. Use this only where it is harmless
+    to act on what was true once.
+
+    :param holds: Returns whether an existing entry is as it was read.
+    """
+
+    def is_confirmed(values: list[Any]) -> bool:
+        return values[0] is not None and holds(values[0])
+
+    prover = _find_prover(chain)
+    if prover is not None and not is_confirmed(prover.prove(descriptor, [key], is_confirmed, math.inf)):
+        raise BadAnswer(
+            f"the finalized chain contradicts the node's {descriptor.pallet}.{descriptor.name}: the entry has just "
+            "changed, or the node lies; if this recurs, use another node"
+        )
+
+
+def read_task(chain: Reader, task_id: bytes) -> tasks.Task | None:
+    """Read a task, and check its spec against its id, which needs no proof. Raises `BadAnswer`."""
+    task: tasks.Task | None = chain.read(tasks.TASKS, task_id)
+    if task is not None and tasks.compute_task_id(task.spec) != task_id:
+        raise BadAnswer(f"the node sent a spec that does not hash to task {hex_of_bytes(task_id)}; use another node")
+    return task
+
+
+def is_development_chain(chain: Reader) -> bool:
+    """Return whether the expected genesis is that of a chain with one author. Raises `UnknownNetwork`."""
+    return _find_prover(chain) is None
+
+
+def expect_development_chain(chain: Reader) -> None:
+    """Have proven reads fail on any other chain. Call it if only the node's word led to a well-known secret key."""
+    if isinstance(chain, Client):
+        _attach_prover(chain).expects_development = True
+
+
+def note_network(chain: Reader) -> None:
+    """Remember a voting network at first sight, and warn if its URL had another. This needs no proof."""
+    if not isinstance(chain, Client):
+        return
+    try:
+        prover = _attach_prover(chain)
+        if not prover.doubt and not chain.read(system.PARAMETERS).block.instant_finality:
+            prover.remember()
+    except UnreadableFile as error:  # no reason to hold up a public task
+        logger.warning("%s", error)
+
+
+def _find_prover(chain: Reader) -> Prover | None:
+    """Return the prover of a node's answers; None on a development chain, or for a chain within this process."""
+    if not isinstance(chain, Client):
+        return None
+    prover = _attach_prover(chain)
+    if prover.expects_development and (prover.doubt or not prover.blocks.instant_finality):
+        raise BadAnswer(
+            f"the node at {chain.active_url} calls itself a development chain, but a voting network is expected "
+            "there, and anybody could read a private task of the default account; pass `account`"
+        )
+    if prover.doubt:
+        raise UnknownNetwork(prover.doubt)
+    if prover.blocks.instant_finality:
+        return None
+    prover.remember()
+    return prover
+
+
+def _attach_prover(client: Client) -> Prover:
+    with _creating:
+        if client._prover is None:
+            client._prover = Prover(client)
+        return client._prover
+
+
+class Prover:
+    """Follows one client's finalized chain, from what this machine knows of it. Mutable; any thread may use it."""
+
+    def __init__(self, client: Client) -> None:
+        self.expects_development = False
+        """Whether the client signs with a development chain's default account."""
+        self._client = client
+        self._following = threading.Lock()
+        self._head: Header | None = None
+        self._followed_at = -math.inf
+        self._saved: KnownNetwork | None = None
+
+    @cached_property
+    def doubt(self) -> str:
+        """Why the node's network is not the expected one; empty if it is. The first use logs that."""
+        claimed = self._client.genesis_hash()
+        given = read_given_hash(GENESIS_VARIABLE)
+        known = {} if given else recall_networks(split_urls(self._client.url))
+        if given not in (b"", claimed):
+            expected = f"{GENESIS_VARIABLE} is {hex_of_bytes(given)}. Use another node"
+        elif known and all(network.genesis != claimed for network in known.values()):
+            file, network = next(iter(known.items()))
+            expected = (
+                f"this machine saw {hex_of_bytes(network.genesis)} there. If its founder confirms that the network was "
+                f"founded again, delete {file} or set {GENESIS_VARIABLE}"
+            )
+        else:
+            return ""
+        doubt = f"the node at {self._client.active_url} names the genesis {hex_of_bytes(claimed)}, but {expected}"
+        logger.warning("Private tasks are restricted, because %s.", doubt)
+        return doubt
+
+    @cached_property
+    def light(self) -> LightClient:
+        """The light client, which resumes from the latest validator set that was verified here."""
+        checkpoint = read_given_hash(CHECKPOINT_VARIABLE)
+        sets = [known.trusted for known in self._recall() if known.trusted and checkpoint in (b"", known.checkpoint)]
+        trusted = max(sets, key=lambda known: known.number, default=None)
+        return LightClient(self._client, self._client.genesis_hash(), checkpoint or None, trusted, math.inf)
+
+    @cached_property
+    def blocks(self) -> BlockParameters:
+        """The block parameters of the verified genesis."""
+        return system.parameters(self.light._first_state()).block
+
+    def _recall(self) -> list[KnownNetwork]:
+        known = recall_networks(split_urls(self._client.url)).values()
+        return [network for network in known if network.genesis == self._client.genesis_hash()]
+
+    def remember(self) -> None:
+        """Record the genesis, unless that was done."""
+        if self._saved is None:
+            self._saved = KnownNetwork(self._client.genesis_hash())
+            if not self._recall():
+                remember_network(self._client.active_url, self._saved)
+
+    def prove(
+        self, descriptor: Map[Any, Any], keys: Sequence[Any], is_awaited: Callable[[list[Any]], bool], max_age: float
+    ) -> list[Any]:
+        """Return proven entries as soon as they are the awaited ones, or the node's present best block is final."""
+        best = self._client.header().number
+        began = proven_at = time.monotonic()
+        while True:
+            try:
+                head = self._follow()
+                values = self._read_at(head, descriptor, keys, max_age)
+            except RateLimited:
+                raise
+            except (BadAnswer, RpcFailed) as error:
+                if time.monotonic() >= proven_at + RETRY_SECONDS:
+                    raise self._explain(descriptor, error) from None
+            else:
+                proven_at = time.monotonic()
+                if is_awaited(values) or head.number >= best:
+                    return values
+                if proven_at >= began + FINALITY_SECONDS:
+                    raise NotFinalized(
+                        f"a change of {descriptor.pallet}.{descriptor.name} in block {best} or before was not "
+                        f"finalized within {FINALITY_SECONDS:g} seconds; try again, or use another node"
+                    )
+            time.sleep(POLL_SECONDS)
+
+    def _explain(self, descriptor: Map[Any, Any], error: SolventError) -> BadAnswer:
+        problem = f"private tasks need a proof of {descriptor.pallet}.{descriptor.name}, and there is none: {error}"
+        if isinstance(error, StaleHead):
+            return StaleHead(problem)
+        file = locate_record(self._client.active_url)
+        return BadAnswer(f"{problem}. Use another node or, if the network was restarted from genesis, delete {file}")
+
+    def _follow(self) -> Header:
+        """Return the latest finalized header, and record each new validator set."""
+        with self._following:
+            if self._head is None or time.monotonic() >= self._followed_at + POLL_SECONDS:
+                self._head = self.light.follow()
+                self._followed_at = time.monotonic()
+                self._save_validators()
+            return self._head
+
+    def _save_validators(self) -> None:
+        trusted = self.light.trusted
+        saved = self._saved.trusted if self._saved else None
+        if trusted is not None and (saved is None or saved.set_id != trusted.set_id):
+            self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
+            remember_network(self._client.active_url, self._saved)
+
+    def _read_at(self, head: Header, descriptor: Map[Any, Any], keys: Sequence[Any], max_age: float) -> list[Any]:
+        """Read entries and the block's time with one proof."""
+        places = [storage_key(descriptor, key) for key in keys]
+        clock = storage_key(timestamp.NOW, NO_KEY)
+        entries = _fetch_entries(self._client, head, {clock, *places})
+        age = time.time() - decode_entry(timestamp.NOW, entries[clock]) / 1000
+        if age > max_age:
+            raise StaleHead(
+                f"the node's latest finalized block is {age:.0f} seconds old, and at most {max_age:g} are allowed; "
+                "check this machine's clock, or use another node"
+            )
+        return [decode_entry(descriptor, entries[place]) for place in places]
+
+
+def _fetch_entries(client: Client, head: Header, places: set[bytes]) -> dict[bytes, bytes | None]:
+    """Return the verified values of storage keys after a trusted block. Raises `BadAnswer`."""
+    asked = [[hex_of_bytes(place) for place in sorted(places)], hex_of_bytes(header_hash(head))]
+    change_sets, proof = client.batch([("state_queryStorageAt", asked), ("state_getReadProof", asked)])
+    try:
+        changes = change_sets[0]["changes"]
+        entries = {bytes_of_hex(key): None if value is None else bytes_of_hex(value) for key, value in changes}
+    except (LookupError, TypeError, ValueError):
+        raise BadAnswer("the node sent malformed storage values") from None
+    if entries.keys() != places or not verify_multiproof(head.state_root, entries, decode_proof(proof)):
+        raise BadAnswer(f"the node's storage proof does not match block {head.number}")
+    return entries
