@@ -40,10 +40,15 @@ from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
-from solvent.ml.workers.inputs.private_tasks import blobs_of, find_readers, naming_of
+from solvent.ml.workers.inputs.private_tasks import (
+    blobs_of,
+    find_readers,
+    naming_of,
+    require_real_proof,
+    require_unserved,
+)
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
-from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
@@ -55,6 +60,7 @@ from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse, explain_risk
 from solvent.pacing import due_at
+from solvent.proven import read_task
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game
@@ -110,6 +116,15 @@ class Solver(HasStrategy):
         """Checks what verifiers report about tolerant tasks, and keeps all players."""
         self.strategy = strategy
 
+    @property
+    def states_url(self) -> str:
+        """Where the session's folder is served; empty if it is not."""
+        return self.session.secrecy.served_at
+
+    @states_url.setter
+    def states_url(self, url: str) -> None:
+        self.session.secrecy.served_at = url
+
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
         task_ids = refresh_registration(self.session, ROLE, self.offer)
@@ -157,7 +172,7 @@ class Solver(HasStrategy):
         """Return those of the tasks whose solver this account still is."""
         own_tasks = {}
         for task_id in task_ids:
-            task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+            task = read_task(self.session.chain, task_id)
             if task is not None and task.solver == self.session.account:
                 own_tasks[task_id] = task
         return own_tasks
@@ -175,7 +190,7 @@ class Solver(HasStrategy):
 
     def _work(self, task_id: bytes, status: str) -> bool:
         """Do what a task asks of its solver, unless the job before this one just did it."""
-        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+        task = read_task(self.session.chain, task_id)
         if task is None or task.status != status:
             return False
         handlers = {ASSIGNED: self._accept, TRAINING: self._train, AUDITING: self._answer, DISPUTED: self._defend}
@@ -208,12 +223,8 @@ class Solver(HasStrategy):
         return self._admitted[task_id]
 
     def _require_unserved_if_private(self, task_id: bytes) -> None:
-        is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
-        if is_served and find_readers(self.session, task_id) is not None:
-            raise TaskRefused(
-                f"task {task_id.hex()} is private, and this solver serves its folder at "
-                f"{self.states_url}: omit --states-url to work on private tasks"
-            )
+        if self.states_url and find_readers(self.session, task_id) is not None:
+            require_unserved(self.session, task_id)
 
     def _choose_format(self, task_inputs: TaskInputs) -> TaskInputs:
         # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
@@ -518,6 +529,7 @@ class Solver(HasStrategy):
     def _player(self, task_id: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
         store = self._store_of(task_id, task)
         task_inputs = self.inputs_of(task_id, task)
+        require_real_proof(self.session, task_id, store.proof)
         if dispute.kind == disputes.REPORT:
             return self.auditor.player(task_id, task.spec, store.proof, dispute, game)
         build = partial(self._build_defender, task_inputs, store, dispute, game)

@@ -27,6 +27,7 @@ from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.profiles.storage import AT_WORK
@@ -164,7 +165,7 @@ class Verifier(HasStrategy):
 
     def _work(self, task_id: bytes, status: str) -> bool:
         """Do what an audit asks of its verifier, unless the job before this one just did it."""
-        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+        task = read_task(self.session.chain, task_id)
         audit = self._audit(task_id)
         with self.session.reservations.working(task_id):
             if task is None or audit is None or audit.status != status:

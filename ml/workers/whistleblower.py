@@ -34,6 +34,7 @@ from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet, is_unaudited
@@ -148,7 +149,7 @@ class Whistleblower(HasStrategy):
         return hash_tagged(b"solvent:recheck", self.session.secret_key + b"order" + task_id)
 
     def _work(self, task_id: bytes, act: Callable[[bytes, Task, Board, Proof], bool]) -> bool:
-        task: Task | None = self.session.chain.read(tasks.TASKS, task_id)
+        task = read_task(self.session.chain, task_id)
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if task is None or board is None or proof is None or not proof.attempt == board.attempt == task.attempt:

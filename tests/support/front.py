@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import random
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -36,6 +36,8 @@ class Front:
     """Decides which submissions are lost, lose their response, or reach the node twice: a sixth each."""
     methods: list[str] = field(default_factory=list)
     """The JSON-RPC methods that it was asked for."""
+    rewrite: Callable[[str, list[Any], Any], Any] | None = None
+    """Returns the result to send instead of the node's, given a call's method, parameters and true result."""
 
     def answer(self, node: httpx.Client, verb: str, path: str, headers: dict[str, str], body: bytes) -> httpx.Response:
         sent = json.loads(body) if verb == "POST" else []
@@ -59,7 +61,18 @@ class Front:
         if self.dies_after in methods:
             self.is_down = True
             return httpx.Response(502, text="<html>")
+        if self.rewrite and methods and response.is_success:
+            return httpx.Response(200, json=_rewrite_results(self.rewrite, sent, response.json()))
         return httpx.Response(200, json=response.json() | self.health) if path == "/health" else response
+
+
+def _rewrite_results(rewrite: Callable[[str, list[Any], Any], Any], sent: Any, answered: Any) -> Any:
+    calls = {call["id"]: call for call in (sent if isinstance(sent, list) else [sent])}
+    for answer in answered if isinstance(answered, list) else [answered]:
+        if "result" in answer:
+            call = calls[answer["id"]]
+            answer["result"] = rewrite(call["method"], call.get("params", []), answer["result"])
+    return answered
 
 
 @contextmanager

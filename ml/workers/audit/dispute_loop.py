@@ -14,10 +14,12 @@ from functools import partial
 from typing import Protocol
 
 from solvent.ml.dispute import Challenger
+from solvent.ml.workers.inputs.private_tasks import is_opened
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import Session
+from solvent.proven import require_proven
 from solvent.runtime.block import Header, header_hash
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal
 from solvent.runtime.dispute.moves import Level, Move, Phase
 from solvent.runtime.dispute.records import Game
@@ -84,7 +86,7 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     def add_move(turn: Turn) -> bool:
         if len(moves) == MAX_MOVES_AT_ONCE or (moves and turn.takes_replay):
             return False
-        player = player_of(turn.dispute, turn.game)
+        player = _build_player(session, task_id, turn, player_of)
         move = session.compute.run(task_id, player.next_move, turn.game)
         if move is not None:
             moves.append((turn, move))
@@ -99,11 +101,29 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     return False
 
 
+def _build_player(session: Session, task_id: bytes, turn: Turn, player_of: PlayerOf) -> Player:
+    """Return a turn's player. In a private task the turn must be final first, since a move publishes plaintext."""
+    if not is_opened(session, task_id):
+        player = player_of(turn.dispute, turn.game)
+        if not is_opened(session, task_id):  # building it may have fetched the task's keys
+            return player
+    subject = _identify(replace(turn.dispute, task=task_id))
+    require_proven(session.chain, disputes.GAMES, turn.number, lambda game: game == turn.game)
+    require_proven(session.chain, disputes.DISPUTES, turn.number, lambda final: _identify(final) == subject)
+    return player_of(turn.dispute, turn.game)
+
+
+def _identify(dispute: Dispute) -> tuple[object, ...]:
+    """Return what a dispute is about, and its parties. Its clocks can change without a move."""
+    parties = (dispute.challenger, dispute.defender)
+    return dispute.task, dispute.attempt, dispute.kind, dispute.segment, dispute.part, parties
+
+
 def _replay_ahead(session: Session, task_id: bytes, turns: Sequence[Turn], player_of: PlayerOf) -> None:
     """Replay for the roots that defenders have posted. Else one could hold back its reveal until the time is over."""
     for turn in turns:
         if turn.dispute.challenger == session.account and is_first_reveal(turn.game):
-            player = player_of(turn.dispute, turn.game)
+            player = _build_player(session, task_id, turn, player_of)
             if isinstance(player, Challenger):
                 session.compute.run(task_id, player.prepare, turn.game)
 

@@ -11,9 +11,9 @@ from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, rev
 from solvent.ml.workers.inputs.private_tasks import can_read
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session
+from solvent.proven import read_task
 from solvent.runtime.pallets import profiles, tasks
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
-from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 
 
@@ -29,7 +29,7 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     """Do a profiling verifier's next duty, unless the previous job just did. Return whether anything was done."""
     session = auditor.session
     key = ProfileKey(task_id, auditor.session.account)
-    task: Task | None = session.chain.read(tasks.TASKS, task_id)
+    task = read_task(session.chain, task_id)
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
     if task is None or profile is None or profile.status != stage:
         return False
@@ -70,7 +70,7 @@ def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     claim.
     """
     session = auditor.session
-    task: Task | None = session.chain.read(tasks.TASKS, task_id)
+    task = read_task(session.chain, task_id)
     if task is None or task.status != tasks.PROFILING:
         return False
     key = ProfileKey(task_id, session.chain.read(profiles.LATEST, task_id) or b"")

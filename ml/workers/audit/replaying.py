@@ -22,6 +22,7 @@ from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
 from solvent.ml.workers.audit.result_cache import ResultCache
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
+from solvent.ml.workers.inputs.private_tasks import require_real_proof
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.commitments import tensor_bytes
@@ -275,6 +276,7 @@ class Replayer:
         task_inputs = self.inputs_of(task_id, spec)
         if segment == 0:
             return task_inputs.start()
+        require_real_proof(self.session, task_id, proof)
         root = proof.checkpoints[segment - 1]
         try:
             return task_inputs.store.load(checkpoint_steps(spec)[segment - 1], root)

@@ -37,10 +37,12 @@ from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import CallFailed, Session
+from solvent.proven import require_proven
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
+from solvent.runtime.pallets.disputes.demands import placement_name
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
 from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
@@ -204,7 +206,13 @@ def _fetch_placed(
             raise StateMissing(key.segment, str(error), demand.placement, index, item.size) from None
         if sealed is not None:
             size = tensor_bytes(dtype, shape)
-            data = _unseal(secret_key, key, demand.placement, index, data, size, sealed.tensors[index])
+            try:
+                data = _unseal(secret_key, key, demand.placement, index, data, size, sealed.tensors[index])
+            except StateForged:  # its evidence publishes keystream, so an honest state must not get it
+                require_proven(session.chain, disputes.SEALED, demand.placement, lambda final: final == sealed)
+                require_proven(session.chain, blobs.ITEMS, demand.placement, lambda final: final == items)
+                _require_own_placement(key, demand)
+                raise
         state[name] = np.frombuffer(data, DTYPES[dtype]).reshape(shape).copy()
     if compute_state_root(state) != root:
         raise ArtifactError(f"the tensors placed for segment {key.segment} are not state {root.hex()}")
@@ -438,20 +446,33 @@ def _place(
 ) -> None:
     """Upload a demanded state, and answer its demand unless that was done."""
     step = checkpoint_steps(spec)[key.segment - 1]
-    state = store.load(step, store.roots()[step])
+    root = store.roots()[step]
+    state = store.load(step, root)
     contents = (tensor_content(state[tensor]) for tensor in sorted(state))
     roots = list_roots(state)
-    answer = _hand_over(session, shared, key, demand.placement, contents, roots)
+    answer = _hand_over(session, shared, key, demand, root, contents, roots)
     if not demand.answered:
         session.call("disputes", answer)
         session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(roots))
+
+
+def _require_own_placement(key: disputes.DemandKey, demand: disputes.Demand) -> None:
+    """Check that a placement is of this state alone. Its id is a hash, so the answer need not wait for finality."""
+    if demand.placement != placement_name(key, demand.attempt, demand.number):
+        raise BadAnswer(f"the node names another state's placement for segment {key.segment}; use another node")
+
+
+def _registers(attempt: int, segment: int, root: bytes, proof: Proof) -> bool:
+    """Return whether a proof is of this attempt, and has this root before the segment."""
+    return proof.attempt == attempt and proof.checkpoints[segment - 1] == root
 
 
 def _hand_over(
     session: Session,
     shared: Blobs,
     key: disputes.DemandKey,
-    placement: bytes,
+    demand: disputes.Demand,
+    state_root: bytes,
     contents: Iterable[bytes],
     roots: tuple[bytes, ...],
 ) -> disputes.PlaceState | disputes.PlaceSealed:
@@ -461,8 +482,14 @@ def _hand_over(
         for content, root in zip(contents, roots, strict=True):
             shared.put_blob(content, session.secret_key, root)
         return disputes.PlaceState(key.task, key.segment, roots)
+    # Two states under one placement would share a keystream, and the node may know one of them.
+    _require_own_placement(key, demand)
+    require_proven(session.chain, proofs.PROOFS, key.task, partial(_registers, demand.attempt, key.segment, state_root))
+    placement = demand.placement
     plain = shared.blobs if isinstance(shared, SealedBlobs) else shared
     answered: disputes.Sealed | None = session.chain.read(disputes.SEALED, placement)  # maybe before a rotation
+    if answered is not None:
+        require_proven(session.chain, disputes.SEALED, placement, lambda final: final == answered)
     secret_key = derive_holders_secret(keys) if answered is None else find_holders_secret(keys, answered.public)
     sealed = (seal_tensor(secret_key, placement, item, content) for item, content in enumerate(contents))
     stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)

@@ -7,6 +7,14 @@ worker knows of a private task from serving another:
 1. A new job needs keys that are tagged for the task's submitter (`solvent.ml.privacy.keys`).
 2. Whatever is decrypted stays in the task's own folder, and never joins the downloads that tasks share.
 3. That folder's key file names the submitter. The folder serves no other task that comes to have the same id.
+
+Nor is the node trusted. Specs and programs are checked by their hashes. These are acted on only once a finalized block
+proves them (`solvent.proven`), since an invented one would make the worker publish plaintext:
+
+- a task's readers, or the node could invent a task with copied boxes;
+- its proof, or the node could choose the states that are replayed on the samples;
+- its disputes, whose moves open values;
+- the holders' copy of a state, whose rejection publishes keystream.
 """
 
 from __future__ import annotations
@@ -21,10 +29,13 @@ from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.inputs.accepted_jobs import has_accepted
+from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
+from solvent.proven import is_development_chain, require_proven
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import groups
+from solvent.runtime.pallets import groups, proofs
+from solvent.runtime.pallets.proofs import Proof
 
 SAMPLES_FILE = "samples"
 """The file in a private task's folder that has its decrypted samples."""
@@ -110,13 +121,46 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
         if not stored.keys:
             raise
         keys = stored.keys
-    # A job that an older release accepted has untagged keys. To abandon it would cost the stake.
-    if not (stored.submitter or _are_submitters(session, keys, readers) or has_accepted(session, task_id)):
+    if not (stored.submitter or _are_submitters(session, keys, readers) or _is_older_job(session, task_id, stored)):
         raise UntaggedKeys(task_id, readers.submitter)
     if stored != _StoredKeys(keys, readers.submitter):
+        require_unserved(session, task_id)
+        owned = (readers.submitter, readers.publics)
+        require_proven(session.chain, groups.READERS, task_id, lambda final: (final.submitter, final.publics) == owned)
         text = "\n".join(key.hex() for key in keys) + SUBMITTER_LABEL + readers.submitter.hex()
         write_atomically(session.folder / task_id.hex() / KEY_FILE, text.encode(), PRIVATE)
+    session.secrecy.opened.add(task_id)
     return keys
+
+
+def require_unserved(session: Session, task_id: bytes) -> None:
+    """Raise `TaskRefused` for a private task if others can read this worker's folder."""
+    url = session.secrecy.served_at
+    if url and not url.startswith("file:"):  # that is for this machine alone
+        raise TaskRefused(
+            f"task {task_id.hex()} is private, and this solver serves its folder at {url}: "
+            "omit --states-url to work on private tasks"
+        )
+
+
+def is_opened(session: Session, task_id: bytes) -> bool:
+    """Return whether this worker may have decrypted anything of a task. No answer of the node can deny that."""
+    return task_id in session.secrecy.opened or (session.folder / task_id.hex() / KEY_FILE).exists()
+
+
+def require_real_proof(session: Session, task_id: bytes, proof: Proof) -> None:
+    """Wait until the chain proves a private task's proof, before computing on its states. Raises `ClientError`."""
+    if is_opened(session, task_id) and not (proof.task == task_id and proof in session.secrecy.proofs):
+        require_proven(session.chain, proofs.PROOFS, task_id, lambda final: final == proof)
+        session.secrecy.proofs.add(proof)
+
+
+def _is_older_job(session: Session, task_id: bytes, stored: _StoredKeys) -> bool:
+    """Return whether a release without tags accepted a job, which would cost the stake if it were abandoned.
+
+    On a voting network its key file must show that: a node can get any job accepted, by calling its task public.
+    """
+    return has_accepted(session, task_id) and (bool(stored.keys) or is_development_chain(session.chain))
 
 
 def _are_submitters(session: Session, keys: Keys, readers: groups.Readers) -> bool:
@@ -131,6 +175,8 @@ def _read_stored(session: Session, task_id: bytes, readers: groups.Readers | Non
         key_lines, _, submitter = (folder / KEY_FILE).read_text(encoding="ascii").partition(SUBMITTER_LABEL)
         stored = _StoredKeys(tuple(map(bytes.fromhex, key_lines.split())), bytes.fromhex(submitter))
     except (FileNotFoundError, NotADirectoryError):
+        if readers is None and task_id in session.secrecy.opened:
+            raise ReusedTaskId(folder) from None
         return _StoredKeys()
     except ValueError:  # a damaged file still marks its folder as private
         stored = _StoredKeys()

@@ -18,6 +18,7 @@ from typing import Protocol
 import numpy as np
 
 from solvent.connection.blobs import root_of_file
+from solvent.errors import BadAnswer
 from solvent.machine.resources import count_cores
 from solvent.ml.dispute.costs import Workload
 from solvent.ml.exact.executor import Executor
@@ -237,6 +238,8 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
     ``is_taken``, or if it needs a newer runtime version than this release supports.
     """
+    if tasks.compute_task_id(spec) != task_id:
+        raise BadAnswer(f"the node sent a spec that does not hash to task {task_id.hex()}; use another node")
     needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
     supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
     if needed > supported:
@@ -312,4 +315,7 @@ def _read_program(session: Session, root: bytes) -> CheckedProgram:
     data = session.chain.read(tasks.PROGRAMS, root)
     if not isinstance(data, bytes):
         raise TaskRefused(f"the chain holds no program {root.hex()}")
-    return check_program(decode_program(data))
+    program = check_program(decode_program(data))
+    if program.root != root:
+        raise BadAnswer(f"the node sent a program that does not hash to {root.hex()}; use another node")
+    return program

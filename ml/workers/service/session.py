@@ -33,6 +33,7 @@ from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.ml.workers.telemetry.metrics import Metrics, PendingCall
 from solvent.outcomes import describe_failure
+from solvent.proven import note_network
 from solvent.runtime import registry
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
@@ -40,6 +41,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, profiles, system, tasks
+from solvent.runtime.pallets.proofs import Proof
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
@@ -83,6 +85,18 @@ class Chain(Protocol):
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]: ...
 
 
+@dataclass
+class Secrecy:
+    """What a worker knows itself of its private tasks, since a node can call any task public. Mutable."""
+
+    opened: set[bytes] = field(default_factory=set)
+    """The tasks whose keys this process has used. Their samples may be in memory after their folder is gone."""
+    proofs: set[Proof] = field(default_factory=set)
+    """Those of their proofs that are known to be on chain."""
+    served_at: str = ""
+    """The URL at which the worker's folder is served. No key may be stored where others can read it."""
+
+
 @dataclass(frozen=True)
 class Session:
     """A worker's identity, and its connection to the chain."""
@@ -108,6 +122,10 @@ class Session:
     """The machines that compute for it, if its own process does not."""
     checks_fees: bool = True
     """Whether it declines jobs whose answers it could not pay for under runtime version 4. Release 0.4.0 does not."""
+
+    @cached_property
+    def secrecy(self) -> Secrecy:
+        return Secrecy()
 
     @cached_property
     def reservations(self) -> Reservations:
@@ -321,6 +339,7 @@ def run(
             if not is_waiting:
                 if head.number and not is_runtime_checked:  # every chain's genesis state has version 1
                     _warn_of_outdated_runtime(session)
+                    note_network(session.chain)
                     is_runtime_checked = True
                 busy = worker.turn()
                 sweeper.turn()
