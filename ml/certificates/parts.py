@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import pairwise
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.certificates.standings import continues_training, resumes_origin
@@ -53,6 +54,18 @@ def list_steps(parts: Sequence[SettledTask]) -> list[range]:
         first_step = ranges[-1].stop if part.origins and ranges else part.spec.first_step
         ranges.append(range(first_step, first_step + part.spec.steps))
     return ranges
+
+
+def keeps_seeds(parts: Sequence[SettledTask], has_dropout: bool) -> bool:
+    """Return whether the seeds of all parts follow from the first one's, so that their submitter chose no others.
+
+    A part that resumes the schedule keeps both seeds. One that was cut has the recorded order and the next seed.
+    """
+    for number, (before, part) in enumerate(pairwise(parts), 1):
+        seed = (parts[0].spec.seed + number) % 2**64 if part.origins else before.spec.seed
+        if part.spec.data.order_seed != before.spec.data.order_seed or (has_dropout and part.spec.seed != seed):
+            return False
+    return True
 
 
 def cut_inputs_of(part: TaskSpec, first: TaskSpec, whole: Inputs, steps: range) -> Inputs | None:

@@ -24,7 +24,7 @@ from solvent.interception import TrainArguments
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, read_base
-from solvent.ml.certificates.parts import cut_inputs_of, list_parts, list_steps
+from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
@@ -32,6 +32,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
+from solvent.ml.submitter.inputs.equivalence import uses_randomness
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
@@ -42,7 +43,6 @@ from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.gas import step_time
@@ -100,10 +100,13 @@ def _count_operations(bundle: Bundle) -> int:
     return step_time(check_bytes(bundle.record.train)) * bundle.record.steps
 
 
-def _has_seed(call: ScriptCall, bundle: Bundle, spec: TaskSpec) -> bool:
-    """Return whether a task draws what a call's own would. Otherwise it may be the best of many seeds."""
+def _has_seed(call: ScriptCall, bundle: Bundle, parts: Sequence[SettledTask]) -> bool:
+    """Return whether a training draws what a call's own would. Otherwise it may be the best of many seeds."""
     if not depends_on_seed(bundle):
         return True
+    if not keeps_seeds(parts, has_dropout=uses_randomness(check_bytes(bundle.record.train))):
+        return False
+    spec = parts[0].spec
     has_order = spec.data.order_seed == derive_order_seed(spec.scalar_names, spec.seed, spec.start)
     return call.is_seeded and has_order and spec.seed == call.derive_seed(bundle)
 
@@ -154,7 +157,7 @@ class TrainingMatcher:
         self.bundles.append(call.compile(folder, inherits))
         attempt = self._compare(call, parts, earlier)
         comparison = attempt.comparison
-        if comparison.agrees and not _has_seed(call, comparison.bundle, parts[0].spec):
+        if comparison.agrees and not _has_seed(call, comparison.bundle, parts):
             comparison.remarks.append(OTHER_SEED)
             if self._may_be_in_ensemble(attempt):
                 self.closest = attempt
