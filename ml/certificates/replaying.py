@@ -148,7 +148,8 @@ class _FolderReplay:
                 scored.append(len(replay.segments))
         if self._is_trained:
             return trained
-        if scored and len(scored) == len(self._verified.scores) and not self._limit:
+        has_all_scores = bool(scored) and len(scored) == len(self._verified.scores) and not self._limit
+        if has_all_scores and not self._verified.weights.uncertified:
             how = f"you replayed the {count(sum(scored), 'segment')} of {count(len(scored), 'score')}, bit for bit"
             self._findings.record(COMPUTATION, Standing.CHECKED, how)
         return sum(scored)

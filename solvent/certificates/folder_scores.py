@@ -10,16 +10,16 @@ from pathlib import Path
 
 from solvent.certificates.claims import examining
 from solvent.certificates.evidence import Evidence, InvalidCertificate, NotChecked, quote
-from solvent.certificates.findings import Findings
+from solvent.certificates.findings import Findings, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.model_index import KEY, has_other_index
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified
-from solvent.certificates.score_findings import describe_score
+from solvent.certificates.score_findings import describe_score, name_score
 from solvent.certificates.scores import Score, name_results, read_statement, verify_score
 from solvent.certificates.statement import CARD_FILE
 from solvent.certificates.trust import Confirmation, confirm_with_node, describe_offline_trust, validate_origin
-from solvent.certificates.weights import Leaf
+from solvent.certificates.weights import Leaf, Weights
 from solvent.client import Client
 from solvent.runtime.block import header_hash
 
@@ -97,6 +97,15 @@ def _describe_trust(certified: Certified, anchor: Anchor) -> Findings:
         return confirm_with_node(certified, anchor.client, anchor.checkpoint, anchor.now)
     checkpoint = anchor.checkpoint if anchor.checkpoint in certified.chain.anchors else None
     return describe_offline_trust(certified, checkpoint, anchor.now)
+
+
+def doubt_unscored_tensors(scores: Sequence[Score], weights: Weights, findings: Findings) -> None:
+    """Doubt the scores of a folder with uncertified tensors: they are of the settled model, which is another."""
+    if not weights.uncertified:
+        return
+    names = show_some(weights.uncertified)
+    for score in scores:
+        findings.doubt(score.path, f"The folder has tensors that {name_score(score)} did not read: {names}.")
 
 
 def report_index(folder: Path, scores: Sequence[Score], allowed: Collection[str], findings: Findings) -> None:

@@ -281,6 +281,7 @@ def prove_score(certified: Certified, scorer: str, results: bytes, model: Mappin
     task = certified.last
     spec = task.spec
     rows = spec.data.sample_count
+    require(bool(model), "the folder has no tensor that an evaluation can have read")
     require(is_evaluation(spec.scalar_names) and spec.mode == tasks.EXACT, "its task is not an exact evaluation")
     is_one_pass = rows > 0 and spec.first_step == 0 and spec.steps == count_steps(rows, spec.data.batch_size)
     require(is_one_pass and spec.data.order_seed == ORDER_SEED, "its task is not one pass over its data, in order")

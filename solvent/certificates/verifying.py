@@ -29,7 +29,7 @@ from solvent.certificates.folder import (
     validate_digest,
 )
 from solvent.certificates.folder import hash_file as hash_file
-from solvent.certificates.folder_scores import Anchor, report_index, verify_scores
+from solvent.certificates.folder_scores import Anchor, doubt_unscored_tensors, report_index, verify_scores
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
 from solvent.certificates.records import Certified
 from solvent.certificates.redirects import (
@@ -194,6 +194,7 @@ def verify_folder(
             anchor = Anchor(genesis, checkpoint, client, now)
             scores = verify_scores(folder, evaluations, model, certified, anchor, verified.findings)
             verified.scores.extend(scores)
+            doubt_unscored_tensors(scores, verified.weights, verified.findings)
         if CARD_FILE in verified.harmless:
             report_index(folder, verified.scores, allowed, verified.findings)
     if not verified.ok and not accept_unconfirmed:
