@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from solvent.ml.training.saved_models.input_files import name_samples
-from tests.finetuning.claims import verdicts
+from tests.finetuning.claims import own_chain, verdicts
 from tests.finetuning.claims.cases import (
     CYCLE,
     INPUT_EDITS,
@@ -23,8 +23,10 @@ from tests.finetuning.claims.cases import (
     choose_strongest,
 )
 from tests.finetuning.claims.machine import Output
+from tests.finetuning.claims.own_chain import FORGED_KINDS, SEEDS_PER_KIND, OwnChain, judge_own_chain
 from tests.finetuning.claims.verdicts import Rule, judge
 from tests.finetuning.claims.worlds import Lab, open_lab
+from tests.solvent.certificates.forging import NO_LIE, RESULTS_LIE, WEIGHTS_LIES, Publisher
 from tests.solvent.certificates.verifying import verify
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
@@ -105,6 +107,48 @@ def test_a_score_replays_without_the_training_rows(lab: Lab, tmp_path: Path) -> 
     document = verify(world.site, folder, "--replay", "all")
     assert [claim["subject"] for claim in document["claims"] if claim["unconfirmed"]] == ["computation"]
     assert "you replayed it bit for bit" in document["claims"][-1]["how"]
+
+
+# -- A publisher's own chain ------------------------------------------------------------------------------------------
+
+
+def list_own_chain_faults(lab: Lab, seeds: range) -> list[str]:
+    judged = ((seed, *judge_own_chain(lab, OwnChain.draw(seed))) for seed in seeds)
+    return [f"{seed} ({forgery}) {fault}" for seed, forgery, judgement in judged for fault in judgement.faults]
+
+
+@pytest.mark.thorough(except_cases=[f"{WEIGHTS_LIES[0]}-both", f"{RESULTS_LIE}-both"])
+@pytest.mark.parametrize("kind", FORGED_KINDS)
+@pytest.mark.parametrize("lie", [NO_LIE, *WEIGHTS_LIES, RESULTS_LIE])
+def test_a_replay_refutes_what_is_planted_on_the_trusted_chain(lab: Lab, lie: str, kind: str) -> None:
+    _, judgement = judge_own_chain(lab, OwnChain(kind, lie, has_task=kind == "private"))
+    assert (judgement.faults, judgement.output.code) == ([], 0 if lie == NO_LIE else 1)
+
+
+def test_a_score_is_not_of_a_folder_with_a_tensor_that_it_did_not_read(lab: Lab, tmp_path: Path) -> None:
+    world = lab.world("both", "honest")
+    publisher = Publisher(shutil.copytree(world.folder, tmp_path / "model"))
+    publisher.declare_conversion()
+    publisher.publish()
+    (reason,) = verify(world.site, publisher.folder)["claims"][-1]["unconfirmed"]
+    assert "did not read" in reason
+
+
+def test_some_forged_records_get_nothing_untrue_checked(lab: Lab) -> None:
+    assert list_own_chain_faults(lab, range(4)) == []
+
+
+@pytest.mark.slow
+def test_no_forged_record_gets_anything_untrue_checked(lab: Lab) -> None:
+    assert list_own_chain_faults(lab, range(len(FORGED_KINDS) * SEEDS_PER_KIND)) == []
+
+
+@pytest.mark.parametrize("lie", [WEIGHTS_LIES[0], RESULTS_LIE])
+def test_a_checker_that_believes_the_chain_is_caught(lab: Lab, lie: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    sentence = "The program gives its results bit for bit." if lie == RESULTS_LIE else ""
+    monkeypatch.setattr(own_chain, "run_verify", lambda *_: answer(0, sentence, computation="checked"))
+    _, judgement = judge_own_chain(lab, OwnChain(lie=lie))
+    assert [fault.rule for fault in judgement.faults] == [Rule.UNTRUE_STANDING]
 
 
 # -- The generator itself ---------------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 """Judge `solvent verify` on the folders, lies and options of a range of seeds, with one line for each and a tally.
 
     python -m tests.finetuning.claims 0 600
+    python -m tests.finetuning.claims 0 600 --own-chain
 
 A line has the seed, the exit code, the CPU seconds, the case and its faults. The exit code is 1 if there is a fault.
 """
@@ -24,6 +25,7 @@ os.environ["HF_DATASETS_DISABLE_PROGRESS_BARS"] = "1"
 import torch
 
 from tests.finetuning.claims.cases import CYCLE, Case
+from tests.finetuning.claims.own_chain import OwnChain, judge_own_chain
 from tests.finetuning.claims.verdicts import VERDICTS, Rule, judge
 from tests.finetuning.claims.worlds import open_lab
 
@@ -33,6 +35,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("end", type=int, help=f"the seed after the last; {CYCLE} seeds visit every folder")
     parser.add_argument("--without-claims", action="store_true", help="judge only the exit code and `established`")
+    parser.add_argument("--own-chain", action="store_true", help="forge a field of a record on the trusted chain")
     options = parser.parse_args(arguments)
 
     verdicts: Counter[str] = Counter()
@@ -40,8 +43,14 @@ def main(arguments: list[str]) -> int:
     with TemporaryDirectory() as folder, open_lab(Path(folder)) as lab:
         for seed in range(options.first, options.end):
             began = time.process_time()
-            case = Case.draw(seed)
-            judgement = judge(lab, case, has_claims=not options.without_claims)
+            if options.own_chain:
+                forged = OwnChain.draw(seed)
+                forgery, judgement = judge_own_chain(lab, forged)
+                case = f"{forged}; {forgery}"
+            else:
+                drawn = Case.draw(seed)
+                judgement = judge(lab, drawn, has_claims=not options.without_claims)
+                case = str(drawn)
             seconds = time.process_time() - began
             print(seed, judgement.output.code, f"{seconds:.2f}", case, *judgement.faults, sep="\t", flush=True)
             verdicts[VERDICTS.get(judgement.output.code, "other")] += 1

@@ -22,8 +22,9 @@ from solvent.certificates.evidence import Evidence
 from solvent.certificates.records import TASK_MAPS, list_bases, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, build_claims, split_statement
 from solvent.certificates.verifying import verify_unanchored
-from solvent.certificates.weights import LENGTH_BYTES, METADATA, STATE_KEY, Leaf
+from solvent.certificates.weights import LENGTH_BYTES, MAPPED_FIELD, METADATA, STATE_KEY, Leaf
 from solvent.ml.certificates.start_tensors import HashedState
+from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
 from solvent.ml.training.saved_models import input_files
@@ -36,6 +37,7 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count, segment_job
+from solvent.runtime.vm.job import Field
 from tests.solvent.certificates.chains import rewrite_digests, sign_entries
 
 NO_LIE = "no lie"
@@ -218,7 +220,6 @@ class Publisher:
     """Forges an honest folder in place, once. Mutable.
 
     :ivar statements: The certificate and the scores, by their paths in the honest folder.
-    :ivar tensors: Those of the weights file.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -228,7 +229,7 @@ class Publisher:
         self._scores = {score.path: score for score in verified.scores}
         self.statements = {path: Statement(folder / path) for path in (CERTIFICATE_FILE, *self._scores)}
         self._file = folder / self._weights.model_format.weights_file
-        self.tensors = {name: np.array(tensor) for name, tensor in map_file(self._file).items()}
+        self._tensors = {name: np.array(tensor) for name, tensor in map_file(self._file).items()}
         content = self._file.read_bytes()
         header = content[LENGTH_BYTES : LENGTH_BYTES + int.from_bytes(content[:LENGTH_BYTES], "little")]
         self._metadata = json.loads(header)[METADATA]
@@ -238,6 +239,17 @@ class Publisher:
     @property
     def certificate(self) -> Statement:
         return self.statements[CERTIFICATE_FILE]
+
+    def declare_conversion(self) -> None:
+        """Give the training a field of samples that excuses one uncertified tensor, and change that tensor."""
+        spec = self.certificate.specs[0]
+        samples = {name: np.array(rows) for name, rows in input_files.read_samples(self.folder, spec).items()}
+        samples[MAPPED_FIELD] = np.zeros((spec.data.sample_count, 1), "f4")
+        fields = (*spec.data.fields, Field(MAPPED_FIELD, "f32", (1,)))
+        data = replace(spec.data, fields=fields, root=data_root_of(samples, fields))
+        input_files.write_samples(self.folder, spec, samples)
+        self.certificate.assign(0, ("tasks", "spec", "data"), data)
+        self._tensors[min(self._tensors)] += 1
 
     def list_forgeries(self) -> list[Forgery]:
         """Return other values for each field of each record. Call it after `plant`, whose roots are among them."""
@@ -249,8 +261,8 @@ class Publisher:
         """Make the weights or a score untrue, and give the records the roots that this needs."""
         if lie in WEIGHTS_LIES:
             name, source = min(self._weights.certified.items())
-            self.tensors[name] += 1
-            self._state[source] = HashedState({source: self.tensors[name]}).leaves[source]
+            self._tensors[name] += 1
+            self._state[source] = HashedState({source: self._tensors[name]}).leaves[source]
             root = state_tree((name, *self._state[name]) for name in sorted(self._state)).root
             self.certificate.assign(0, ("tasks", "final_root"), root)
             if lie != WEIGHTS_LIES[0]:
@@ -290,7 +302,7 @@ class Publisher:
             "solvent.task": f"0x{self.certificate.ids[0].hex()}",
         }
         metadata["solvent.root"] = f"0x{task.final_root.hex()}" if task else ""
-        write_model(self._file, self.tensors, metadata)
+        write_model(self._file, self._tensors, metadata)
         (self.folder / CARD_FILE).unlink(missing_ok=True)  # it has the true scores
         rewrite_digests(self.folder)
 

@@ -8,22 +8,19 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
-import numpy as np
 import pytest
 
 from solvent.bench.market.harness import tasks as harness
 from solvent.certificates.records import TASK_MAPS
 from solvent.certificates.statement import CERTIFICATE_FILE
-from solvent.certificates.weights import MAPPED_FIELD
+from solvent.certificates.verifying import verify_unanchored
+from solvent.ml.certificates.parts import keeps_seeds, list_parts
 from solvent.ml.certificates.start_tensors import HashedState
-from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensor_files import write_tensors
-from solvent.runtime.codec import replace
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.lineage import Shared
-from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.solvent.certificates.chains import PLAN, SUBMITTER, Site
 from tests.solvent.certificates.conftest import Settled
@@ -42,8 +39,8 @@ ADD = Program(
 )
 SHAPES = ("single", "continued", "merged")
 """One task; a task that continues another; and a task that starts from the sum of two others."""
-SAMPLED = 97
-"""The ordinary test tries every so manyth forgery."""
+SAMPLED = 211
+"""The ordinary test tries one of so many forgeries."""
 
 
 class Lineages(NamedTuple):
@@ -178,17 +175,28 @@ def test_a_replay_from_the_readers_base_ends_at_the_folder_too(
 
 def test_a_tensor_that_is_declared_as_converted_is_not_called_replayed(lineages: Lineages, publish: Any) -> None:
     publisher = publish("single")
-    spec = publisher.certificate.specs[0]
-    samples = input_files.read_samples(publisher.folder, spec)
-    samples = {"x": np.array(samples["x"]), MAPPED_FIELD: np.zeros((spec.data.sample_count, 1), "f4")}
-    fields = (*spec.data.fields, Field(MAPPED_FIELD, "f32", (1,)))
-    data = replace(spec.data, fields=fields, root=data_root_of(samples, fields))
-    input_files.write_samples(publisher.folder, spec, samples)
-    publisher.tensors["w"] += 1
-    publisher.publish(Forgery(CERTIFICATE_FILE, 0, ("tasks", "spec", "data"), data))
+    publisher.declare_conversion()
+    publisher.publish()
     document = lineages.replay(publisher)
     assert not claims_weights(document)
     assert "you replayed all 3 segments, but they do not give 1 of the folder's" in document["claims"][-1]["how"]
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "has_dropout", "is_kept"),
+    [
+        (("seed",), 4010, True, True),
+        (("seed",), 1, True, False),
+        (("seed",), 1, False, True),
+        (("data", "order_seed"), OTHER_HASH, False, False),
+    ],
+)
+def test_a_later_part_with_other_seeds_is_noticed(
+    publish: Any, field: tuple[str, ...], value: object, has_dropout: bool, is_kept: bool
+) -> None:
+    publisher = publish("continued")
+    publisher.publish(Forgery(CERTIFICATE_FILE, 0, ("tasks", "spec", *field), value))
+    assert keeps_seeds(list_parts(verify_unanchored(publisher.folder).certified), has_dropout) == is_kept
 
 
 def test_every_field_of_every_record_is_forged(publish: Any) -> None:
