@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import json
 import socket
-import ssl
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -27,6 +26,7 @@ from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Pi
 from wsproto.utilities import RemoteProtocolError
 
 from solvent.connection.http_proxy import find_http_proxy
+from solvent.connection.tls import build_tls_context
 from solvent.connection.transport import Transport
 from solvent.errors import (
     BadAddress,
@@ -74,7 +74,7 @@ class WebSocket:
                 with suppress(AttributeError, OSError):  # not every system has, or accepts, all of them
                     self._socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
             if secure:
-                self._socket = ssl.create_default_context().wrap_socket(self._socket, server_hostname=address.hostname)
+                self._socket = build_tls_context().wrap_socket(self._socket, server_hostname=address.hostname)
         except OSError as error:
             if proxy is not None:
                 raise proxy.failure(url, error) from None

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import httpx
 
 from solvent.connection.http_proxy import find_http_proxy
+from solvent.connection.tls import build_tls_context
 from solvent.errors import BadAddress, BadAnswer, RateLimited, rpc_error
 from solvent.pacing import WINDOW_SECONDS, Pacer
 from solvent.terminal import get_logger
@@ -131,9 +132,9 @@ def require_node(response: httpx.Response) -> None:
         raise httpx.ProxyError(f"HTTP {status} from {cause}")
 
 
-def _authorities(url: str) -> ssl.SSLContext | bool:
+def _authorities(url: str) -> ssl.SSLContext:
     """Return httpx's ``verify`` setting. Plain HTTP skips loading the CA certificates, which is slower than a call."""
-    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else True
+    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else build_tls_context()
 
 
 def _parse(response: httpx.Response) -> list[dict[str, Any]]:

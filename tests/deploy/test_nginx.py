@@ -12,11 +12,12 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
+import certifi
 import httpx
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.client import Client
+from solvent.client import Client, NodeUnreachable
 from solvent.errors import RpcFailed
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.crypto import derive_seed
@@ -64,6 +65,28 @@ def post(client: Client, source: str, body: Any, headers: dict[str, str]) -> Any
     transport = httpx.HTTPTransport(local_address=source, verify=ssl.create_default_context())
     with httpx.Client(transport=transport) as http:
         return http.post(client.url, content=json.dumps(body), headers=headers).json()
+
+
+def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
+    public: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def call_and_subscribe() -> None:
+        with Client(public.url, patience=0.0) as client:
+            assert client.call("system_name")
+            client.subscribe("chain_subscribeNewHeads").close()
+
+    monkeypatch.delenv("SSL_CERT_FILE")
+    monkeypatch.delenv("SSL_CERT_DIR", raising=False)
+    with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
+        call_and_subscribe()
+    system_store = tmp_path / "fullchain.pem"
+    monkeypatch.setattr(
+        ssl.SSLContext, "set_default_verify_paths", lambda self: self.load_verify_locations(system_store)
+    )
+    call_and_subscribe()
+    monkeypatch.setenv("SSL_CERT_FILE", certifi.where())
+    with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
+        call_and_subscribe()
 
 
 def test_clients_get_safe_methods_only_whatever_headers_they_send(public: Client) -> None:
