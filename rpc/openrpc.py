@@ -135,8 +135,11 @@ Browser requests are accepted from local origins and from those listed in `--rpc
 **Limits.** `--rpc-max-*` and `--rpc-rate-limit` limit connections, subscriptions, message sizes and call rates. All
 connections together may buffer 64 MiB (`--rpc-max-buffered`) of incomplete, unanswered or unread messages. Above that,
 callers with more than an equal share are disconnected. A connection over `--rpc-max-connections`, or over half of that
-from one remote address, gets HTTP status 503 with `Retry-After`, also for `/health`. The node logs that at most once a
-minute.
+from one remote address, gets HTTP status 503 with `Retry-After`. The node logs that at most once a minute, and still
+answers `GET /health`.
+
+**Pings.** The node pings each WebSocket every 20 seconds, and needs no pong. On Linux it closes one whose data TCP has
+not acknowledged for a minute.
 """
 
 

@@ -1,7 +1,7 @@
 """RPC connection limits: connection counts, buffered bytes, slow readers, and error isolation.
 
 - At most ``connections`` at once, and half of that from one remote address that is no trusted reverse proxy; more get
-  HTTP status 503.
+  HTTP status 503, unless they ask for ``/health``.
 - Together they may make the node hold `RpcLimits.held_bytes`; past that, a caller with more than an equal share is cut
   off, so that short requests continue while somebody floods.
 - A caller that reads slower than `SLOWEST_READER`, or stops reading for `SEND_SECONDS`, is cut off.
@@ -14,8 +14,10 @@ import logging
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from http import HTTPStatus
 
 import trio
+from starlette.responses import PlainTextResponse, Response
 
 from solvent.rpc.transport.forwarding import is_trusted
 from solvent.rpc.transport.settings import Network, RpcLimits
@@ -30,6 +32,11 @@ CORKED_BYTES = 64 * 1024
 MAX_REFUSING = 64
 """Refused connections that may stay open to read their answer. Each holds a file descriptor."""
 REFUSAL_LOG_SECONDS = 60.0
+REQUEST_SECONDS = 1.0
+"""How long a refused connection may take to show what it asks for."""
+
+Exemption = Callable[[bytes], Response | None]
+"""Given the first bytes of a request, returns the response that even a full server gives, if there is one."""
 
 logger = logging.getLogger("solvent.rpc")
 
@@ -80,7 +87,7 @@ class GuardedStream:
         finally:
             self._release(len(data))
         if patience.cancelled_caught:
-            await self._break("the client is not reading")
+            await self.break_off("the client is not reading")
 
     @contextmanager
     def corked(self) -> Iterator[None]:
@@ -131,7 +138,7 @@ class GuardedStream:
         limits = self._gate.limits
         if self._gate.held > limits.held_bytes and self.held > limits.held_bytes // limits.connections:
             self._gate.overdrawn += 1
-            await self._break(
+            await self.break_off(
                 f"this connection buffers {self.held} bytes, and all connections together {self._gate.held}"
             )
 
@@ -139,7 +146,8 @@ class GuardedStream:
         self.held -= count
         self._gate.held -= count
 
-    async def _break(self, reason: str) -> None:
+    async def break_off(self, reason: str) -> None:
+        """Close the connection at once, and raise `trio.BrokenResourceError`."""
         await trio.aclose_forcefully(self._stream)
         raise trio.BrokenResourceError(reason)
 
@@ -183,16 +191,16 @@ class ConnectionLimiter:
         self.open[stream] = address
         return ""
 
-    async def refuse(self, stream: trio.SocketStream, reason: str) -> None:
-        """Answer a connection with HTTP status 503, and close it. Log that at most every `REFUSAL_LOG_SECONDS`."""
-        self.refused += 1
-        if trio.current_time() >= self._next_warning:
-            self._next_warning = trio.current_time() + REFUSAL_LOG_SECONDS
-            logger.warning("refusing connections (%d so far): %s; %s", self.refused, reason, self._advice)
+    async def refuse(self, stream: trio.SocketStream, reason: str, exemption: Exemption | None) -> None:
+        """Answer one request with HTTP status 503 or by ``exemption``, and close the connection."""
         self._refusing += 1
         try:
-            with trio.move_on_after(LAST_SECONDS), suppress(trio.BrokenResourceError):
-                await stream.send_all(_build_refusal(reason))
+            with trio.move_on_after(REQUEST_SECONDS + LAST_SECONDS), suppress(trio.BrokenResourceError):
+                response = None
+                if exemption is not None and self._refusing <= MAX_REFUSING:
+                    with trio.move_on_after(REQUEST_SECONDS):
+                        response = exemption(bytes(await stream.receive_some()))
+                await stream.send_all(_serialize(response or self._build_refusal(reason)))
                 await stream.send_eof()
                 # Closing with an unread request would reset the connection, and the client could lose the answer.
                 while self._refusing <= MAX_REFUSING and await stream.receive_some():
@@ -200,6 +208,15 @@ class ConnectionLimiter:
         finally:
             self._refusing -= 1
             await trio.aclose_forcefully(stream)
+
+    def _build_refusal(self, reason: str) -> Response:
+        """Count a refusal, log it at most every `REFUSAL_LOG_SECONDS`, and return its response."""
+        self.refused += 1
+        if trio.current_time() >= self._next_warning:
+            self._next_warning = trio.current_time() + REFUSAL_LOG_SECONDS
+            logger.warning("refusing connections (%d so far): %s; %s", self.refused, reason, self._advice)
+        # It is not JSON, so clients retry or fail over, as they do if a node is down.
+        return PlainTextResponse(f"{reason}; try again later\n", 503, {"Retry-After": "1"})
 
     def may_call(self, address: str, now: float) -> bool:
         """Return whether a call's address has not used up its minute."""
@@ -217,17 +234,11 @@ class ConnectionLimiter:
         self.answered[method, is_error] = self.answered.get((method, is_error), 0) + 1
 
 
-def _build_refusal(reason: str) -> bytes:
-    """Return the HTTP response. It is not JSON, so clients retry or fail over, as they do if a node is down."""
-    body = f"{reason}; try again later\n"
-    head = (
-        "HTTP/1.1 503 Service Unavailable",
-        "Content-Type: text/plain",
-        f"Content-Length: {len(body)}",
-        "Retry-After: 1",
-        "Connection: close",
-    )
-    return "\r\n".join((*head, "", body)).encode()
+def _serialize(response: Response) -> bytes:
+    """Return the HTTP/1.1 bytes of a connection's last response."""
+    status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}".encode()
+    headers = [name + b": " + value for name, value in response.raw_headers]
+    return b"\r\n".join((status, *headers, b"connection: close", b"", response.body))
 
 
 def address_of(stream: GuardedStream) -> str:
@@ -249,13 +260,17 @@ async def serve_connections(
     stop: Callable[[], Awaitable[None]],
     on_stop: Callable[[], Awaitable[None]],
     grace: float,
+    exemption: Exemption | None = None,
 ) -> None:
     """Serve until ``stop`` returns; then ``on_stop``, and ``grace`` seconds later cut off the callers that are left."""
 
     async def contain(stream: trio.SocketStream) -> None:
         guarded = GuardedStream(stream, gate)
         if reason := gate.admit(guarded):
-            await gate.refuse(stream, reason)
+            try:
+                await gate.refuse(stream, reason, exemption)
+            except Exception as error:
+                logger.info("a connection over the limit ended: %r", error)
             return
         try:
             await handle(guarded)

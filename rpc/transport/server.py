@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import re
 import socket
 from collections.abc import Awaitable, Callable
 
@@ -19,7 +20,7 @@ from hypercorn.config import Config
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ConnectionState
 from starlette.applications import Starlette
-from starlette.datastructures import Headers, MutableHeaders
+from starlette.datastructures import Headers, MutableHeaders, QueryParams
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route, WebSocketRoute
@@ -30,7 +31,7 @@ from solvent.rpc.methods.registry import TABLE
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.blob_batches import get_batch, put_batch
 from solvent.rpc.transport.blobs import handle_blob
-from solvent.rpc.transport.connections import ConnectionLimiter, GuardedStream, serve_connections
+from solvent.rpc.transport.connections import ConnectionLimiter, Exemption, GuardedStream, serve_connections
 from solvent.rpc.transport.draining import GET_BATCH, PUT_BATCH, STREAM, drained, is_call
 from solvent.rpc.transport.forwarding import find_client, is_forwarded, rate_key
 from solvent.rpc.transport.health import check_health
@@ -46,6 +47,7 @@ from solvent.runtime.errors import SolventError
 
 JSON_TYPE = "application/json"
 JSON_HEADER = (b"content-type", b"application/json")
+HEALTH_REQUEST = re.compile(rb"GET /health(?:\?(?P<query>\S{0,256}))? HTTP/1")
 BODY_SECONDS = 60.0
 """How long the body of a call may take to arrive."""
 GRACE_SECONDS = 1.0
@@ -171,8 +173,16 @@ class Server:
         await Session(TABLE, self.node, self.gate, websocket, self._caller(websocket.scope)).run()
 
     async def _health(self, request: Request) -> Response:
+        return self._build_health(request.query_params)
+
+    def answer_when_full(self, request: bytes) -> Response | None:
+        """Answer a request for ``/health`` that is over the connection limit: a busy node must not look dead."""
+        match = HEALTH_REQUEST.match(request)
+        return None if match is None else self._build_health(QueryParams(match["query"] or b""))
+
+    def _build_health(self, query: QueryParams) -> Response:
         health = check_health(self.node)
-        is_excused = request.query_params.get("syncing") == "ok" and self.node.sync_state().is_advancing
+        is_excused = query.get("syncing") == "ok" and self.node.sync_state().is_advancing
         return JSONResponse(health, 503 if health["problems"] and not is_excused else 200)
 
     async def _blob(self, request: Request) -> Response:
@@ -199,7 +209,7 @@ async def serve_rpc(
     """
     server = Server(node, settings or RpcSettings())
     task_status.started(server)
-    await _serve(server.build_app(), server.gate, listener, stop)
+    await _serve(server.build_app(), server.gate, listener, stop, server.answer_when_full)
 
 
 async def serve_metrics(
@@ -211,7 +221,11 @@ async def serve_metrics(
 
 
 async def _serve(
-    app: ASGIApp, gate: ConnectionLimiter, listener: socket.socket, stop: Callable[[], Awaitable[None]]
+    app: ASGIApp,
+    gate: ConnectionLimiter,
+    listener: socket.socket,
+    stop: Callable[[], Awaitable[None]],
+    exemption: Exemption | None = None,
 ) -> None:
     config = Config()
     config.errorlog = logging.getLogger("solvent.http")
@@ -227,4 +241,4 @@ async def _serve(
         await Connection(wrapped, config, context, ConnectionState({STREAM: stream}), stream)  # type: ignore[arg-type]
 
     socket_listener = trio.SocketListener(trio.socket.from_stdlib_socket(listener))
-    await serve_connections(socket_listener, gate, handle, stop, context.terminated.set, GRACE_SECONDS)
+    await serve_connections(socket_listener, gate, handle, stop, context.terminated.set, GRACE_SECONDS, exemption)

@@ -23,6 +23,7 @@ from solvent.rpc.node_view import NodeView
 from solvent.rpc.table import Method, MethodTable
 from solvent.rpc.transport.connections import ConnectionLimiter, GuardedStream, take
 from solvent.rpc.transport.draining import STREAM
+from solvent.rpc.transport.keepalive import keep_alive
 from solvent.rpc.transport.protocol import Caller, answer
 
 _shared = EncodedOnce()
@@ -55,6 +56,8 @@ class Session:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._notify)
+                if self._websocket.scope["http_version"] == "1.1":  # in HTTP/2, a WebSocket does not own its stream
+                    nursery.start_soon(keep_alive, self._stream)
                 with suppress(WebSocketDisconnect):
                     await self._read()
                 nursery.cancel_scope.cancel()

@@ -15,13 +15,16 @@ from tests.support.waiting import until
 
 
 @pytest.mark.extended
-def test_connections_over_the_limit_get_status_503_and_one_warning(
+def test_connections_over_the_limit_get_status_503_and_one_warning_but_health_answers(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     with running_node(tmp_path, rpc=RpcSettings(RpcLimits(connections=1))) as (node, client):
         with socket.create_connection(("127.0.0.1", node.rpc_port)), httpx.Client(trust_env=False, timeout=60) as http:
             until(lambda: node.server.gate.open)
-            for response in (http.get(f"{client.url}/health"), http.post(client.url, content=bytes(500_000))):
+            for path in ("/health", "/health?syncing=ok"):
+                assert http.get(client.url + path).raise_for_status().json()["status"] == "ok"
+            assert node.server.gate.refused == 0
+            for response in (http.get(f"{client.url}/healthy"), http.post(client.url, content=bytes(500_000))):
                 assert response.status_code == 503
                 assert response.headers["Retry-After"] == "1"
                 assert response.text == "the limit of 1 connections is reached; try again later\n"
