@@ -278,10 +278,14 @@ class Store:
     def oldest_block(self) -> int:
         """Return the height from which all finalized blocks are kept, besides genesis, whose body is empty."""
         gap = self.gap()
-        return self._kept_from({}) if gap is None else gap.high + 1
+        return self.pruned_below() if gap is None else gap.high + 1
+
+    def pruned_below(self) -> int:
+        """Return the height below which all blocks are pruned. Above it, a warp sync may have left a gap."""
+        return self._kept_from({})
 
     def _kept_from(self, batch: Batch) -> int:
-        """Return the height below which all blocks are pruned."""
+        """Return `pruned_below` as it will be once ``batch`` is written."""
         data = batch.get(META + b"oldest") or self.database.get(META + b"oldest")
         return 1 if data is None else int.from_bytes(data, "big")
 

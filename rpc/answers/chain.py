@@ -164,6 +164,16 @@ class ExtrinsicJson(ListedExtrinsicJson):
     events: list[EventJson]
 
 
+class StoredExtrinsicJson(WrittenJson):
+    """A signed extrinsic with its position. It says nothing of the result."""
+
+    block: HeightJson
+    blockHash: HashJson
+    index: int
+    time: TimeJson
+    finalized: bool
+
+
 class BlockFactsJson(TypedDict):
     """What a block says without being executed."""
 

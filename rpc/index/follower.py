@@ -18,6 +18,7 @@ import trio
 from solvent.chain.ledger import Ledger
 from solvent.chain.storage.db import Batch, Database, DatabaseCorrupt, DatabaseError
 from solvent.chain.storage.store import Changed, pack_changes, unpack_changes
+from solvent.rpc.index import hash_lookups
 from solvent.rpc.index.daily_earnings import DAY, FIRST, NOTHING, Takings, takings_key
 from solvent.rpc.index.income import EMPTY, Purse
 from solvent.rpc.index.rows import (
@@ -82,6 +83,7 @@ class Indexes:
 
     def _open(self) -> None:
         self._database = Database(self._path, remedy="it is only an index, which the node rebuilds by itself")
+        self._lookups = hash_lookups.HashLookups(self._database, self._ledger)
         try:
             cursor = self._load_cursor()
             if cursor is None or cursor.schema != SCHEMA or cursor.genesis != self._ledger.genesis_hash:
@@ -120,6 +122,7 @@ class Indexes:
                 batch = {}
         genesis = self._ledger.genesis_hash
         self.cursor = Cursor(SCHEMA, genesis, 0, genesis, 0)
+        batch[hash_lookups.PROGRESS] = encode(hash_lookups.NEW_INDEX)
         self._database.write({**batch, CURSOR: encode(self.cursor)})
 
     def close(self) -> None:
@@ -147,9 +150,16 @@ class Indexes:
             self._seed()
             return True
         if self.cursor.number >= self._ledger.head_number:
-            return False
+            return self._update_lookups()
         self._take(self.cursor.number + 1)
-        return self.is_behind or not self.is_seeded
+        return self.is_behind or not self.is_seeded or self._update_lookups()
+
+    def _update_lookups(self) -> bool:
+        """Write a slice of the lookups of downloaded and pruned blocks, and return whether there was one."""
+        rows = self._lookups.build_slice(self.cursor.first)
+        if rows:
+            self._database.write(rows, sync=False)
+        return bool(rows)
 
     def _seed(self) -> None:
         """Seed a slice of the state. Undo records would not know its rows, so return to the finalized block first."""
@@ -237,6 +247,12 @@ class Indexes:
         """The block from which all events can be read; 0 unless the node has skipped or pruned blocks."""
         oldest = self._ledger.store.oldest_block()
         return max(self.cursor.first, oldest if oldest > 1 else 0)
+
+    @property
+    def pruned_below(self) -> int:
+        """The height below which blocks are pruned, so that no extrinsic is found by its hash; 0 if none are."""
+        height = self._ledger.store.pruned_below()
+        return height if height > 1 else 0
 
     def events_since(self, height: int) -> int:
         """Return `events_from` for something that began at ``height``: 0 if none of its events is missing."""

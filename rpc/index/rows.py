@@ -3,7 +3,8 @@
 A row's key is a letter, what it is looked up by, and the height and position as big-endian numbers, so that a range is
 in the order of the chain. Rows hold no more than that: events and extrinsics are read from the blocks.
 
-``b`` block hash; ``x`` extrinsic hash; ``e`` signed extrinsics; ``k`` kind of event; ``a`` account, ``A`` accounts
+``x`` extrinsic hash, ``X`` the same by height, ``Z`` the progress of `solvent.rpc.index.hash_lookups`;
+``b`` block hash; ``e`` signed extrinsics; ``k`` kind of event; ``a`` account, ``A`` accounts
 that were seen; ``t`` task, ``T`` what is known of it, ``g`` its heartbeats, ``P`` its proofs, ``l`` all tasks, ``s``
 by status, ``S`` by submitter, ``v`` those that continue one, ``m`` what any was called; ``d`` dispute, ``D`` disputes
 of a task, ``C`` open ones of a challenger; ``n`` demands for states, ``N`` the last one of each segment; ``o``
@@ -116,6 +117,11 @@ def place_key(height: int, position: int) -> bytes:
 def place_of(key: bytes) -> tuple[int, int]:
     """Return the (height, position) at the end of a key."""
     return int.from_bytes(key[-12:-4], "big"), int.from_bytes(key[-4:], "big") - 1
+
+
+def lookup_rows(hash_: bytes, place: bytes) -> Rows:
+    """Return the row that finds an extrinsic by its hash, and its twin, which finds that row by height."""
+    return {b"x" + hash_: place, b"X" + place: hash_}
 
 
 def kind_prefix(pallet: str, name: str) -> bytes:
@@ -256,7 +262,7 @@ class _Builder(RowWriter):
         for index, raw in enumerate(block.body):
             item = decode_extrinsic(raw)
             if isinstance(item, Extrinsic):
-                self._rows[b"x" + extrinsic_hash(raw)] = place_key(self._height, index)
+                self._rows |= lookup_rows(extrinsic_hash(raw), place_key(self._height, index))
                 self._rows[b"e" + place_key(self._height, index)] = b""
                 self._mention(item.signer, index, None)
                 if (real := unwrap(item.call)[0]) is not None:

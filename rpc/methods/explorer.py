@@ -19,6 +19,7 @@ from solvent.rpc.answers.chain import (
     ListedExtrinsicJson,
     PendingJson,
     StoredBlockJson,
+    StoredExtrinsicJson,
 )
 from solvent.rpc.answers.explorer import CountedJson, MatchJson, StatisticsJson
 from solvent.rpc.errors import InvalidParameter
@@ -36,6 +37,7 @@ from solvent.rpc.views.pages import (
     MAX_SCAN,
     indexed_from,
     page_of,
+    require_all_blocks,
     require_index,
     require_whole_index,
     rows_page,
@@ -154,6 +156,8 @@ def search(node: NodeView, query: str) -> list[MatchJson]:
     matches += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
     if not matches:
         require_whole_index(indexes, repr(text[:80]))
+    if not matches and re.fullmatch("(0x)?[0-9a-f]{64}", text.lower()):
+        require_all_blocks(indexes, text)
     return matches[:MAX_MATCHES]
 
 
@@ -302,7 +306,8 @@ def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
 @TABLE.method("explorer_extrinsic", hash=HASH)
 def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None:
     """Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-    whole chain, the call fails instead of returning null."""
+    whole chain, the call fails instead of returning null. It also fails for a block that the node has not executed:
+    use `explorer_storedExtrinsic` there."""
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is not None:
@@ -310,9 +315,28 @@ def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None
         return blocks.extrinsic_of(node.ledger, executed, place[1])
     entry = node.pool.get(hash)
     if entry is None:
-        require_whole_index(indexes, f"extrinsic {hex_of(hash)}")
+        _require_absence_known(indexes, hash)
         return None
     return {**blocks.write_out(entry.raw), "pending": True}
+
+
+@TABLE.method("explorer_storedExtrinsic", hash=HASH)
+def stored_extrinsic(node: NodeView, hash: bytes) -> StoredExtrinsicJson | None:
+    """Return an included signed extrinsic by hash, without its result, or null if there is none. It also finds those of
+    blocks that were downloaded after a warp sync. If the index does not cover the whole chain, the call fails instead
+    of returning null."""
+    indexes = require_index(node)
+    place = indexes.extrinsic(hash)
+    if place is None:
+        _require_absence_known(indexes, hash)
+        return None
+    return blocks.stored_extrinsic_at(node.ledger, *place)
+
+
+def _require_absence_known(indexes: Indexes, hash_: bytes) -> None:
+    what = f"extrinsic {hex_of(hash_)}"
+    require_all_blocks(indexes, what)
+    require_whole_index(indexes, what)
 
 
 @TABLE.method("explorer_extrinsics", limit=LIMIT, cursor=CURSOR)

@@ -17,6 +17,7 @@ from solvent.rpc.answers.chain import (
     ListedExtrinsicJson,
     MomentJson,
     StoredBlockJson,
+    StoredExtrinsicJson,
     WrittenJson,
 )
 from solvent.rpc.errors import UnknownBlock
@@ -217,6 +218,22 @@ def list_extrinsic(ledger: Ledger, executed: ExecutedBlock, index: int) -> Liste
         "fee": str(receipt.fee),
         "weight": str(receipt.weight),
         "finalized": is_final(ledger, executed),
+    }
+
+
+def stored_extrinsic_at(ledger: Ledger, number: int, index: int) -> StoredExtrinsicJson:
+    """Render one item of a block that the node may not have executed. Raises `NoSuchBlock`."""
+    hash_ = ledger.hash_at(number)
+    block = None if hash_ is None else ledger.block(hash_)
+    if hash_ is None or block is None:
+        raise NoSuchBlock(f"block {number} is not stored on this node")
+    return {
+        "block": hex(number),
+        "blockHash": hex_of(hash_),
+        "index": index,
+        "time": block_time(block.body),
+        **write_out(block.body[index]),
+        "finalized": _is_final(ledger, number, hash_),
     }
 
 

@@ -33,6 +33,9 @@ def test_a_syncing_node_says_so_until_it_has_caught_up(recorded: RecordedNode, w
 
 def test_after_a_warp_pages_show_the_state_and_name_their_first_block(window: Browser, tmp_path: Path) -> None:
     full = DisputedTaskChain(tmp_path)
+    while full.view.indexes.advance():
+        pass
+    downloaded = full.result("explorer_extrinsics")["items"][0]
     full.view.indexes.close()
     head = full.chain.ledger.head_number
     view = WarpedView(full.chain, tmp_path / "warped", range(1, head + 1))
@@ -45,6 +48,7 @@ def test_after_a_warp_pages_show_the_state_and_name_their_first_block(window: Br
         "block/3": ("not executed", before),
         "workers": (since,),
         "events": (f"None {since}",),
+        f"extrinsic/{downloaded['hash']}": (downloaded["signer"], "does not know whether the call succeeded"),
         "extrinsic/0x" + "77" * 32: ("Not available on this node", f"block {head + 1} or later"),
     }
     with closing(view.indexes), StagedNode(view) as node:

@@ -133,7 +133,8 @@ export interface MethodTypes {
   "explorer_events": { params: [kind?: string | null, limit?: number | null, cursor?: string | null] | { kind?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfEvent };
   /**
    * Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-   * whole chain, the call fails instead of returning null.
+   * whole chain, the call fails instead of returning null. It also fails for a block that the node has not executed:
+   * use `explorer_storedExtrinsic` there.
    */
   "explorer_extrinsic": { params: [hash: string] | { hash: string }; result: Extrinsic | Pending | null };
   /**
@@ -152,6 +153,12 @@ export interface MethodTypes {
   "explorer_statistics": { params: []; result: Statistics };
   /** List the blocks of the best chain, newest first, including those that were downloaded after a warp sync. */
   "explorer_storedBlocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfStoredBlock };
+  /**
+   * Return an included signed extrinsic by hash, without its result, or null if there is none. It also finds those of
+   * blocks that were downloaded after a warp sync. If the index does not cover the whole chain, the call fails instead
+   * of returning null.
+   */
+  "explorer_storedExtrinsic": { params: [hash: string] | { hash: string }; result: StoredExtrinsic | null };
   /** End a subscription created by `explorer_subscribeBlocks`, and return whether it existed. */
   "explorer_unsubscribeBlocks": { params: [subscription: string] | { subscription: string }; result: boolean };
   /** Return the active validator set with its weights, the waiting candidates, and the current finality round. */
@@ -1688,6 +1695,9 @@ export interface StorageTerms { receipts: number; committee: number; holders: nu
 
 /** A block summary. `failed` and `events` are null if the node downloaded the block without executing it. */
 export interface StoredBlock { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number | null; events: number | null }
+
+/** A signed extrinsic with its position. It says nothing of the result. */
+export interface StoredExtrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number; block: string; blockHash: string; index: number; time: number | null; finalized: boolean }
 
 /**
  * A payment or slash at the end of a dispute.

@@ -106,7 +106,7 @@ const headerFacts = (header) =>
     ],
   ]);
 
-/** These calls have no page of their own, so their arguments are shown in place. */
+/** A node without an index has no page for these calls, so their arguments are shown in place. */
 const downloadedColumns = [
   {
     head: "Call",

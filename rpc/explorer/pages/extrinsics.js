@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
+import { UNKNOWN } from "../lib/rpc.js";
 import * as ui from "../components/common.js";
 import { extrinsicColumns, groupRows, heartbeatKey, outcomeBadge, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
@@ -55,6 +56,34 @@ function eraText({ era, block }, best) {
   return `blocks ${format.grouped(birth + 1)} – ${format.grouped(birth + period - 1)}`;
 }
 
+/** A pending extrinsic has no result yet, and the node lacks that of a block which it has only downloaded. */
+const hasResult = (extrinsic) => "ok" in extrinsic;
+
+function resultBadge(extrinsic) {
+  if (extrinsic.pending) return ui.badge("pending", "live", "pending");
+  return hasResult(extrinsic) ? outcomeBadge(extrinsic) : null;
+}
+
+function events(extrinsic) {
+  if (extrinsic.pending) return null;
+  if (hasResult(extrinsic)) {
+    return ui.section("Events", format.count(extrinsic.events.length, "event"), eventList(extrinsic.events));
+  }
+  const text =
+    "This node downloaded the block after a warp sync, and has not executed it. It does not know whether the call " +
+    "succeeded, nor its fee and events.";
+  return ui.section("Result", "unknown", h("p", { class: "dim" }, text));
+}
+
+async function load(context, id) {
+  try {
+    return await context.call("explorer_extrinsic", [id]);
+  } catch (error) {
+    if (error.code !== UNKNOWN) throw error;
+    return context.call("explorer_storedExtrinsic", [id]);
+  }
+}
+
 function facts(extrinsic, best) {
   return ui.facts([
     ["hash", ui.hash(extrinsic.hash, { copy: "extrinsic hash", full: true })],
@@ -77,7 +106,7 @@ function facts(extrinsic, best) {
         : h("span", { class: "dim" }, "none (inherent)"),
     ],
     extrinsic.proxyFor ? ["proxy for", ui.account(extrinsic.proxyFor, { copy: true, full: true })] : null,
-    extrinsic.pending || extrinsic.signer === null ? null : ["fee", ui.amount(extrinsic.fee)],
+    !hasResult(extrinsic) || extrinsic.signer === null ? null : ["fee", ui.amount(extrinsic.fee)],
     extrinsic.tip === null ? null : ["tip", ui.amount(extrinsic.tip)],
     extrinsic.nonce === null ? null : ["nonce", ui.number(extrinsic.nonce)],
     eraText(extrinsic, best) ? ["valid", eraText(extrinsic, best)] : null,
@@ -100,7 +129,7 @@ function view(extrinsic, context) {
     ui.heading(
       "Extrinsic",
       [format.words(extrinsic.pallet), h("span", { class: "dim" }, " · "), format.words(extrinsic.call)],
-      extrinsic.pending ? ui.badge("pending", "live", "pending") : outcomeBadge(extrinsic),
+      resultBadge(extrinsic),
       extrinsic.pending
         ? null
         : extrinsic.finalized
@@ -110,9 +139,7 @@ function view(extrinsic, context) {
     facts(extrinsic, context.chainHead.best?.number),
     extrinsic.pending ? null : failure(extrinsic.error),
     ui.section("Arguments", null, renderRecord(extrinsic.arguments, extrinsic.pallet)),
-    extrinsic.pending
-      ? null
-      : ui.section("Events", format.count(extrinsic.events.length, "event"), eventList(extrinsic.events)),
+    events(extrinsic),
   ].filter(Boolean);
 }
 
@@ -121,7 +148,7 @@ export const extrinsicPage = {
   indexedFeature: "Looking up an extrinsic",
   title: (extrinsic) => `${format.words(extrinsic.pallet)} ${format.words(extrinsic.call)}`,
   notFound: (id) => notFound("Extrinsic", id),
-  load: (context, id) => context.call("explorer_extrinsic", [id]),
+  load,
   watch: (context) => context.onBlock(() => !context.data?.finalized && context.reload()),
   view,
 };

@@ -207,12 +207,14 @@ def test_an_index_that_begins_after_genesis_reports_the_gap_instead_of_an_empty_
         page = TABLE.call(view, "explorer_extrinsics", {"limit": 100})
         assert [int(item["block"], 16) for item in page["items"]] == [6, 5, 4]
         assert (page["next"], page["indexedFrom"]) == (None, "0x4")
-        for method, asked in (
-            ("explorer_extrinsic", oldest["hash"]),
-            ("explorer_search", oldest["hash"]),
-        ):
-            with pytest.raises(UnknownBlock):
-                TABLE.call(view, method, [asked])
+        for method in ("explorer_extrinsic", "explorer_storedExtrinsic", "explorer_search"):
+            with pytest.raises(UnknownBlock, match="not found in block 4 or later"):
+                TABLE.call(view, method, [nothing])
+        with pytest.raises(UnknownBlock, match="block 1 was downloaded after a warp sync"):
+            TABLE.call(view, "explorer_extrinsic", [oldest["hash"]])
+        assert [match["id"] for match in TABLE.call(view, "explorer_search", [oldest["hash"]])] == [oldest["hash"]]
+        stored = TABLE.call(view, "explorer_storedExtrinsic", [oldest["hash"]])
+        assert stored == {name: oldest[name] for name in oldest.keys() - {"ok", "error", "fee", "weight"}}
         for block in (oldest["block"], oldest["blockHash"]):
             assert TABLE.call(view, "explorer_block", [block])["unexecuted"] is not None
         view.indexes.close()

@@ -76,6 +76,7 @@ def parameters(disputed_chain: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "explorer_storedBlocks": [[], [100]],
         "explorer_events": [[None, 100], ["disputes"]],
         "explorer_extrinsic": [[listed], [nothing]],
+        "explorer_storedExtrinsic": [[listed], [nothing]],
         "explorer_search": [["0"], [disputed_chain.task[:12]], [people[0]], ["nothing"]],
         "faucet_request": [[people[0]]],
         "governance_preview": [["0x" + encode(LOWER_FEE).hex()]],
