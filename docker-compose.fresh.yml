@@ -12,7 +12,7 @@ x-node: &node
 
 x-validator: &validator
   <<: *node
-  command: [node, --chain, genesis.json, --base-path, /data, --validator, --password-file, password]
+  command: [node, --chain, genesis.json, --base-path, /data, --prometheus-external, --validator, --password-file, password]
 
 x-once: &once
   image: ${COMPOSE_PROJECT_NAME}-node
@@ -69,11 +69,11 @@ services:
 
   rpc:
     <<: *node
-    command: [node, --chain, genesis.json, --base-path, /data, --name, rpc, --rpc-external, --faucet, "@faucet.key"]
+    command: [node, --chain, genesis.json, --base-path, /data, --prometheus-external, --name, rpc, --rpc-external, --faucet, "@faucet.key"]
 
   rpc-2:
     <<: *node
-    command: [node, --chain, genesis.json, --base-path, /data, --name, rpc-2, --rpc-external]
+    command: [node, --chain, genesis.json, --base-path, /data, --prometheus-external, --name, rpc-2, --rpc-external]
 
   solver-setup:
     <<: *setup
@@ -81,7 +81,7 @@ services:
     volumes: ["founder:/keys:ro", "solver-key:/worker"]
 
   solver:
-    command: [worker, solver, --from, "@/worker/key", --price, "50", --no-rejoin]
+    command: [worker, solver, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --price, "50", --no-rejoin]
     depends_on: {solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver-key:/worker:ro"]
 
@@ -91,7 +91,7 @@ services:
     volumes: ["founder:/keys:ro", "verifier-key:/worker"]
 
   verifier:
-    command: [worker, verifier, --from, "@/worker/key", --url, "http://rpc-2:9944", --no-rejoin]
+    command: [worker, verifier, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944", --no-rejoin]
     depends_on: {verifier-setup: {condition: service_completed_successfully}}
     volumes: ["verifier-key:/worker:ro"]
 
@@ -101,7 +101,7 @@ services:
     volumes: ["founder:/keys:ro", "whistleblower-key:/worker"]
 
   whistleblower:
-    command: [worker, whistleblower, --from, "@/worker/key", --url, "http://rpc-2:9944"]
+    command: [worker, whistleblower, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944"]
     depends_on: {whistleblower-setup: {condition: service_completed_successfully}}
     volumes: ["whistleblower-key:/worker:ro"]
 

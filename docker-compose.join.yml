@@ -46,7 +46,7 @@ services:
     <<: *running
     image: ${COMPOSE_PROJECT_NAME}-node
     build: {context: ., target: node}
-    command: [node, --join, &join "${SOLVENT_JOIN:?set it to the join URL that the founder handed out}", --base-path, /data, --name, node, --rpc-external, --port, "${SOLVENT_PEER_PORT:-30333}"]
+    command: [node, --join, &join "${SOLVENT_JOIN:?set it to the join URL that the founder handed out}", --base-path, /data, --prometheus-external, --name, node, --rpc-external, --port, "${SOLVENT_PEER_PORT:-30333}"]
     environment: &syncing {<<: *environment, SOLVENT_SYNC: "${SOLVENT_SYNC:-}"}
     ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944", "${SOLVENT_PEER_PORT:-30333}:${SOLVENT_PEER_PORT:-30333}"]
     volumes: ["node:/data"]
@@ -60,7 +60,7 @@ services:
   solver: &solver
     <<: *worker
     profiles: [solver]
-    command: [worker, solver, --from, "@/worker/key", --no-rejoin]
+    command: [worker, solver, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --no-rejoin]
     depends_on: {node: {condition: service_started}, solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver:/data", "solver-key:/worker:ro"]
 
@@ -69,7 +69,7 @@ services:
     image: ${COMPOSE_PROJECT_NAME}-worker-gpu
     build: {context: ., target: worker-gpu}
     profiles: [solver-gpu]
-    command: [worker, solver, --from, "@/worker/key", --device, "${SOLVENT_GPUS:-cuda}", --no-rejoin]
+    command: [worker, solver, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --device, "${SOLVENT_GPUS:-cuda}", --no-rejoin]
     deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
 
   verifier-setup:
@@ -81,7 +81,7 @@ services:
   verifier:
     <<: *worker
     profiles: [verifier]
-    command: [worker, verifier, --from, "@/worker/key", --no-rejoin]
+    command: [worker, verifier, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --no-rejoin]
     depends_on: {node: {condition: service_started}, verifier-setup: {condition: service_completed_successfully}}
     volumes: ["verifier:/data", "verifier-key:/worker:ro"]
 
@@ -90,7 +90,7 @@ services:
     image: ${COMPOSE_PROJECT_NAME}-node
     profiles: [validator]
     entrypoint: [sh, -ec, 'test -s password || (umask 077 && head -c 24 /dev/urandom | base64 >password); exec solvent "$$@"', sh]
-    command: [node, --join, *join, --base-path, /data, --name, validator, --validator, --password-file, password]
+    command: [node, --join, *join, --base-path, /data, --prometheus-external, --name, validator, --validator, --password-file, password]
     environment: *syncing
     depends_on: [node]
     volumes: ["validator:/data"]

@@ -40,6 +40,15 @@ def test_workers_stop_before_their_nodes_and_keep_temporary_files_on_a_volume(fi
 
 
 @pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_nodes_and_workers_serve_metrics_only_inside_their_network(files: str, tmp_path: Path) -> None:
+    for name, service in load_project(files, tmp_path)["services"].items():
+        command = " ".join(service.get("command") or [])
+        assert "--prometheus-external" in command or not command.startswith("node "), name
+        assert "--metrics-port 9615 --metrics-host 0.0.0.0" in command or not command.startswith("worker "), name
+        assert 9615 not in {port["target"] for port in service.get("ports", [])}, name
+
+
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
 def test_every_image_is_built_and_none_is_pulled(files: str, tmp_path: Path) -> None:
     services = load_project(files, tmp_path)["services"]
     built = {service["image"] for service in services.values() if "build" in service}
