@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from solvent.node.config import DEVELOPMENT_BALANCE
+from solvent.node.config import DEVELOPMENT_BALANCE, FAUCET_AMOUNT
 from solvent.node.keystore import write_private
-from solvent.node.networks import VALIDATOR_STAKE
 from solvent.runtime.crypto import public_key
+from solvent.runtime.parameters import TOKEN
 
+FAUCET_BALANCE = 1000 * (FAUCET_AMOUNT + 10 * TOKEN)
+"""Enough for a thousand newcomers, with fees."""
+TOTAL_STAKE = FAUCET_BALANCE * 7 // 2
+"""Over three times the faucet's balance, so that whoever empties the faucet and stakes it all cannot stop finality."""
 DEVELOPMENT_SECRETS = {
     "faucet": "//Ferdie",
     "submitter": "//Submitter",
@@ -37,12 +41,12 @@ def write_key(path: Path) -> bytes:
     return secret_key
 
 
-def write_accounts(folder: Path, validators: int) -> dict[bytes, int]:
-    """Write a new key for each role, and return the accounts' genesis balances.
-
-    If all of the faucet's balance were staked, it would be under a third of the stake, too little to stop finality.
-    """
-    amounts = dict.fromkeys(DEVELOPMENT_SECRETS, DEVELOPMENT_BALANCE) | {
-        "faucet": validators * VALIDATOR_STAKE * 2 // 5
-    }
+def write_accounts(folder: Path) -> dict[bytes, int]:
+    """Write a new key for each role, and return the accounts' genesis balances."""
+    amounts = dict.fromkeys(DEVELOPMENT_SECRETS, DEVELOPMENT_BALANCE) | {"faucet": FAUCET_BALANCE}
     return {public_key(write_key(_path_of(folder, name))): amount for name, amount in amounts.items()}
+
+
+def compute_validator_stake(validators: int) -> int:
+    """Return each validator's stake in a network with fresh accounts, in whole tokens."""
+    return TOTAL_STAKE // validators // TOKEN * TOKEN

@@ -9,7 +9,6 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
-from ipaddress import IPv4Address
 from itertools import pairwise
 from pathlib import Path
 from types import FrameType
@@ -18,7 +17,8 @@ from typing import Any
 import click
 
 from solvent.cli.chains import load_chain
-from solvent.cli.node.accounts import secret_of, write_accounts
+from solvent.cli.node.accounts import compute_validator_stake, secret_of, write_accounts
+from solvent.cli.node.hosts import LOOPBACK, HostType, choose_interface, format_url, is_loopback, is_name
 from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.temporary_chains import keep_chain, temporary_chain
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
@@ -29,9 +29,10 @@ from solvent.cli.processes import INTERRUPTED, ChildProcesses, interrupt
 from solvent.cli.service import outlive_log_reader
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
-from solvent.node.networks import Validator, build_network_genesis, describe_known_keys, load_node_key
+from solvent.node.networks import VALIDATOR_STAKE, Validator, build_network_genesis, describe_known_keys, load_node_key
 from solvent.node.signals import get_stop_signals
-from solvent.p2p.interface import Limits
+from solvent.p2p.addresses import address_at, parse_address, parse_public_address
+from solvent.p2p.interface import AddressInvalid, Limits
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import canonical_json
@@ -41,7 +42,6 @@ STATUS_SECONDS = 5.0
 START_SECONDS = 120.0
 LEAVE_SECONDS = 20.0
 """How long a worker may take to stop. It waits for a block with its last call, which takes two slots or more."""
-LOOPBACK = "127.0.0.1"
 FULL = "rpc"
 EXAMPLE = Path(__file__).parents[2] / "examples" / "mnist.py"
 
@@ -54,8 +54,8 @@ class NoNetwork(SolventError):
 class Member:
     """One node of the network: its name, which is also its folder, its ports, and its identity as a peer.
 
-    A validator also has the file with the password of its keys. ``host`` is the address it is found at. A member that
-    ``has_faucet`` runs the network's faucet.
+    A validator also has the file with the password of its keys. Others find it at ``host``. It listens there
+    too, unless it has an ``interface``. A member that ``has_faucet`` runs the network's faucet.
     """
 
     name: str
@@ -66,16 +66,27 @@ class Member:
     host: str = LOOPBACK
     metrics_port: int | None = None
     has_faucet: bool = False
+    interface: str = ""
 
     @property
     def address(self) -> str:
         """The node's peer-to-peer address."""
-        return f"/ip4/{self.host}/tcp/{self.port}/p2p/{self.peer}"
+        return str(address_at(self.host, self.port, self.peer))
+
+    @property
+    def local_host(self) -> str:
+        """Where the node's own machine reaches it. Many routers do not pass its traffic back to it."""
+        return LOOPBACK if self.interface else self.host
 
     @property
     def url(self) -> str:
-        """The node's RPC URL."""
-        return f"http://{self.host}:{self.rpc_port}"
+        """The node's RPC URL on its own machine."""
+        return format_url(self.local_host, self.rpc_port)
+
+    @property
+    def public_url(self) -> str:
+        """The node's RPC URL for other machines."""
+        return format_url(self.host, self.rpc_port)
 
     @property
     def is_validator(self) -> bool:
@@ -95,7 +106,7 @@ def write_network(
 
     The password in ``password_file`` opens every key; without it each validator has a password of its own, in its
     folder. ``parameters`` overrides those of the preset, group by group; without ``metrics_ports`` no metrics are
-    served. ``hosts`` are the nodes' IPv4 addresses, by default this machine's; with them the genesis file lists the
+    served. ``hosts`` are the nodes' IP addresses or names, by default localhost; with them the genesis file lists the
     validators as boot nodes. With ``fresh_keys``, new accounts are funded in place of the development accounts. Returns
     the members in that order.
     """
@@ -109,12 +120,16 @@ def write_network(
         members.append(Member(name, port, rpc_port, _peer_id(folder / name), opens))
     members.append(Member(FULL, *ports[-1], _peer_id(folder / FULL), has_faucet=True))
     if hosts:
-        members = [replace(member, host=own) for member, own in zip(members, hosts, strict=True)]
+        members = [
+            replace(member, host=own, interface=choose_interface(own))
+            for member, own in zip(members, hosts, strict=True)
+        ]
     if metrics_ports:
         members = [replace(member, metrics_port=own) for member, own in zip(members, metrics_ports, strict=True)]
-    funded = write_accounts(folder, len(validators)) if fresh_keys else None
+    funded = write_accounts(folder) if fresh_keys else None
+    stake = compute_validator_stake(len(validators)) if fresh_keys else VALIDATOR_STAKE
     chain_id = f"testnet-{os.urandom(4).hex()}"
-    genesis = build_network_genesis(chain_id, "Solvent Testnet", validators, int(time.time()), funded)
+    genesis = build_network_genesis(chain_id, "Solvent Testnet", validators, int(time.time()), funded, stake)
     if hosts:
         genesis["bootnodes"] = [member.address for member in members if member.is_validator]
     genesis["parameters"] = parameters or {}
@@ -132,7 +147,7 @@ def read_network(folder: Path) -> list[Member]:
         lines = (folder / "commands.sh").read_text(encoding="utf-8").splitlines()
         commands = [shlex.split(line)[2:] for line in lines if line.startswith("solvent node ")]
         members = [_read_member(folder, dict(pairwise(arguments))) for arguments in commands]
-    except (OSError, ValueError, KeyError, IndexError) as error:
+    except (OSError, ValueError, KeyError, IndexError, AddressInvalid) as error:
         raise NoNetwork(f"{folder} holds no network that can be resumed: {error!r}") from None
     if not members or not (folder / "genesis.json").is_file():
         raise NoNetwork(f"{folder} holds no network that can be resumed")
@@ -142,20 +157,22 @@ def read_network(folder: Path) -> list[Member]:
 def _read_member(folder: Path, options: dict[str, str]) -> Member:
     """Reconstruct a member from its command line; ``options`` maps each option to its value."""
     name = options["--name"]
-    _, _, host, _, port = options["--listen-addr"].split("/")
+    listen = parse_address(options["--listen-addr"])
+    public = parse_public_address(options["--public-addr"]) if "--public-addr" in options else None
     password_file = options.get("--password-file")
     if password_file is not None and (folder / name / "password").exists():
         password_file = str((folder / name / "password").resolve())
     metrics_port = options.get("--prometheus-port")
     return Member(
         name=name,
-        port=int(port),
+        port=listen.port,
         rpc_port=int(options["--rpc-port"]),
         peer=_peer_id(folder / name),
         password_file=None if password_file is None else Path(password_file),
-        host=host,
+        host=(public or listen).host,
         metrics_port=None if metrics_port is None else int(metrics_port),
         has_faucet="--faucet" in options,
+        interface=listen.host if public else "",
     )
 
 
@@ -180,9 +197,7 @@ def _peer_id(folder: Path) -> str:
 def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[str]:
     """Return the arguments of ``solvent`` that run a member."""
     arguments = ["node", "--chain", str(folder / "genesis.json"), "--base-path", str(folder / member.name)]
-    arguments += ["--name", member.name, "--listen-addr", f"/ip4/{member.host}/tcp/{member.port}"]
-    arguments += ["--rpc-port", str(member.rpc_port)]
-    arguments += [] if member.host == LOOPBACK else ["--rpc-external"]
+    arguments += ["--name", member.name, *_list_listening_options(member)]
     if member.metrics_port is None:
         arguments += ["--no-prometheus"]
     else:
@@ -195,8 +210,23 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
         arguments += ["--faucet", secret_of(folder, "faucet")]
     for other in members:
         if other != member and other.is_validator:
-            arguments += ["--bootnodes", other.address]
+            host = other.local_host if other.host == member.host else other.host
+            arguments += ["--bootnodes", str(address_at(host, other.port, other.peer))]
     return arguments
+
+
+def _list_listening_options(member: Member) -> list[str]:
+    interface = member.interface or member.host
+    options = ["--listen-addr", str(address_at(interface, member.port)), "--rpc-port", str(member.rpc_port)]
+    if member.host != LOOPBACK:
+        options += ["--rpc-external"]
+    if ":" in interface:
+        options += ["--ipv6"]
+    if member.interface:
+        options += ["--public-addr", str(address_at(member.host, member.port))]
+    if is_name(member.host):  # a node accepts its own explorer only at an IP address
+        options += ["--rpc-cors", member.public_url]
+    return options
 
 
 @click.command(name="testnet")
@@ -222,10 +252,9 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
     "--host",
     "hosts",
     multiple=True,
-    type=IPv4Address,
-    metavar="IP",
-    help="Run the nodes at this IPv4 address, so that other machines can join. Or give one for each validator and then "
-    "one for the full node. Default: localhost only.",
+    type=HostType(),
+    help="Let other machines join at this IPv4 address, IPv6 address or DNS name, which may be a router's or a cloud's "
+    "public one. Or give one for each validator and then one for the full node. Default: localhost only.",
 )
 @click.option(
     "--port",
@@ -252,7 +281,7 @@ def command(
     keystore_password_file: Path | None,
     workers: bool,
     fresh_keys: bool,
-    hosts: tuple[IPv4Address, ...],
+    hosts: tuple[str, ...],
     **first: int,
 ) -> None:
     """Create a test network of VALIDATORS validators and one full node.
@@ -295,7 +324,7 @@ def command(
             else:
                 say(f"Generating keys for {validators} validator{'' if validators == 1 else 's'} ...")
                 count = (validators or 0) + 1
-                places = [str(host) for host in hosts] * (count if len(hosts) == 1 else 1)
+                places = list(hosts) * (count if len(hosts) == 1 else 1)
                 order = _number_ports(places or [LOOPBACK] * count)
                 ports = [(first["port"] + number, first["rpc_port"] + number) for number in order]
                 metrics_ports = [first["prometheus_port"] + number for number in order]
@@ -315,7 +344,7 @@ def _number_ports(hosts: list[str]) -> list[int]:
 
 
 def _warn_of_known_keys(folder: Path, members: list[Member]) -> None:
-    is_published = not all(IPv4Address(member.host).is_loopback for member in members)
+    is_published = not all(is_loopback(member.host) for member in members)
     if is_published and (danger := describe_known_keys(load_chain(str(folder / "genesis.json")))):
         warn(danger)
 
@@ -347,7 +376,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             if workers:
                 for number, role in enumerate(WORKERS):
                     children.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
-            _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
+            _welcome(folder, members, clients[FULL].genesis_hash(), workers)
             while not INTERRUPTED.is_set():
                 _fail_if_any_died(children)
                 _rotate_logs(children)
@@ -386,12 +415,17 @@ def _stop_workers(children: ChildProcesses) -> None:
         children.stop(role, LEAVE_SECONDS)
 
 
-def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) -> None:
+def _welcome(folder: Path, members: list[Member], genesis_hash: bytes, workers: bool) -> None:
     """Print example commands for the network that has just started."""
+    full = members[-1]
     secrets = {name: shlex.quote(secret_of(folder, name)) for name in (*WORKERS, "submitter")}
     say(f"RPC      {full.url} (full node; validators have the ports after it)")
-    say(f"Join     solvent node --join {invitation}")
-    say("         On this machine, add: --rpc-port 0 --listen-addr /ip4/127.0.0.1/tcp/0 --no-prometheus")
+    say(f"Join     solvent node --join {Invitation(full.public_url, genesis_hash)}")
+    if full.interface:
+        ports = ", ".join(map(str, (full.rpc_port, *sorted(member.port for member in members))))
+        say(f"         Open or forward the TCP ports {ports} from {full.host} to this machine.")
+    else:
+        say("         On this machine, add: --rpc-port 0 --listen-addr /ip4/127.0.0.1/tcp/0 --no-prometheus")
     say(f"Try      solvent tx transfer --from {secrets['submitter']} --to //Bob 5 --url {full.url}")
     if workers:
         say(f"Workers  {', '.join(f'{role} as {secrets[role]}' for role in WORKERS)}, each on a different node")

@@ -6,6 +6,7 @@ import json
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -21,7 +22,7 @@ from solvent.cli.node.workers import worker_arguments
 from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
 from solvent.errors import NodeUnreachable, RpcFailed
-from solvent.node.config import NodeConfig, development_genesis
+from solvent.node.config import DEVELOPMENT_BALANCE, FAUCET_AMOUNT, NodeConfig, development_genesis
 from solvent.node.networks import (
     NetworkConfig,
     compute_genesis_hash,
@@ -31,8 +32,9 @@ from solvent.node.networks import (
     six_genesis,
     upgraded_genesis,
 )
-from solvent.p2p.addresses import parse_public_address
+from solvent.p2p.addresses import parse_address, parse_public_address
 from solvent.rpc.methods.chain import get_genesis
+from solvent.rpc.transport.origins import Origins
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.genesis import GenesisError, parse_genesis, raw_genesis
 
@@ -197,8 +199,39 @@ def test_a_network_with_fresh_keys_funds_its_own_faucet_and_workers(tmp_path: Pa
     node, worker = arguments_of(tmp_path, full, members), worker_arguments(tmp_path, "solver", full.url)
     secrets = node[node.index("--faucet") + 1], worker[worker.index("--from") + 1]
     faucet, solver = (int(genesis["balances"][to_ss58(public_key(read_secret(one)))]) for one in secrets)
-    assert 0 < 2 * faucet < int(genesis["authorities"][0]["stake"]) < solver
+    assert 1000 * FAUCET_AMOUNT < faucet < int(genesis["authorities"][0]["stake"]) // 3
+    assert solver == DEVELOPMENT_BALANCE
     assert {path.stat().st_mode & 0o777 for path in (tmp_path / "accounts").iterdir()} == {0o600}
+
+
+@pytest.mark.parametrize(
+    ("host", "interfaces", "public", "url"),
+    [
+        ("192.0.2.1", {"0.0.0.0"}, "/ip4/192.0.2.1", "http://192.0.2.1:9944"),
+        ("[2001:DB8::1]", {"::"}, "/ip6/2001:db8::1", "http://[2001:db8::1]:9944"),
+        ("Node.Example.org", {"0.0.0.0", "::"}, "/dns/node.example.org", "http://node.example.org:9944"),
+    ],
+)
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["192.0.2.1-interfaces0-/ip4/192.0.2.1-http://192.0.2.1:9944"])
+def test_a_founder_announces_an_address_that_it_does_not_own(
+    tmp_path: Path, host: str, interfaces: set[str], public: str, url: str
+) -> None:
+    genesis, _ = write_testnet(tmp_path, "--host", host)
+    validator, full = members = read_network(tmp_path)
+    assert genesis["bootnodes"] == [f"{public}/tcp/30334/p2p/{validator.peer}"]
+    assert (full.public_url, full.url) == (url, "http://127.0.0.1:9944")
+    options = dict(pairwise(arguments_of(tmp_path, full, members)))
+    assert parse_address(options["--listen-addr"]).host in interfaces
+    assert options["--public-addr"] == f"{public}/tcp/30333"
+    assert options["--bootnodes"] == f"/ip4/127.0.0.1/tcp/30334/p2p/{validator.peer}"
+    assert Origins(tuple(options.get("--rpc-cors", "").split())).allows(url, url.removeprefix("http://"))
+
+
+@pytest.mark.parametrize("host", ["http://example.org", "example.org:9944", "192.0.2", "fe80::1%eth0", ""])
+def test_a_host_is_an_address_or_a_name(tmp_path: Path, host: str) -> None:
+    done = CliRunner().invoke(solvent, ["testnet", "1", "--out", str(tmp_path), "--host", host])
+    assert "is not an IP address or a DNS name" in done.stderr
 
 
 @pytest.mark.parametrize("option", ["--port=70000", "--rpc-port=0", "--prometheus-port=65535"])
