@@ -31,7 +31,12 @@ from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, find_local_tensors, local_tensors_folder
+from solvent.ml.training.local_tensors import (
+    LOCAL_TENSORS_FILE,
+    find_local_tensors,
+    find_referenced,
+    local_tensors_folder,
+)
 from solvent.ml.training.precision.half_programs import Formats, narrow_init, narrow_program, widen_program
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import (
@@ -480,7 +485,21 @@ class Bundle:
     def require_whole(self) -> None:
         """Raise `ArtifactError` if the local tensors are missing."""
         if not self.is_whole:
-            require_no_local_layers(self.record.fields)
+            raise ArtifactError(self.describe_missing_secret())
+
+    def describe_missing_secret(self) -> str:
+        """Say which file a bundle that is not `is_whole` lacks, and how to get it."""
+        secret = f"this model {describe_local_layers(self.record.fields)} in"
+        path = find_referenced(self.folder)
+        if path is None:
+            return (
+                f"{secret} {LOCAL_TENSORS_FILE}, which its folder lacks: copy that file into it from the machine that "
+                "compiled it, and give the compiled folder, not its URL (to `task result`, with --bundle)"
+            )
+        return (
+            f"{secret} {path.parent.name}/{path.name} in Solvent's data directory on the machine that compiled it: "
+            f"copy that file to {path}"
+        )
 
     def accuracy(self, state: Mapping[str, np.ndarray], threads: int = 1) -> float | None:
         """Return the fraction of test samples, or of their positions, that the model classifies correctly.

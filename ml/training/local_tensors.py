@@ -29,11 +29,17 @@ def local_tensors_folder() -> Path:
 def find_local_tensors(folder: Path) -> Path | None:
     """Return the file of a compiled folder's local tensors; None if this machine has none."""
     path = folder / LOCAL_TENSORS_FILE
-    if not path.is_file() and (folder / REFERENCE_FILE).is_file():
-        reference = (folder / REFERENCE_FILE).read_text("ascii", errors="replace")
-        if _REFERENCE.fullmatch(reference):  # the folder may be somebody else's
-            path = _path_of(reference)
+    if not path.is_file():
+        path = find_referenced(folder) or path
     return path if path.is_file() else None
+
+
+def find_referenced(folder: Path) -> Path | None:
+    """Return where this machine would keep the tensors that were moved out of a folder; None if it names none."""
+    if not (folder / REFERENCE_FILE).is_file():
+        return None
+    reference = (folder / REFERENCE_FILE).read_text("ascii", errors="replace")
+    return _path_of(reference) if _REFERENCE.fullmatch(reference) else None  # the folder may be somebody else's
 
 
 def move_local_tensors_out(folder: Path) -> Path | None:

@@ -240,8 +240,9 @@ def make_builder(plan: Plan, client: Client, folder: Path, request: Request, com
     for index, (variant, overrides) in enumerate(plan.variants.items()):
         bundles[variant] = compile_for(folder / f"model-{index}", 1, overrides)
 
-    if plan.is_scored and not all(bundle.is_whole for bundle in bundles.values()):
-        raise InvalidRequest("scoring needs the layers that stayed local: give the compiled folder, not its URL")
+    for bundle in bundles.values():
+        if plan.is_scored and not bundle.is_whole:
+            raise InvalidRequest(f"the run's models could not be scored, since {bundle.describe_missing_secret()}")
     for first, second in itertools.combinations(bundles, 2):
         if _is_same_training(bundles[first], bundles[second]):
             raise InvalidRequest(

@@ -15,7 +15,7 @@ from solvent.ml.submitter.inputs import shuffled_loaders
 from solvent.ml.submitter.inputs.start_state import without_configuration
 from solvent.ml.submitter.pricing.offer import widen_if_needed
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.retry import patiently
+from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ def make_compiler(
         cache_limit = read_limit()  # an invalid limit is reported before the long compilation
         compiled = compile_source(folder, shards, overrides)
         compiled.require_weights()
+        if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result
+            log(f"Warning: {compiled.describe_missing_secret()}. Until then, this machine cannot use the result.")
 
         # The format of the weights is fixed now, since a runtime upgrade must not change it between two rounds.
         bundle = patiently(client, partial(widen_if_needed, client, compiled, request))
