@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 from solvent.certificates.evidence import Evidence, NotChecked, require, show_hash
 from solvent.certificates.folder import read_file
 from solvent.certificates.metrics import compute_metrics
-from solvent.certificates.records import Certified, SettledTask, verify_evidence
+from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.statement import (
     MAX_BYTES,
     STATEMENT_KEYS,
@@ -35,6 +35,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.texts import Text, prove_texts
+from solvent.certificates.validation import verify_tasks
 from solvent.certificates.weights import Leaf
 from solvent.formats.evaluation_format import (
     COLUMNS,
@@ -260,7 +261,7 @@ def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Le
         case _:
             scorer = dataset = ""
     require(scorer in COLUMNS and DATASET_NAME.fullmatch(dataset), "it names no valid scorer or dataset")
-    score = prove_score(verify_evidence(statement.evidence), scorer, results, model, dataset)
+    score = prove_score(verify_tasks(statement.evidence), scorer, results, model, dataset)
     if document["predicateType"] == PREDICATE_TYPE:
         score = replace(score, version=1)
     validate_claims(document, _build_document(score), "statement")
