@@ -33,6 +33,8 @@ MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
 """The most characters of an encoded format, and the most bytes that it may expand to."""
 MAX_CONTAINERS = 100_000
 """The most lists and objects in a format's JSON. Each takes two bytes there, and some eighty in memory."""
+MAX_VALUES = 300_000
+"""The most commas in it. The names of the most tensors that a model can have need a twentieth of these."""
 MAX_TRIED = 6
 """The most different formats of a lineage that are decoded. A few kilobytes of each may expand to `MAX_JSON`."""
 MAX_COMPANIONS = 64
@@ -216,8 +218,8 @@ def _read_stream(data: bytes) -> tuple[Any, bytes]:
     """Return the JSON value in the first zlib stream of ``data``, and the bytes that follow that stream."""
     stream = zlib.decompressobj()
     text = stream.decompress(data, MAX_JSON)
-    if text.count(b"[") + text.count(b"{") > MAX_CONTAINERS:
-        raise ValueError("too many lists and objects")
+    if text.count(b"[") + text.count(b"{") > MAX_CONTAINERS or text.count(b",") > MAX_VALUES:
+        raise ValueError("too many values")
     return json.loads(text), stream.unused_data
 
 
