@@ -3,6 +3,8 @@
 Each block is authenticated by its child's parent hash, and its body by its header, so nothing has to be executed and
 nobody has to be trusted. One request is in flight at a time, and none while this node has new blocks to execute.
 Receipts and events of these blocks are unavailable, because only executing a block gives them.
+
+A warp's old set changes rest on former validators' signatures alone. Any that these blocks refute are deleted.
 """
 
 from __future__ import annotations
@@ -14,15 +16,22 @@ from solvent.chain.effects import Commit, Effect, Punish
 from solvent.chain.ledger import Ledger
 from solvent.chain.network.messages import BLOCK_RANGE, MAX_RANGE, MAX_RESPONSE_BYTES, BlockData, BlockRequest, FromHash
 from solvent.chain.network.requests import Requests
+from solvent.chain.storage.columns import height_key
 from solvent.chain.storage.db import Batch
-from solvent.chain.storage.store import Gap
+from solvent.chain.storage.store import HEADER, JUSTIFICATION, META, Gap, Store, changes_authorities
 from solvent.chain.sync.block_sync import USELESS_POINTS, PeerState, read_blocks
-from solvent.runtime.block import extrinsics_root, header_hash
+from solvent.runtime.block import Header, extrinsics_root, header_hash
 
 PAUSE_SECONDS = 20.0
 FALSE_POINTS = 100
 KNOWN_AT_ONCE = 512
 """Blocks of an earlier history that are stepped over at once."""
+PROOFS_FROM = META + b"proofs from"
+
+
+def get_proofs_from(store: Store) -> int:
+    """Return the height after which this node has the justification of every set change."""
+    return int.from_bytes(store.database.get(PROOFS_FROM) or b"", "big")
 
 
 class History:
@@ -104,9 +113,22 @@ class History:
         for item in reversed(blocks):
             header = item.block.header
             if header.number >= gap.low:
+                self._drop_false_step(batch, header, hash_)
                 store.stage_block(batch, hash_, item.block)
                 hash_ = header.parent
         return self._move(max(blocks[0].block.header.number, gap.low) - 1, hash_, batch)
+
+    def _drop_false_step(self, batch: Batch, header: Header, hash_: bytes) -> None:
+        """Delete what the warp has stored at a true block's height, if it differs, and note the hole in the proofs."""
+        store = self._ledger.store
+        proved = store.hash_at(header.number)
+        if proved == hash_ or (proved is None and not changes_authorities(header)):
+            return
+        if proved is not None:
+            batch[HEADER + proved] = None
+            batch[JUSTIFICATION + height_key(header.number)] = None
+        if header.number > get_proofs_from(store):
+            batch.setdefault(PROOFS_FROM, height_key(header.number))  # blocks come highest first
 
     def _step_over(self, gap: Gap, low: int) -> list[Effect]:
         """Skip blocks that an earlier download has already stored."""
