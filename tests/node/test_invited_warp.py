@@ -14,20 +14,23 @@ import pytest
 import trio
 
 from solvent.bench.network.old_chain import OldChain, produce_old_chain
+from solvent.chain.network import serve
 from solvent.chain.sync import warp
 from solvent.chain.sync.history import History
 from solvent.cli.node.invitation import Invitation, JoinFailed
 from solvent.node import invited_warp, network_service
 from solvent.node.config import NodeConfig
 from solvent.node.network_service import NetworkNode
-from solvent.node.networks import NetworkConfig
+from solvent.node.networks import NetworkConfig, development_session
+from solvent.node.session_keys import SessionKeys
 from solvent.rpc.transport.server import serve_rpc
-from solvent.runtime.block import Header
+from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import replace
 
 pytestmark = pytest.mark.extended
 
 HEIGHT = warp.MIN_GAP + 8
+DOWN = JoinFailed("it is down")
 
 
 @pytest.fixture(scope="module")
@@ -113,8 +116,9 @@ def test_a_joiner_warps_to_the_head_of_its_inviter_and_says_so(
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("is_full_sync", [False, True])
 def test_a_checkpoint_that_no_peer_has_is_replaced(
-    old: OldChain, copied: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    old: OldChain, copied: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_full_sync: bool
 ) -> None:
     monkeypatch.setattr(invited_warp, "PATIENCE_LOOKS", 8)
 
@@ -122,16 +126,17 @@ def test_a_checkpoint_that_no_peer_has_is_replaced(
         async with running(old, copied) as founder:
             head = header_at(founder, HEIGHT)
             inviter = ScriptedInviter(replace(head, state_root=bytes(32)), head)
-            async with running(old, tmp_path, bootnodes=founder.host.addresses(), inviter=inviter) as joiner:
-                await until(lambda: not joiner.chain.is_warping)
-                assert joiner.ledger.finalized == old.head
+            options = {"inviter": inviter, "is_full_sync": is_full_sync}
+            async with running(old, tmp_path, bootnodes=founder.host.addresses(), **options) as joiner:
+                await until(lambda: joiner.ledger.finalized == old.head)
+                assert (joiner.ledger.outcome(old.head) is not None) == is_full_sync
 
     trio.run(main)
 
 
-@pytest.mark.thorough(except_cases=["unknown"])
-@pytest.mark.parametrize("case", ["unknown", "unreachable", "young", "explicit"])
-def test_without_a_usable_checkpoint_a_joiner_executes_the_blocks(
+@pytest.mark.thorough
+@pytest.mark.parametrize("case", ["unreachable", "unreachable-full", "young", "no-proofs", "explicit"])
+def test_without_a_usable_warp_a_joiner_executes_the_blocks(
     old: OldChain,
     copied: Path,
     tmp_path: Path,
@@ -140,26 +145,86 @@ def test_without_a_usable_checkpoint_a_joiner_executes_the_blocks(
     case: str,
 ) -> None:
     monkeypatch.setattr(invited_warp, "LOOK_SECONDS", 0.01)
+    if case == "no-proofs":
+        monkeypatch.setattr(serve, "answer_warp", lambda *_: None)
+    is_silent = case.startswith("unreachable")
 
     async def main() -> None:
         async with running(old, copied) as founder:
-            head = header_at(founder, HEIGHT)
-            answers: dict[str, Header | JoinFailed] = {
-                "unknown": replace(head, state_root=bytes(32)),
-                "unreachable": JoinFailed("down"),
-                "young": header_at(founder, 9),
-                "explicit": head,
+            head = header_at(founder, 9 if case == "young" else HEIGHT)
+            options = {
+                "inviter": ScriptedInviter(DOWN) if is_silent else ScriptedInviter(head, DOWN),
+                "checkpoint": old.head if case == "explicit" else None,
+                "is_full_sync": case == "unreachable-full",
             }
-            checkpoint = old.head if case == "explicit" else None
-            options = {"inviter": ScriptedInviter(answers[case]), "checkpoint": checkpoint}
             async with running(old, tmp_path, bootnodes=founder.host.addresses(), **options) as joiner:
                 await until(lambda: joiner.ledger.head_number > 0)
                 assert joiner.ledger.outcome(joiner.ledger.head) is not None
-                assert (joiner.chain.trusted and joiner.chain.trusted.checkpoint) == checkpoint
+                trusted = joiner.chain.trusted and joiner.chain.trusted.checkpoint
+                assert trusted == (None if is_silent else header_hash(head))
 
     trio.run(main)
-    assert ("falling back to full sync" in caplog.text) == (case in ("unknown", "unreachable"))
+    assert ("falling back to full sync" in caplog.text) == (case in ("unreachable", "no-proofs"))
+    assert ("without a checkpoint, because it is down" in caplog.text) == is_silent
     assert ("hours old" in caplog.text) == (case == "explicit")
+
+
+@pytest.mark.thorough(except_cases=["warp"])
+@pytest.mark.parametrize("mode", ["warp", "young", "full", "validator"])
+def test_among_forgers_a_joiner_waits_for_an_honest_peer_even_after_a_restart_without_its_inviter(
+    old: OldChain,
+    copied: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    mode: str,
+) -> None:
+    monkeypatch.setattr(invited_warp, "LOOK_SECONDS", 0.002)
+    forged = produce_old_chain(tmp_path / "forger", 40, ended_ago=3600)
+    keys = SessionKeys([development_session("Alice")]) if mode == "validator" else None
+    options = {"keys": keys, "is_full_sync": mode == "full"}
+
+    async def main() -> None:
+        async with running(old, copied) as founder:
+            head = header_at(founder, HEIGHT if mode == "warp" else 32)
+        inviter = ScriptedInviter(head, DOWN)
+        async with running(old, forged.folder) as forger:
+            peers = tuple(forger.host.addresses())
+            for _ in range(2):
+                caplog.clear()
+                async with running(old, tmp_path, bootnodes=peers, inviter=inviter, **options) as joiner:
+                    await until(lambda: caplog.text.count("no peer has the checkpoint") > invited_warp.ATTEMPTS)
+                    assert joiner.ledger.head_number == 0
+                    assert joiner.sync_state().stage == "checkpoint"
+        monkeypatch.setattr(invited_warp, "LOOK_SECONDS", 1.0)
+        async with running(old, forged.folder) as forger, running(old, copied) as founder:
+            peers = (*forger.host.addresses(), *founder.host.addresses())
+            async with running(old, tmp_path, bootnodes=peers, inviter=inviter, **options) as joiner:
+                await until(lambda: joiner.ledger.finalized_number >= head.number)
+                assert joiner.ledger.hash_at(head.number) == header_hash(head)
+
+    trio.run(main)
+
+
+@pytest.mark.thorough
+def test_a_full_sync_keeps_its_checkpoint_over_restarts_until_it_has_finalized_it(
+    old: OldChain, copied: Path, tmp_path: Path
+) -> None:
+    async def main() -> None:
+        async with running(old, copied) as founder:
+            inviter = ScriptedInviter(header_at(founder, HEIGHT), DOWN)
+            command = {"bootnodes": founder.host.addresses(), "inviter": inviter, "is_full_sync": True}
+            async with running(old, tmp_path, **command) as joiner:
+                await until(lambda: joiner.ledger.finalized_number > 0)
+            async with running(old, tmp_path, **command) as restarted:
+                assert restarted.chain.seeks_checkpoint
+                await until(lambda: restarted.ledger.finalized == old.head)
+                assert restarted.chain.trusted is not None
+                assert restarted.chain.trusted.checkpoint == old.head
+            async with running(old, tmp_path, **command) as synced:
+                assert not synced.chain.is_behind
+
+    trio.run(main)
 
 
 def test_the_same_warp_command_restarts_a_node_whose_checkpoint_has_aged(
@@ -198,7 +263,7 @@ def test_a_node_has_its_address_before_it_serves_rpc(
 ) -> None:
     served: list[str] = []
 
-    async def serve(node: NetworkNode, *args: Any, **options: Any) -> None:
+    async def record(node: NetworkNode, *args: Any, **options: Any) -> None:
         served.extend(node.bootnodes())
         await serve_rpc(node, *args, **options)
 
@@ -206,5 +271,5 @@ def test_a_node_has_its_address_before_it_serves_rpc(
         async with running(old, tmp_path) as node:
             assert served == list(node.host.addresses())
 
-    monkeypatch.setattr("solvent.node.base.serve_rpc", serve)
+    monkeypatch.setattr("solvent.node.base.serve_rpc", record)
     trio.run(main)

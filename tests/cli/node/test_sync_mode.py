@@ -1,4 +1,4 @@
-"""Which commands warp sync."""
+"""Which commands warp sync, and which take their checkpoint from the join URL."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_only_a_joining_full_node_warps_by_default(
     started = []
 
     def run_node(node: NetworkNode, *_: object) -> None:
-        started.append(node.chain.is_warping)
+        started.append((node.chain.is_warping, node.chain.awaits_checkpoint))
         node._listener.close()
         node._database.close()
 
@@ -42,4 +42,4 @@ def test_only_a_joining_full_node_warps_by_default(
     monkeypatch.setattr("solvent.node.base.run_node", run_node)
     arguments = [*options.split(), "--base-path", str(tmp_path), "--rpc-port", "0", "--no-index"]
     result = CliRunner().invoke(main.command, arguments, env={"SOLVENT_SYNC": variable})
-    assert started == [warps], result.output
+    assert started == [(warps, JOIN in options)], result.output
