@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import (
+    MAX_QUOTED,
     Archived,
     Entries,
     Evidence,
@@ -52,7 +53,9 @@ class NotSettled(InvalidCertificate):
     """The task, or one that it was made of, has not settled."""
 
     def __init__(self, task: bytes, status: str) -> None:
-        super().__init__(f"task {show_hash(task)} is {status}; a certificate needs it and its whole lineage settled")
+        super().__init__(
+            f"task {show_hash(task)} is {status[:MAX_QUOTED]}; a certificate needs it and its whole lineage settled"
+        )
         self.task = task
 
 
