@@ -108,6 +108,7 @@ def train_lora(home: Path) -> tuple[Inputs, list[float]]:
         base = transformers.AutoModelForCausalLM.from_pretrained("base")
         tokenizer = tiny.build_tokenizer()
         settings = {"max_steps": 8, "per_device_train_batch_size": 2, "learning_rate": 0.01, "logging_steps": 1}
+        settings["gradient_accumulation_steps"] = 2
         trainer = transformers.Trainer(
             peft.get_peft_model(base, peft.LoraConfig(task_type="CAUSAL_LM")),
             transformers.TrainingArguments("out", use_cpu=True, save_strategy="no", report_to=[], **settings),

@@ -20,6 +20,7 @@ from web.browser import open_chromium, serve
 pytestmark = pytest.mark.thorough
 
 REPLAYED = ["checked", "you replayed all 12 segments, bit for bit"]
+HUB_ADVICE = "hf download NAME --local-dir DIR"
 OTHER_GENESIS = "0x" + "12" * 32
 HOSTILE = "<img src=x onerror=alert(1)>$(id)\u202e\u061cgnp\x1b"
 REQUESTING_MODULE = b"""
@@ -48,6 +49,9 @@ def test_the_example_replays_and_its_genesis_hash_leaves_with_it(page: Page, exa
     assert report["verdict"] == "verified"
     assert REPLAYED in report["claims"]
     assert "at step 625" in page.one("#output").text
+    assert report["claims"][1][1].endswith("; first weights: drawn from the seed")
+    assert "does not show that the model is good" in page.one("#verdict > header").text
+    assert "Solvent is a blockchain" in page.one(".page-head").text
 
     page.pick("model", example.folder)
     assert page.one("#genesis").get_property("value") == ""
@@ -66,6 +70,7 @@ def test_a_verified_folder_offers_its_replay(page: Page, example: Inputs) -> Non
 def test_a_lora_replays_with_the_losses_of_its_trainer(page: Page, lora_and_losses: tuple[Inputs, list[float]]) -> None:
     lora, losses = lora_and_losses
     assert page.check_as_command(lora)["verdict"] == "verified"
+    assert "at step 8" in page.one("#output").text
     shown = []
     for key in (Keys.HOME, *[Keys.RIGHT] * 7):
         page.one("#loss-curve > svg").send_keys(key)
@@ -160,16 +165,28 @@ def test_a_base_is_read_from_the_hub_cache_although_links_are_hidden(page: Page,
     snapshot = link_as_snapshot(lora.base, repository)
     assert page.check_as_command(replace(lora, base=repository))["verdict"] == "verified"
     page.drop("base", snapshot)
-    assert "models--" in page.one("#base [role=alert]").text
+    assert HUB_ADVICE in page.one("#base [role=alert]").text
     page.drop("base", snapshot / "model.safetensors")
     assert page.run("#replay")["verdict"] == "verified"
+
+
+def test_a_base_that_came_through_xet_gets_advice_that_works(page: Page, lora: Inputs, tmp_path: Path) -> None:
+    assert lora.base
+    repository = tmp_path / "hub" / "models--owner--base"
+    snapshot = link_as_snapshot(lora.base, repository)
+    blob = (snapshot / "model.safetensors").resolve()
+    (tmp_path / "hub" / "blobs").mkdir()
+    blob.symlink_to(blob.rename(tmp_path / "hub" / "blobs" / blob.name))
+    page.pick("base", repository)
+    assert HUB_ADVICE in page.one("#base [role=alert]").text
+    assert page.check(replace(lora, base=shutil.copytree(snapshot, tmp_path / "copy")))["verdict"] == "verified"
 
 
 def test_a_model_in_the_hub_cache_gets_advice_and_no_blame(page: Page, lora: Inputs, tmp_path: Path) -> None:
     repository = tmp_path / "models--owner--adapter"
     for folder in (link_as_snapshot(lora.folder, repository), repository):
         page.pick("model", folder)
-        assert "hf download --local-dir" in page.one("#model [role=alert]").text
+        assert HUB_ADVICE in page.one("#model [role=alert]").text
 
 
 @pytest.mark.parametrize("name", ["adapter_model.safetensors", "adapter_config.json"])

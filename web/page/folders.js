@@ -3,8 +3,10 @@
 
 const CERTIFICATE = "certificate.json";
 const WEIGHTS_SUFFIX = ".safetensors";
-/** The Hugging Face cache has its files here. Their names are symbolic links, which Chromium hides from a page. */
+/** The Hugging Face cache has its files here, unless they came through Xet: then these too are symbolic links. */
 const HUB_BLOB = /(^|\/)blobs\/[0-9a-f]{40,64}$/;
+const HUB_ADVICE =
+  "It hides the symbolic links of the Hugging Face cache. To get a copy without them, run: hf download NAME --local-dir DIR";
 const MAX_ENTRIES = 100_000;
 /** What Finder and Explorer leave beside a folder that they have unpacked. */
 const LITTER = /^__MACOSX(\/|$)|(^|\/)(\.DS_Store|desktop\.ini|Thumbs\.db)$/i;
@@ -65,10 +67,7 @@ export function findModel(folder) {
   const paths = folder.entries.map(({ path }) => path).filter((path) => !LITTER.test(path));
   const nested = paths.filter((path) => path.endsWith(`/${CERTIFICATE}`));
   if (paths.includes(CERTIFICATE)) return folder;
-  if (!nested.length)
-    throw new FolderError(
-      `The browser found no ${CERTIFICATE} there. If the folder is in the Hugging Face cache, get a copy without symbolic links: hf download --local-dir.`,
-    );
+  if (!nested.length) throw new FolderError(`The browser found no ${CERTIFICATE} there. ${HUB_ADVICE}`);
 
   const shortest = nested.reduce((path, other) => (other.length < path.length ? other : path));
   const prefix = shortest.slice(0, -CERTIFICATE.length);
@@ -90,9 +89,7 @@ export async function findBase(folder) {
   if (folder.isFile) return folder;
   const entries = await Promise.all(folder.entries.map(nameBlob));
   if (entries.some(({ path }) => path.endsWith(WEIGHTS_SUFFIX))) return { ...folder, entries };
-  throw new FolderError(
-    "The browser found no safetensors file there. In the Hugging Face cache, choose the whole models--… folder, not a snapshot.",
-  );
+  throw new FolderError(`The browser found no safetensors file there. ${HUB_ADVICE}`);
 }
 
 const identifyWeights = ({ entries }) =>

@@ -16,6 +16,8 @@ const ICONS = {
   stopped: "M6 6h4v4H6z",
 };
 const TONES = { checked: "good", chain: "good", workers: "live", publisher: "plain", false: "bad" };
+const NOT_SHOWN =
+  "This does not show that the model is good or safe, or that it was trained on what its publisher says.";
 const UNSEEN_FILES =
   "This covers the files that your browser gave the page. It may leave out symbolic links, hidden files and empty folders, which the command checks too.";
 
@@ -101,6 +103,7 @@ export function verdictPanel({ inputs, report, cannotReplay }, onReplay) {
     ui.icon(RING + ICONS[report.verdict], 24),
     h("h2", {}, report.title),
     report.reason && h("p", { id: "reason" }, sentence(report.reason)),
+    report.verdict === "verified" && h("p", { id: "not-shown" }, NOT_SHOWN),
     h("p", { class: "small" }, folderName(inputs.model), ` · ${folderSize(inputs.model)}`),
   );
   const details = [
