@@ -69,7 +69,7 @@ def _find_mixed(init: CheckedProgram) -> set[str]:
 
 
 def report_start(findings: Findings, tensors: Sequence[Supplied], subject: str = "first weights") -> None:
-    """Add to the training's row where these tensors came from, and name those whose values the publisher chose."""
+    """Add to the training's row where these tensors came from, and assume that the publisher's are benign."""
     if findings.get_claim(TRAINING).standing is Standing.CHECKED:
         return
     groups = defaultdict[str, list[Supplied]](list)
@@ -80,7 +80,8 @@ def report_start(findings: Findings, tensors: Sequence[Supplied], subject: str =
     origins = [_describe_origin(supplier, groups[supplier], total) for supplier in suppliers]
     if origins:
         findings.remark(TRAINING, f"{subject}: {'; '.join(origins)}")
-    if chosen := [*groups[PROGRAM], *groups[PUBLISHER]]:
+    # The publisher also chose the seed, and the program that draws from it.
+    if chosen := [tensor for tensor in tensors if tensor.supplier in ORIGINS]:
         names = _list_groups((LAYER_NUMBER.sub("*", tensor.name), tensor) for tensor in chosen)
         findings.assumed.append(f"These first weights are benign, which the publisher supplied: {', '.join(names)}.")
     findings.assumed.append(UNREAD_PROGRAMS)
