@@ -4,6 +4,7 @@ import * as format from "../lib/format.js";
 import * as ui from "./common.js";
 import { submissionTime } from "./tables.js";
 import { formatRelativeError } from "./segment_errors.js";
+import { countDeclines } from "./declines.js";
 import { progressTrack } from "./progress_track.js";
 import { ENDED_WITHOUT_RESULT, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
 
@@ -28,8 +29,9 @@ function stageNotes(task, entries, data) {
   const { proof, status, solver, profile } = task;
   const isPlacing = ["drawing", "placing"].includes(data?.status);
   const requirement = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
+  const wantedSolver = `${countDeclines(task) ? "another" : "a"} solver${requirement}`;
   const waiting =
-    status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${requirement}`;
+    status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for ${wantedSolver}`;
   const attempt = task.attempt > 1 ? `, attempt ${task.attempt}` : null;
   const isCurrent = proof && proof.attempt === task.attempt;
   const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;

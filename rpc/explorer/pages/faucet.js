@@ -117,7 +117,10 @@ export const joinPage = {
     const url = `${NODE_URL}/#/join/${genesis}`;
     const commands = [
       ["with Solvent installed", command(`solvent node --join ${url}`)],
-      ["with Docker, in a clone of Solvent's repository", command(`SOLVENT_JOIN=${url} docker compose -f docker-compose.join.yml up`)],
+      [
+        "with Docker, in a clone of Solvent's repository",
+        command(`SOLVENT_JOIN=${url} docker compose -f docker-compose.join.yml up`),
+      ],
     ];
     return [
       ui.heading("Network", "Join this network"),

@@ -13,6 +13,7 @@ import { segmentErrorPanel } from "../components/segment_errors.js";
 import { costMetrics, costPanel, slashPanel } from "../components/cost.js";
 import { addScores, scorePanel } from "../components/score.js";
 import { lifecycleTrack } from "../components/task_lifecycle.js";
+import { declinesPanel, loadOtherSolvers } from "../components/declines.js";
 import { lineagePanel } from "../components/lineage.js";
 import { timelineFrom } from "../components/timeline.js";
 import { mergeGraphPanel } from "../components/merge_graph.js";
@@ -65,7 +66,8 @@ async function load(context, id) {
   const points = isEvaluation(task) ? null : await completeCurve(context.state, task, heartbeats);
   const reports = task.spec.mode === "tolerant" ? await context.call("proofs_reports", [id]) : [];
   const origins = task.brought && !task.lineage.length ? await context.call("tasks_origins", [id]) : [];
-  return { task, points, entries, data, demands: demands?.items ?? [], reports, origins };
+  const otherSolvers = await loadOtherSolvers(context, task);
+  return { task, points, entries, data, demands: demands?.items ?? [], reports, origins, otherSolvers };
 }
 
 function watch(context, id) {
@@ -299,7 +301,7 @@ function resultPanel(task, points, origins, context) {
   );
 }
 
-function view({ task, points, entries, data, demands, reports, origins }, context) {
+function view({ task, points, entries, data, demands, reports, origins, otherSolvers }, context) {
   return [
     ui.heading(
       isEvaluation(task) ? "Evaluation" : "Task",
@@ -314,6 +316,7 @@ function view({ task, points, entries, data, demands, reports, origins }, contex
       h(
         "div",
         {},
+        declinesPanel(task, otherSolvers),
         resultPanel(task, points, origins, context),
         isWaiting(task) ? dataPanel(data) : null,
         assurancePanel(task),
