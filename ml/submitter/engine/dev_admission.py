@@ -1,6 +1,7 @@
 """Paying only for tasks that a development chain's own workers can take.
 
-On a network, a task may wait for other workers. Here none will come. Nodes without their own workers are not affected.
+On a network, a task may wait for other workers. Here none will come, except the further verifiers that a user asks
+for, and so means to start. Nodes without their own workers are not affected.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ from solvent.client import Client
 from solvent.development import OwnWorker, list_own_workers
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.matching.market import find_obstacle, measure_footprint, reserves_for
+from solvent.ml.submitter.matching.market import find_obstacle, find_speed_obstacle, measure_footprint, reserves_for
 from solvent.ml.submitter.pricing.costs import price
 from solvent.ml.submitter.retry import log, patiently, wait_until
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch, is_alone, require_running
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.storage import LIVE
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 DRAW_BLOCKS = 4
 """A task that the workers can take is drawn within so many blocks."""
+START_MORE = "Start each further verifier with its own account, as in `solvent worker verifier --from //Bob`."
 
 
 def wait_for_own_workers(client: Client) -> list[OwnWorker]:
@@ -50,25 +53,51 @@ def require_possible(client: Client, quote: Quote, account: bytes) -> None:
         return
     require_running(client, own_workers)
     for task_price in quote.prices:
-        _refuse_for(task_price.offer.needs.obstacle)
+        offer = task_price.offer
+        if offer.needs.obstacle:
+            _refuse_for(_find_obstacle(client, offer.bundle, offer.spec, offer.options, verifiers=1))
+            _refuse_for(find_speed_obstacle(client, replace(offer.spec, verifiers=1), offer.options.minimum_speed))
     require_balance(client, account, quote.tasks, "the whole training")
 
 
 def wait_for_admission(
     client: Client, bundle: Bundle, spec: tasks.TaskSpec, options: tasks.Options, allowlist: Allowlist | None
 ) -> None:
-    """Return once the node's own workers can take a task that is about to be paid. Raises as `require_possible`."""
+    """Return once the node's own workers can take a task that is about to be paid, and warn if it needs others too.
+
+    Raises as `require_possible`.
+    """
     own_workers = wait_for_own_workers(client)
     if not own_workers:
         return
     require_running(client, own_workers)
-    estimate = price(client, bundle, spec, options)
+    obstacle = _find_obstacle(client, bundle, spec, options, spec.verifiers)
+    if obstacle:
+        _refuse_for(_find_obstacle(client, bundle, spec, options, verifiers=1))
+    shortage = explain_allowlist_shortage(client, allowlist, spec.verifiers)
+    if shortage and allowlist is not None and _are_registered(client, allowlist):
+        _refuse_for(explain_allowlist_shortage(client, allowlist, 1))
+    if obstacle or shortage:
+        log(f"Warning: this development chain needs more workers for the task. {obstacle or shortage} {START_MORE}")
+
     footprint = measure_footprint(client, bundle, spec, options)
-    _refuse_for(find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint))
-    _refuse_for(explain_allowlist_shortage(client, allowlist, spec.verifiers))
     for worker in own_workers:
         if worker.role == workers.SOLVER and is_alone(client, worker):
             _wait_for_room(client, worker, footprint)
+
+
+def _find_obstacle(client: Client, bundle: Bundle, spec: tasks.TaskSpec, options: tasks.Options, verifiers: int) -> str:
+    """Explain why today's workers lack a task's solver, or so many of its ``verifiers``; empty if they do not."""
+    estimate = price(client, bundle, spec, options)
+    reserves = reserves_for(client, bundle, spec, estimate, options)
+    footprint = measure_footprint(client, bundle, spec, options)
+    return find_obstacle(client, replace(spec, verifiers=verifiers), estimate, reserves, footprint)
+
+
+def _are_registered(client: Client, allowlist: Allowlist) -> bool:
+    """Return whether every account of an allowlist is a worker already, so that none is yet to be started."""
+    registered = {worker.account for _, worker in client.items(workers.WORKERS) if worker.bond}
+    return registered.issuperset(allowlist.accounts)
 
 
 def _refuse_for(obstacle: str) -> None:

@@ -106,7 +106,7 @@ def find_needs(
     reserves = reserves_for(client, bundle, spec, estimate, options)
     obstacle = find_obstacle(client, spec, estimate, reserves, footprint)
     if not obstacle:
-        obstacle = _find_speed_obstacle(client, spec, options.minimum_speed)
+        obstacle = find_speed_obstacle(client, spec, options.minimum_speed)
 
     block = client.read(system.PARAMETERS).block
     solver_lock = compute_reservation(estimate, reserves, workers.SOLVER)
@@ -271,7 +271,7 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
     return ""
 
 
-def _find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> str:
+def find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> str:
     """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
     if not minimum_speed:
         return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -17,6 +18,7 @@ from torch import nn
 
 import solvent
 from solvent.cli.node.workers import find_folder
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.development import LOG_FILE, OwnWorker
 from solvent.errors import DevChainFailed
@@ -27,6 +29,7 @@ from solvent.ml.submitter.events import TaskProgress
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.tasks import dev_failures
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
+from solvent.ml.submitter.tasks.private_tasks import Allowlist
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.workers.admission import declining
 from solvent.ml.workers.registration import Offer
@@ -39,6 +42,7 @@ from tests.scenarios.market import BOND, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
 from tests.support.node import dev_process
+from tests.support.node import solvent as run_command
 
 SOLVER = OwnWorker("solver", account("//Solver1"), is_starting=False, failure=None, failed_tasks={})
 VERIFIER = SOLVER._replace(role="verifier", account=account("//Verifier1"))
@@ -135,6 +139,30 @@ def test_a_task_waits_unpaid_while_it_does_not_fit_beside_another(
     assert market.task(task_id).status == "settled"
 
 
+@pytest.mark.extended
+def test_a_private_task_is_refused_only_if_none_of_its_readers_is_yet_to_register(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    spec = market.task(market.submit(tiny_task())).spec
+    for worker in market.workers.values():
+        worker.turn()
+    warnings: list[str] = []
+    monkeypatch.setattr(dev_admission, "log", warnings.append)
+    monkeypatch.setattr(dev_admission, "wait_for_own_workers", lambda _: [VERIFIER])
+    monkeypatch.setattr(dev_admission, "_find_obstacle", lambda *_, **__: "")
+    monkeypatch.setattr(dev_admission, "measure_footprint", mock.Mock())
+
+    def admit(*readers: bytes) -> None:
+        allowlist = mock.Mock(Allowlist, accounts=readers)
+        dev_admission.wait_for_admission(market.chain, mock.Mock(), spec, tasks.NO_OPTIONS, allowlist)
+
+    with pytest.raises(InvalidRequest, match=r"it is not paid\. .* 0 verifiers"):
+        admit(SOLVER.account)
+    admit(SOLVER.account, account("//Bob"))
+    (warning,) = warnings
+    assert "Start each further verifier" in warning
+
+
 def train_for_days(**terms: Any) -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.Conv2d(1, 128, 1), nn.Conv2d(128, 128, 7, padding=3), nn.Conv2d(128, 1, 1))
@@ -176,6 +204,59 @@ def test_a_large_job_trains_and_resumes_after_its_solver_is_killed(
             restarted._process.kill()
             with Client(restarted.url, patience=0.0) as late, pytest.raises(DevChainFailed, match="node has ended"):
                 wait_until(late, lambda: late.head().number < 0)
+
+
+SMALL_TASK = """
+import torch
+from torch import nn, optim
+
+x = torch.linspace(0, 1, 64).reshape(16, 4)
+DATA, STEPS, BATCH_SIZE = {"x": x, "y": (x[:, 0] > 0.5).long()}, 4, 8
+
+
+def build():
+    model = nn.Linear(4, 2)
+    return model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.1)
+"""
+WARNING = "It would wait for a verifier: it needs 2, and 1 is registered. Start each further verifier"
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+def test_tasks_that_need_a_further_verifier_are_taken_with_a_warning_and_settle_once_it_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    warnings: list[str] = []
+    monkeypatch.setattr(dev_admission, "log", warnings.append)
+    (file := tmp_path / "task.py").write_text(SMALL_TASK)
+    model = nn.Linear(2, 2)
+    rows = torch.rand(8, 2)
+    training = (model, nn.MSELoss(), torch.optim.SGD(model.parameters(), 0.1), (rows, rows))
+    train = partial(solvent.train, *training, batch_size=4, steps=4, compare=False, budget=10)
+
+    with solvent.dev() as chain, Client(chain.url) as client, ChildProcesses(tmp_path) as processes:
+        with pytest.raises(InvalidRequest, match=r"it is not paid\. It would wait for a solver"):
+            train_for_days(verifiers=2, price_limit=1_000)
+        done = run_command("task", "submit", str(file), "--verifiers", "2", "--from", "//Submitter", "--yes")
+        assert (done.returncode, WARNING in done.stderr) == (0, True), done.stderr
+        run = solvent.submit(file, budget=10, request=Request(verifiers=2))
+
+        def start_verifier() -> None:
+            with Client(chain.url) as watcher:
+                wait_until(watcher, lambda: len(list(watcher.items(tasks.TASKS))) == 3)
+            processes.start("verifier", "worker", "verifier", "--from", "//Bob", "--url", chain.url)
+
+        starter = threading.Thread(target=start_verifier, daemon=True)
+        starter.start()
+        train(request=Request(verifiers=2))
+        starter.join()
+        run.result()
+        wait_until(client, lambda: all(task.status in tasks.OVER for _, task in client.items(tasks.TASKS)))
+        for _, task in client.items(tasks.TASKS):
+            assert task.status == "settled"
+            assert len({payment.account for payment in task.payments if payment.role == "verifier"}) == 2
+    assert [WARNING in warning for warning in warnings] == [True, True]
 
 
 @pytest.mark.story
