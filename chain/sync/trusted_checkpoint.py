@@ -13,13 +13,22 @@ from typing import Any
 
 from solvent.chain.effects import Effect
 from solvent.chain.ledger import Ledger
-from solvent.chain.network.messages import BLOCK_RANGE, MAX_RANGE, MAX_RESPONSE_BYTES, BlockRequest, FromHash
-from solvent.chain.network.requests import Requests
+from solvent.chain.network.messages import (
+    BLOCK_RANGE,
+    MAX_RANGE,
+    MAX_RESPONSE_BYTES,
+    BlockRequest,
+    FromHash,
+    FromNumber,
+)
+from solvent.chain.network.requests import PER_PEER, Requests
 from solvent.chain.sync.block_sync import PeerState, read_blocks
 from solvent.runtime.block import Header, header_hash
 
 PAUSE_SECONDS = 5.0
 """How long a peer that lacks the wanted block is not asked again."""
+RANGES_AT_ONCE = PER_PEER - 1
+"""Leaves room for a status request."""
 _HASH_BYTES = 32
 
 
@@ -54,6 +63,8 @@ class TrustedChain:
         """From the checkpoint downwards."""
         self._paused: dict[str, float] = {}
         self._is_asking = False
+        self._are_ranges_whole = False
+        """Whether the last response had all its blocks. If large blocks cut it short, ranges by height miss."""
         self.is_traced = False
         known = ledger.header(checkpoint)
         if known is not None and known.number <= ledger.finalized_number:
@@ -83,24 +94,53 @@ class TrustedChain:
         return self._hashes[at : at + _HASH_BYTES] != hash_
 
     def advance(self, now: float) -> list[Effect]:
-        """Request the next ancestors, unless a request is open."""
+        """Request the next ancestors from one peer, unless requests are open."""
         self._paused = {peer: until for peer, until in self._paused.items() if peer in self._peers}
         free = [peer for peer in self._peers if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
         if self._is_asking or not free:
             return []
         self._is_asking = True
         peer = min(free, key=lambda candidate: (self._paused.get(candidate, 0), candidate))
-        request = BlockRequest(FromHash(self._wanted), MAX_RANGE)
-        return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, partial(self._take, peer))]
+        starts = self._choose_starts()[: PER_PEER - self._requests.count(peer)]
+        answers: dict[int, bytes | None] = {}
 
-    def _take(self, peer: str, data: bytes | None, now: float) -> list[Effect | CheckpointEffect]:
+        def take(place: int, data: bytes | None, later: float) -> list[Effect | CheckpointEffect]:
+            answers[place] = data
+            if len(answers) < len(starts):
+                return []
+            return self._take(peer, [answers[index] for index in sorted(answers)], later)
+
+        requests = [BlockRequest(start, MAX_RANGE) for start in starts]
+        return [
+            self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, partial(take, place))
+            for place, request in enumerate(requests)
+        ]
+
+    def _choose_starts(self) -> list[FromHash | FromNumber]:
+        """Return the wanted block's range, and those below it by height, which saves round trips."""
+        if self.number is None or not self._are_ranges_whole:
+            return [FromHash(self._wanted)]
+        lowest = self.number - self.traced - MAX_RANGE + 1
+        below = range(lowest - MAX_RANGE, self._ledger.finalized_number, -MAX_RANGE)
+        return [FromHash(self._wanted), *map(FromNumber, below[: RANGES_AT_ONCE - 1])]
+
+    def _take(self, peer: str, answers: list[bytes | None], now: float) -> list[Effect | CheckpointEffect]:
+        """Follow a peer's ranges, highest first, as far as each ends with the wanted block."""
         self._is_asking = False
-        blocks, fault = read_blocks(peer, data, lambda received: header_hash(received[-1].block.header) == self._wanted)
         # Peers take turns, so that one that serves a single block at a time cannot set the pace.
-        self._paused[peer] = now if fault is None else now + PAUSE_SECONDS
-        if fault is not None:
-            return [fault] if fault.points else []
-        return [*self._descend([item.block.header for item in reversed(blocks)])]
+        self._paused[peer] = now
+        for place, data in enumerate(answers):
+            blocks, fault = read_blocks(peer, data, lambda got: header_hash(got[-1].block.header) == self._wanted)
+            self._are_ranges_whole = len(blocks) == MAX_RANGE
+            if fault is not None and place > 0:
+                return []  # a range by height may be cut short, or be of another fork
+            if fault is not None:
+                self._paused[peer] = now + PAUSE_SECONDS
+                return [fault] if fault.points else []
+            effects = self._descend([item.block.header for item in reversed(blocks)])
+            if effects or self.is_traced:
+                return [*effects]
+        return []
 
     def _descend(self, headers: list[Header]) -> list[CheckpointEffect]:
         """Record linked headers, highest first, down to this node's finalized block."""
