@@ -16,7 +16,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from solvent.connection.blob_reupload import Uploads
 from solvent.connection.blobs import get_blob, put_blob, save_blob
@@ -63,9 +63,6 @@ from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
 from solvent.websocket import Subscription
 
-if TYPE_CHECKING:
-    from solvent.proven import Prover
-
 __all__ = [
     "BadAddress",
     "BadAnswer",
@@ -108,8 +105,8 @@ class Client:
     :raises BadAddress: ``url`` is not an HTTP URL.
     """
 
-    _prover: Prover | None = None
-    """What `solvent.proven` has verified through this client."""
+    _prover: Any = None
+    """The `solvent.proven.Prover` of this client, once it has one."""
 
     def __init__(
         self,

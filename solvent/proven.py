@@ -139,7 +139,8 @@ def _attach_prover(client: Client) -> Prover:
     with _creating:
         if client._prover is None:
             client._prover = Prover(client)
-        return client._prover
+        prover: Prover = client._prover
+        return prover
 
 
 class Prover:
