@@ -24,7 +24,8 @@ def require_known_owner(client: Client, group: str, owner: bytes, submitter: byt
         if known == address:
             return
         # Development chains share a genesis hash, so the record may be of another one.
-        if owner != submitter and not is_development_chain(client):
+        is_development = client.call("system_chainType") == "Development" and is_development_chain(client)
+        if owner != submitter and not is_development:
             raise InvalidRequest(
                 f"group {group!r} belonged to {known}, and now belongs to {address}, whose workers would read your "
                 f"data. Name other readers or, if you trust the new owner, delete {file}"
