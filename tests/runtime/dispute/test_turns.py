@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 from solvent.ml.workers.audit.dispute_loop import MAX_MOVES_AT_ONCE, play_disputes
 from solvent.ml.workers.resources.compute import Compute
-from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.service.session import Secrecy, Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes
 from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, DisputeMarket
@@ -24,6 +25,8 @@ class RecordingSession:
         self.court, self.sent = market, list[Sequence[disputes.Play]]()
         self.account, self.chain = account(market.accused), self
         self.compute = Compute()
+        self.secrecy = Secrecy()
+        self.folder = Path("no-files")
         self.log = SimpleNamespace(event=lambda *_, **__: None)
 
     def head(self) -> Any:
