@@ -18,6 +18,7 @@ from solvent.ml.certificates import shards
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.certificates.task_compilation import open_source
 from solvent.ml.submitter.tasks import task_files
+from solvent.ml.training import updates
 from solvent.runtime import codec
 from tests.solvent.certificates.verifying import capture_here, list_standings, verify
 from tests.support.notebook import Notebook
@@ -92,6 +93,23 @@ def test_a_shard_with_the_right_programs_and_another_start_is_not_confirmed(
     task = next(task for task in certified.lineage.values() if len(task.origins) == origin_count)
     changed = replace(certified, lineage={**certified.lineage, task.id: change(task)})
     assert shards.rebuild_bundles(changed, sharded.file, bundle) == {}
+
+
+@pytest.mark.thorough
+def test_shards_of_a_recording_are_confirmed_only_in_its_order(
+    sharded: Sharded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_recorded_order(task: SettledTask) -> SettledTask:
+        data = codec.replace(task.spec.data, order_seed=updates.RECORDED_ORDER)
+        return replace(task, task=codec.replace(task.task, spec=codec.replace(task.spec, data=data)))
+
+    verified = verify_folder(sharded.folder, sharded.notebook.site.genesis)
+    shuffled = verified.certified
+    ordered = replace(shuffled, lineage={name: with_recorded_order(task) for name, task in shuffled.lineage.items()})
+    bundle = open_source(verified, sharded.file, tmp_path)
+    monkeypatch.setattr(updates, "RECORDED", bundle.record.scalar_names[0])  # the scalar that marks a recording
+    assert shards.rebuild_bundles(shuffled, sharded.file, bundle) == {}
+    assert shards.rebuild_bundles(ordered, sharded.file, bundle).keys() == ordered.lineage.keys()
 
 
 def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharded: Sharded, tmp_path: Path) -> None:
