@@ -55,7 +55,7 @@ def test_a_step_is_an_optimizer_update(notebook: Notebook) -> None:
     document = check(notebook, ACCUMULATING)
     assert describe_claim(document).startswith("checked: 4 steps;")
     assert sum("4 steps in 12 micro-batches of 4," in sentence for sentence in document["established"]) == 2
-    card = Path("model/README.md").read_text()
+    card = Path("model", "README.md").read_text()
     assert "(4 steps;" in card
     assert "12 steps" not in card + str(document)
 

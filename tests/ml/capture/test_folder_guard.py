@@ -22,7 +22,7 @@ CHANGES = [
     "shutil.rmtree('blobs')",
     "with contextlib.suppress(Exception): shutil.rmtree('runs/model')",
     "for _ in range(2):\n  with contextlib.suppress(BaseException): shutil.rmtree('runs/model')",
-    "try: os.remove('runs/model/README.md')\nexcept BaseException: raise SystemExit(0)",
+    "try: os.remove('runs/model/vocab.txt')\nexcept BaseException: raise SystemExit(0)",
     "os.remove(b'runs/model/model.safetensors')",
     "os.unlink('model/model.safetensors', dir_fd=runs)",
     "os.chdir('runs/model/reproduce'); Path('../config.json').unlink()",
@@ -43,6 +43,7 @@ CHANGES = [
     "Path('runs/model/reproduce/inputs/data-0.safetensors').write_text('')",
     "Path('blobs/config').write_text('')",
     "open('hard', 'w')",
+    "Path('runs/model', 'README.md').write_text('')",
     "open('dangling', 'w')",
     "os.open('model/model.safetensors', os.O_TRUNC, dir_fd=runs)",
     "os.open('model/new.json', os.O_CREAT, dir_fd=runs)",
@@ -51,13 +52,13 @@ CHANGES = [
     "os.mkdir('runs/model/tokenizer.json')",
     "os.mkfifo('model/pipe', dir_fd=runs)",
     "os.chmod('runs/model/config.json', 0)",
-    "os.chmod('model/README.md', 0, dir_fd=runs)",
-    "with open('runs/model/README.md') as file: os.fchmod(file.fileno(), 0)",
-    "os.chown('runs/model/README.md', -1, -1)",
-    "Path('runs/model/README.md').touch()",
+    "os.chmod('model/vocab.txt', 0, dir_fd=runs)",
+    "with open('runs/model/vocab.txt') as file: os.fchmod(file.fileno(), 0)",
+    "os.chown('runs/model/vocab.txt', -1, -1)",
+    "Path('runs/model/vocab.txt').touch()",
     "os.symlink('../../other.txt', 'runs/model/new.json')",
     "os.link('other.txt', 'runs/model/new.json')",
-    "os.link('runs/model/README.md', 'card')",
+    "os.link('runs/model/vocab.txt', 'card')",
 ]
 HARMLESS_CHANGES = [
     "Path('runs/model/train.log').write_text('')",
@@ -71,11 +72,11 @@ HARMLESS_CHANGES = [
 OTHER_CALLS = [
     "os.makedirs('runs/model', exist_ok=True); Path('runs/model/reproduce').mkdir(parents=True, exist_ok=True)",
     "shutil.rmtree('runs/model/absent', ignore_errors=True); Path('runs/model/absent').unlink(missing_ok=True)",
-    "with contextlib.suppress(FileExistsError): open('runs/model/README.md', 'x')",
+    "with contextlib.suppress(FileExistsError): open('runs/model/vocab.txt', 'x')",
     "shutil.copytree('runs/model', 'runs/model-2'); shutil.rmtree('runs/model-2')",
     "shutil.move('other.txt', 'runs'); os.chmod('runs', 0o700)",
     "os.symlink('runs/model', 'latest'); os.remove('latest')",
-    "os.chdir('runs/model'); os.close(os.open('README.md', os.O_CREAT | os.O_WRONLY, dir_fd=runs))",
+    "os.chdir('runs/model'); os.close(os.open('vocab.txt', os.O_CREAT | os.O_WRONLY, dir_fd=runs))",
     "assert os.open in os.supports_dir_fd",
 ]
 
@@ -85,7 +86,7 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in (FOLDER / "reproduce/inputs", FOLDER / "empty", Path("blobs")):
         name.mkdir(parents=True)
-    for file in ("model.safetensors", "README.md", "train.log", "reproduce/inputs/data-0.safetensors"):
+    for file in ("model.safetensors", "vocab.txt", "train.log", "reproduce/inputs/data-0.safetensors"):
         (FOLDER / file).write_text(file)
     for file in ("other.txt", "blobs/config"):
         Path(file).write_text(file)
