@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import threading
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -242,15 +241,12 @@ def test_tasks_that_need_a_further_verifier_are_taken_with_a_warning_and_settle_
         assert (done.returncode, WARNING in done.stderr) == (0, True), done.stderr
         run = solvent.submit(file, budget=10, request=Request(verifiers=2))
 
-        def start_verifier() -> None:
-            with Client(chain.url) as watcher:
-                wait_until(watcher, lambda: len(list(watcher.items(tasks.TASKS))) == 3)
-            processes.start("verifier", "worker", "verifier", "--from", "//Bob", "--url", chain.url)
+        def start_verifier_once_paid(bar: TrainingBar, event: object) -> None:
+            if isinstance(event, TaskProgress) and not processes.children:
+                processes.start("verifier", "worker", "verifier", "--from", "//Bob", "--url", chain.url)
 
-        starter = threading.Thread(target=start_verifier, daemon=True)
-        starter.start()
+        monkeypatch.setattr(TrainingBar, "__call__", start_verifier_once_paid)
         train(request=Request(verifiers=2))
-        starter.join()
         run.result()
         wait_until(client, lambda: all(task.status in tasks.OVER for _, task in client.items(tasks.TASKS)))
         for _, task in client.items(tasks.TASKS):
