@@ -10,7 +10,7 @@ import logging
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn, Protocol
 
 import trio
 
@@ -31,9 +31,6 @@ from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, compute_unit_root, unit_tree
 from solvent.p2p.interface import Host, PeerId, RequestRefused
 from solvent.runtime.trees import Tree
-
-if TYPE_CHECKING:
-    from solvent.node.blobs.relay import Relay
 
 STREAMS_PER_PEER = 8
 STREAMS = 64
@@ -67,6 +64,13 @@ class BandwidthLimits:
         return max(0.0, debt - self._burst) / self._per_second
 
 
+class Forwarder(Protocol):
+    """What answers for the blobs that a node lacks: a `solvent.node.blobs.relay.Relay`. Both raise `RequestRefused`."""
+
+    async def find_size(self, requester: PeerId, root: bytes) -> int: ...
+    def forward(self, requester: PeerId, request: BlobUnitsRequest) -> AsyncGenerator[bytes, None]: ...
+
+
 class BlobServer:
     """The server of peers' blob requests. Mutable; it counts the responses in progress."""
 
@@ -75,8 +79,7 @@ class BlobServer:
         self._trees: OrderedDict[bytes, Tree] = OrderedDict()
         self._open: Counter[PeerId] = Counter()
         self._allowances = BandwidthLimits()
-        self.relay: Relay | None = None
-        """Answers for the blobs that this node lacks."""
+        self.relay: Forwarder | None = None
         host.serve(f"/{BLOB_SIZE}", self._tell_size)
         host.serve_stream(f"/{BLOB_UNITS}", self._send_units)
 
@@ -87,7 +90,7 @@ class BlobServer:
             self._host.report(peer, _MALFORMED_POINTS, f"a malformed request: {error}")
             raise RequestRefused("malformed") from None
 
-    def _require_relay(self) -> Relay:
+    def _require_relay(self) -> Forwarder:
         if self.relay is None:
             raise RequestRefused("not here")
         return self.relay
