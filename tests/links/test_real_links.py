@@ -9,106 +9,43 @@ verifier                    behind NAT, with a node of its own, which gets its b
 
 from __future__ import annotations
 
-import json
 import shutil
 import signal
-import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from solvent.cli.node.testnet import write_network
-from solvent.cli.processes import ChildProcesses, die_with_parent, solvent_command
+from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import tasks, workers
-from tests.support import internet
-from tests.support.internet import Internet, Machine
+from tests.links.world import MARKS, PORT, RPC_PORT, WORKERS, World, write_task
+from tests.support.internet import Internet
 from tests.support.waiting import until
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.timeout(3600),
-    pytest.mark.skipif(not internet.is_possible(), reason="needs root, ip and nft; make test-links insists on them"),
-]
+pytestmark = [pytest.mark.slow, *MARKS]
 
-ROUND_TRIP, CALLS_PER_MINUTE, PORT, RPC_PORT = 0.1, "300", 30333, 9944
-STAGE_SECONDS = 1800.0
-"""The challenge window of a state of this size alone lasts ten minutes."""
+ROUND_TRIP, CALLS_PER_MINUTE = 0.1, "300"
 MODEL_BYTES = 300_000_000
-WORKERS = {"solver": "//Solver", "verifier": "//Verifier"}
-TASK = f"""
-import torch
-from torch import nn, optim
-
-WIDTH = 250
-ROWS = {MODEL_BYTES} // 4 // WIDTH
-tokens = torch.arange(64) * 4001
-DATA, BATCH_SIZE, STEPS = {{"x": tokens, "y": tokens % 2}}, 8, 4
 
 
-def build():
-    pretrained = torch.linspace(-1, 1, ROWS * WIDTH).reshape(ROWS, WIDTH)
-    model = nn.Sequential(nn.Embedding.from_pretrained(pretrained, freeze=False), nn.Linear(WIDTH, 2))
-    return model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.01)
-"""
-
-
-class World:
-    """The machines and their processes. Mutable."""
-
-    def __init__(self, net: Internet, processes: ChildProcesses) -> None:
-        self.net, self.processes, self._began = net, processes, time.monotonic()
-        self.machines: dict[str, Machine] = {}
-        self.genesis = str(net.disk / "genesis.json")
-        self.bootnodes: list[str] = []
-
-    def start(self, machine: str, name: str, *arguments: str) -> None:
-        with self.machines[machine].entered() as inside:
-            self.processes.start(name, *arguments, inside=inside)
-
-    def run(self, machine: str, *arguments: str) -> Any:
-        """Run a command to its end, and return its JSON."""
-        with self.machines[machine].entered() as inside:
-            command = [*inside, *solvent_command(*arguments, "--json")]
-            done = subprocess.run(command, capture_output=True, text=True, check=False, preexec_fn=die_with_parent())
-        assert done.returncode == 0, done.stdout + done.stderr
-        self.note(f"{machine}: solvent {arguments[0]} {arguments[1]}")
-        return json.loads(done.stdout)
-
-    def wait(self, what: str, is_so: Callable[[], object]) -> None:
-        until(lambda: self.processes.dead() or is_so(), STAGE_SECONDS)
-        assert not self.processes.dead(), "\n".join(f"{child.name}:\n{child.tail()}" for child in self.processes.dead())
-        self.note(what)
-
-    def note(self, what: str) -> None:
-        print(f"{time.monotonic() - self._began:5.0f} s  {what}", flush=True)
-
-    def found_network(self, staging: Path) -> None:
-        """Give each machine the genesis file and only its own keys, and start the validators and public nodes."""
-        *validators, _ = write_network(staging, 4 * [(PORT, RPC_PORT)], parameters={"consensus": {"beacon_outputs": 3}})
-        for name in ("validator-1", "validator-2", "validator-3", "public-1", "public-2", "submitter", *WORKERS):
-            machine = self.machines[name] = self.net.add(name, name in ("validator-3", "submitter", *WORKERS))
-            shutil.copy(staging / "genesis.json", machine.disk)
-        reachable = [replace(one, host=self.machines[one.name].address) for one in validators[:2]]
-        self.bootnodes = [word for one in reachable for word in ("--bootnodes", one.address)]
-        for member in validators:
-            shutil.move(staging / member.name, self.machines[member.name].disk)
-            password = self.net.disk / member.name / "password"
-            self.start_node(member.name, "--validator", "--password-file", str(password))
-        for name in ("public-1", "public-2"):
-            self.start_node(name, "--rpc-external", "--rpc-rate-limit", CALLS_PER_MINUTE)
-
-    def start_node(self, machine: str, *options: str) -> None:
-        places = ("--chain", self.genesis, "--base-path", str(self.net.disk / machine))
-        self.start(machine, f"{machine}-node", "node", *places, *self.bootnodes, *options)
-
-    def url_of(self, *machines: str) -> str:
-        return ",".join(f"http://{self.machines[name].address}:{RPC_PORT}" for name in machines)
+def found_network(world: World, staging: Path) -> None:
+    """Give each machine the genesis file and only its own keys, and start the validators and public nodes."""
+    *validators, _ = write_network(staging, 4 * [(PORT, RPC_PORT)], parameters={"consensus": {"beacon_outputs": 3}})
+    for name in ("validator-1", "validator-2", "validator-3", "public-1", "public-2", "submitter", *WORKERS):
+        machine = world.machines[name] = world.net.add(name, name in ("validator-3", "submitter", *WORKERS))
+        shutil.copy(staging / "genesis.json", machine.disk)
+    reachable = [replace(one, host=world.machines[one.name].address) for one in validators[:2]]
+    world.bootnodes = [word for one in reachable for word in ("--bootnodes", one.address)]
+    for member in validators:
+        shutil.move(staging / member.name, world.machines[member.name].disk)
+        password = world.net.disk / member.name / "password"
+        world.start_node(member.name, "--validator", "--password-file", str(password))
+    for name in ("public-1", "public-2"):
+        world.start_node(name, "--rpc-external", "--rpc-rate-limit", CALLS_PER_MINUTE)
 
 
 @pytest.fixture(params=["sealed", "draft"])
@@ -117,7 +54,7 @@ def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
         request.getfixturevalue("sealed_only")
     with Internet(tmp_path / "disk", ROUND_TRIP) as net, ChildProcesses(tmp_path / "logs") as processes:
         made = World(net, processes)
-        made.found_network(tmp_path / "staging")
+        found_network(made, tmp_path / "staging")
         yield made
         for child in processes.children.values():
             print(f"--- {child.name}\n{child.tail(6)}")
@@ -129,7 +66,7 @@ def test_a_large_task_settles_over_real_links_when_a_node_dies_and_nobody_is_fin
         world.wait("a block is final", chain.finalized_number)
         public = world.url_of("public-1", "public-2")
         start_workers(world, chain, public)
-        (world.machines["submitter"].disk / "task.py").write_text(TASK)
+        write_task(world.machines["submitter"].disk / "task.py", MODEL_BYTES)
         paying = ("--from", "//Submitter", "--url", public, "--yes")
         world.run("submitter", "task", "submit", "task.py", "--checkpoint-interval", "2", *paying)
         ((name, _),) = until(lambda: list(chain.items(tasks.TASKS)))
