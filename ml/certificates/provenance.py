@@ -21,6 +21,8 @@ SEED = "the seed"
 PROGRAM = "the publisher's program"
 ORIGINS = {SEED: "drawn from the seed", PROGRAM: f"set by {PROGRAM}", PUBLISHER: f"uploaded by {PUBLISHER}"}
 """What a report says of the tensors that the reader did not supply."""
+MAX_DRAW_NUMBERS = 160
+"""The most operators and attributes behind a drawn tensor. A normal draw with two rows of padding takes 147."""
 LISTED_KINDS = 6
 LAYER_NUMBER = re.compile(r"(?<=\.)\d+(?=\.)")
 UNREAD_PROGRAMS = (
@@ -45,7 +47,7 @@ def trace_start(leaves: Leaves, suppliers: Mapping[Leaf, str], init: CheckedProg
         return
     sources = find_sources(init)
     model = set(name_model(name for name, _, _ in init.state).values())
-    drawn = set(find_drawn(init)) - _find_mixed(init)
+    drawn = set(find_drawn(init)) & _find_plain(init)
     for name, _, kind in init.state:
         if name in sources:
             yield Supplied(name, kind.bytes, suppliers[leaves[sources[name]]])
@@ -58,14 +60,17 @@ def trace_start(leaves: Leaves, suppliers: Mapping[Leaf, str], init: CheckedProg
             yield Supplied(name, kind.bytes, PUBLISHER)
 
 
-def _find_mixed(init: CheckedProgram) -> set[str]:
-    """Return the tensors that an init program computes from an upload, such as one with a little noise added."""
-    mixed = {value for _, value, _ in init.start_state}
+def _find_plain(init: CheckedProgram) -> set[str]:
+    """Return the tensors that an init program computes from no upload, and with too few numbers to hold weights.
+
+    An upload or a list of constants with a little noise added is not a draw.
+    """
+    numbers = defaultdict[int, int](int, {value: MAX_DRAW_NUMBERS + 1 for _, value, _ in init.start_state})
     ends = (*init.node_starts, len(init.values))[1:]
     for node, start, end in zip(init.program.nodes, init.node_starts, ends, strict=True):
-        if not mixed.isdisjoint(node.inputs):
-            mixed.update(range(start, end))
-    return {name for name, value, _ in init.state if value in mixed}
+        total = 1 + len(node.attributes) + sum(numbers[value] for value in set(node.inputs))
+        numbers.update(dict.fromkeys(range(start, end), min(total, MAX_DRAW_NUMBERS + 1)))
+    return {name for name, value, _ in init.state if numbers[value] <= MAX_DRAW_NUMBERS}
 
 
 def report_start(findings: Findings, tensors: Sequence[Supplied], subject: str = "first weights") -> None:
