@@ -106,14 +106,16 @@ class HolderSearch:
         return None if route is None or route.holders.isdisjoint(peers) else route
 
     async def find(self, requester: PeerId, root: bytes, peers: Collection[PeerId]) -> Route | None:
-        """Search these peers, for at most `ANSWER_SECONDS`. Raises `RequestRefused` at a requester's limits."""
-        has_missed_too_often = self._misses.wait_for(requester, 0, trio.current_time()) > 0
-        if self._waiting[requester] >= SEARCHES_PER_PEER or (has_missed_too_often and not self.get_route(root, peers)):
+        """Search these peers, for at most `ANSWER_SECONDS`. Raises `RequestRefused` beyond `SEARCHES_PER_PEER`."""
+        if self._waiting[requester] >= SEARCHES_PER_PEER:
             raise RequestRefused("busy")
         self._waiting[requester] += 1
         search = _Search(requester, root, set(peers) - self._late)
         try:
             with trio.move_on_after(ANSWER_SECONDS):
+                if self.get_route(root, peers) is None:
+                    # A refusal would bring the next request at once, and each costs CPU time.
+                    await trio.sleep(self._misses.wait_for(requester, 0, trio.current_time()))
                 # Joining a search instead of starting another ends a question that relays have passed round in a loop.
                 if (earlier := self._searches.get(root)) is not None:
                     await earlier.is_over.wait()

@@ -26,6 +26,7 @@ from solvent.cli.dispute_report import read_disputes
 from solvent.cli.node.testnet import write_network
 from solvent.cli.processes import ChildProcesses, die_with_parent
 from solvent.client import Client
+from solvent.node.blobs.search import MISSES_AT_ONCE
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import tasks, workers
 from tests.links.world import MARKS, PORT, RPC_PORT, WORKERS, World, write_task
@@ -167,14 +168,14 @@ def time_transfer(world: World) -> float:
 
 
 def test_a_home_that_asks_for_missing_blobs_without_end_slows_nobody_else(world: World) -> None:
-    def count_searches(outcome: str) -> float:
-        return scrape()[f"solvent_relay_searches_total {outcome}"]
+    def count_misses() -> float:
+        return scrape()["solvent_relay_searches_total missing"]
 
     quiet = median(time_transfer(world) for _ in range(9))
     with world.machines["public"].entered(), Client() as chain, asking_for_missing_blobs(world, chain.genesis_hash()):
-        until(lambda: count_searches("refused"))
-        before = count_searches("refused")
+        until(lambda: count_misses() > MISSES_AT_ONCE / len(HOMES))  # its first burst is over
+        before = count_misses()
         flooded = median(time_transfer(world) for _ in range(9))
-        assert count_searches("refused") > before
+        assert count_misses() > before
     world.note(f"a transfer took {quiet:.2f} s alone, and {flooded:.2f} s during the requests")
     assert flooded < 1.5 * quiet

@@ -277,5 +277,5 @@ async def test_a_peer_that_asks_for_missing_blobs_without_end_slows_nobody_else(
             assert await time_download(asker, put(holder.store, content(3, salt=second))) < alone + 0.06
         allowed = misses_at_once + MISSES_PER_SECOND * (trio.current_time() - began)
         assert 0 < holder.store.wanted.count <= allowed / 5 + SEARCHES_PER_PEER
-        assert relay.exchange.relay_counts.refused > relay.exchange.relay_counts.missing
+        assert relay.exchange.relay_counts.refused > 0
         nursery.cancel_scope.cancel()
