@@ -1,19 +1,23 @@
 """Blob benchmark: node to node against HTTP on the same link, and what a transfer does to finality.
 
-Two validators run as processes, joined by a relay (`solvent.bench.network.relay`). A blob is uploaded to one, and read
-from it over the relay by HTTP, and then from the other, which has to fetch it. Neither can finalize alone, so every
-vote shares its connection with the blob.
+Two validators run as processes, joined by a link with delay (`solvent.bench.network.relay`). A blob is uploaded to one,
+and read from it over that link by HTTP, and then from the other, which has to fetch it. Neither can finalize alone, so
+every vote shares its connection with the blob.
+
+Then two full nodes that cannot be dialled join the first validator, each over a link of its own, and it relays blobs
+between them.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
@@ -24,7 +28,7 @@ from solvent.bench.network.cluster import ClusterError
 from solvent.bench.network.cluster_processes import START_SECONDS
 from solvent.bench.network.relay import Link, relaying
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.cli.node.testnet import arguments_of, write_network
+from solvent.cli.node.testnet import Member, arguments_of, write_network
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client, ClientError
@@ -36,6 +40,10 @@ TARGET_SHARE, TARGET_RATE = 0.5, 30.0
 """Node to node must reach this share of HTTP's rate, or this rate in MB/s."""
 SLOW = Link(round_trip=0.1, rate=2e6)
 """The link on which finality is measured: a blob fills it."""
+HOME_LINKS = (Link(0.05, 12.5e6), Link(0.1, 12.5e6), Link())
+"""The links between the relay and each home: 100 Mbit/s, and then as fast as the CPU allows."""
+RELAYED_SHARE_OF_LINK, RELAYED_SHARE_OF_DIRECT = 0.8, 0.5
+"""What a relayed transfer must reach: of a link's rate, or of a direct transfer's if the link has no limit."""
 POLL_SECONDS = 0.05
 
 
@@ -50,10 +58,18 @@ class Pair:
     fetcher: Client
     distant_url: str
     link: Link
+    folder: Path
+    holder_member: Member
+    children: ChildProcesses
 
     def upload(self, size: int) -> bytes:
         """Give a new blob to the holder, and return its root."""
-        return self.holder.put_blob(os.urandom(size), derive_seed("//Alice"))
+        return upload(self.holder, size)
+
+
+def upload(node: Client, size: int) -> bytes:
+    """Give a new blob to a node, and return its root."""
+    return node.put_blob(os.urandom(size), derive_seed("//Alice"))
 
 
 @contextmanager
@@ -73,7 +89,23 @@ def running_pair() -> Iterator[Pair]:
             children.start(first.name, *arguments_of(Path(name), first, [first]))
             children.start(second.name, *arguments_of(Path(name), second, [distant, second]))
             _wait_for_finality(fetcher, children)
-            yield Pair(holder, fetcher, distant.url, link)
+            yield Pair(holder, fetcher, distant.url, link, Path(name), first, children)
+
+
+@contextmanager
+def running_homes(pair: Pair, link: Link) -> Iterator[list[Client]]:
+    """Two full nodes whose only peer is the holder, over ``link``. They announce no address. Raises `ClusterError`."""
+    with ExitStack() as stack:
+        distant = replace(pair.holder_member, port=stack.enter_context(relaying(pair.holder_member.port, link)))
+        homes = []
+        for name in ("home-1", "home-2"):
+            home = Member(name, reserve_port(), reserve_port(), "")
+            only_peer = ("--reserved-only", "--reserved-nodes", distant.address)
+            pair.children.start(name, *arguments_of(pair.folder, home, []), *only_peer)
+            homes.append(stack.enter_context(Client(home.url)))
+        for client in homes:
+            _wait_for_finality(client, pair.children)
+        yield homes
 
 
 def _wait_for_finality(client: Client, children: ChildProcesses) -> None:
@@ -151,6 +183,40 @@ def watch(pair: Pair, work: Callable[[], object]) -> dict[str, float]:
     }
 
 
+def measure_relay(pair: Pair, size: int, times: int, idle_seconds: float) -> dict[str, Any]:
+    """Measure relayed transfers on each of `HOME_LINKS`, and the relay's finality with and without them."""
+    link, rows = Link(), []
+    pair.link.rate = math.inf
+    with running_homes(pair, link) as (sender, receiver):
+        idle_until = time.monotonic() + idle_seconds
+        idle = median(time_finality(pair.holder, lambda: time.monotonic() >= idle_until))
+        for setting in HOME_LINKS:
+            link.round_trip, link.rate = setting.round_trip, setting.rate
+            direct = median(download(receiver.url, pair.upload(size)) for _ in range(times))
+            relayed, finality = _time_relaying(pair.holder, receiver, [upload(sender, size) for _ in range(times)])
+            is_limited = math.isfinite(link.rate)
+            target = RELAYED_SHARE_OF_LINK * link.rate / 1e6 if is_limited else RELAYED_SHARE_OF_DIRECT * direct
+            rows.append(
+                {
+                    "link_mbit_per_second": round(8 * link.rate / 1e6) if is_limited else None,
+                    "round_trip_ms": round(1000 * link.round_trip),
+                    "direct_mb_per_second": round(direct, 1),
+                    "relayed_mb_per_second": round(relayed, 1),
+                    "finality_median_seconds": round(finality, 2),
+                    "meets_target": relayed >= target,
+                }
+            )
+    return {"idle_finality_median_seconds": round(idle, 2), "rates": rows}
+
+
+def _time_relaying(relay: Client, receiver: Client, roots: list[bytes]) -> tuple[float, float]:
+    """Return the median rate of these blobs in MB/s, and the median seconds to finality at the relay meanwhile."""
+    with ThreadPoolExecutor(1) as pool:
+        rate = pool.submit(lambda: median(download(receiver.url, root) for root in roots))
+        finality = median(time_finality(relay, rate.done))
+    return rate.result(), finality
+
+
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Run the benchmark. Raises `ClusterError`."""
     size, times, seconds = (30_000_000, 1, 10) if quick else (100_000_000, 3, 40)
@@ -162,6 +228,8 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         progress("finalizing on a slow link, idle and then full")
         idle = watch(pair, lambda: time.sleep(seconds))
         full = watch(pair, lambda: filled.append(download(pair.fetcher.url, root)))
+        progress("relaying blobs between two nodes that cannot be dialled")
+        relay = measure_relay(pair, size, times, seconds)
     figures = {
         "blob_bytes": size,
         "rates": rates,
@@ -169,6 +237,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         "full": full,
         "link_used": round(filled[0] * 1e6 / SLOW.rate, 2),
         "finality_full_over_idle": round(full["finality_median_seconds"] / idle["finality_median_seconds"], 2),
+        "relay": relay,
     }
     return describe(figures)
 
@@ -192,5 +261,26 @@ def describe(figures: dict[str, Any]) -> Report:
     remarks = (
         f"The target is {TARGET_SHARE:.0%} of HTTP's rate, or {TARGET_RATE:.0f} MB/s if that is less.",
         f"The transfer used {figures['link_used']:.0%} of the slow link.",
+        f"A relayed transfer's target is {RELAYED_SHARE_OF_LINK:.0%} of a limited link, or else "
+        f"{RELAYED_SHARE_OF_DIRECT:.0%} of a direct transfer's rate.",
+        f"The idle relay finalized a block in {figures['relay']['idle_finality_median_seconds']:.2f} s.",
     )
-    return Report("blobs", figures, (rates, delays), remarks)
+    return Report("blobs", figures, (rates, delays, _describe_relay(figures["relay"]["rates"])), remarks)
+
+
+def _describe_relay(rows: list[dict[str, Any]]) -> Table:
+    return Table(
+        "Between two nodes that cannot be dialled, each with such a link to a validator",
+        (">Mbit/s", ">round trip, ms", ">direct, MB/s", ">relayed, MB/s", ">relay's finality, s", "target met"),
+        tuple(
+            (
+                str(row["link_mbit_per_second"] or "unlimited"),
+                str(row["round_trip_ms"]),
+                str(row["direct_mb_per_second"]),
+                str(row["relayed_mb_per_second"]),
+                f"{row['finality_median_seconds']:.2f}",
+                "yes" if row["meets_target"] else "NO",
+            )
+            for row in rows
+        ),
+    )
