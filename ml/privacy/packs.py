@@ -16,7 +16,8 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
-from solvent.client import BlobFailed
+from solvent.client import BlobFailed, Client
+from solvent.connection.state_transfers import offer_blob
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.encryption import seal, sealed_size, unseal
 from solvent.ml.training.atomic_files import write_pieces
@@ -114,6 +115,9 @@ def _store_pack(blobs: PlainBlobs, secret_key: bytes, tensors: Tensors) -> list[
     roots, layout = hash_tensors(tensors), layout_of(tensors)
     arrays = {roots[name]: tensors[name] for name in sorted(tensors, key=roots.__getitem__)}
     key = blake2b(b"".join(arrays), key=secret_key, digest_size=KEY_BYTES, person=b"solvent:pack").digest()
+    size = sealed_size(sum(array.nbytes for array in arrays.values()))
+    if key in _SEALED and isinstance(blobs, Client):  # else it is finished work, which the next upload may evict
+        offer_blob(blobs, _SEALED[key], size, secret_key)
     if key not in _SEALED or not _is_there(blobs, _SEALED[key]):
         with TemporaryDirectory(prefix="solvent-") as folder:  # a base model may not fit in memory twice
             write_pieces(plain := Path(folder) / "pack", _contents(arrays.values()))
@@ -121,7 +125,7 @@ def _store_pack(blobs: PlainBlobs, secret_key: bytes, tensors: Tensors) -> list[
     offsets, end = dict[bytes, int](), 0
     for root, array in arrays.items():
         offsets[root], end = end, end + array.nbytes
-    blob, size = _SEALED[key], sealed_size(end)
+    blob = _SEALED[key]
     return [Elsewhere(name, *layout[name], root, blob, size, offsets[root], key) for name, root in roots.items()]
 
 

@@ -31,6 +31,11 @@ def download_batches(client: Client, wanted: Iterable[tuple[bytes, int]]) -> Ite
     return get_batches(client._transport.failover.current, wanted)
 
 
+def offer_blob(client: Client, root: bytes, size: int, secret_key: bytes) -> None:
+    """Have the node treat a blob as a new upload, if it stores it. No content is sent."""
+    put_batches(client._transport.failover.current, client.genesis_hash(), [Outgoing(root, size, bytes)], secret_key)
+
+
 def upload_batches(client: Client, blobs: Sequence[Outgoing], secret_key: bytes) -> set[bytes]:
     """Store what batches can of these blobs, and return their roots. The others need `Client.put_blob`."""
     genesis_hash = client.genesis_hash()

@@ -16,6 +16,7 @@ from solvent.connection import blob_batches
 from solvent.connection.blob_reupload import Uploads
 from solvent.connection.state_transfers import upload_batches
 from solvent.ml import progress
+from solvent.ml.privacy.packs import store_start
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.transfers import get_small_blobs, put_files, put_tensors, read_blob, save_state_file
@@ -90,6 +91,17 @@ def test_tensors_that_the_node_has_within_a_blob_are_not_sent(both: tuple[Node, 
         assert len(sent) == 1
         assert sent[0] < 4000
     assert {root: client.get_blob(root) for root in CONTENTS} == CONTENTS
+
+
+def test_a_reused_pack_waits_for_its_next_task_without_being_sent(both: tuple[Node, Client], sent: list[int]) -> None:
+    node, client = both
+    own, pack = store_start(client, ALICE, bytes(32), TENSORS, [list(TENSORS)])
+    node.blobs.release(pack.root, ADDRESS)  # as the end of its first task does
+    assert node.blobs.charged(ADDRESS) == own.size
+    sent.clear()
+    assert store_start(client, ALICE, bytes(32), TENSORS, [list(TENSORS)]) == (own, pack)
+    assert node.blobs.charged(ADDRESS) == own.size + pack.size
+    assert sum(sent) < 4000
 
 
 def test_progress_advances_while_a_node_copies_a_small_model(monkeypatch: pytest.MonkeyPatch) -> None:
