@@ -10,9 +10,9 @@ from unittest.mock import patch
 import pytest
 
 from solvent.client import Client
-from solvent.errors import InsufficientBalance
+from solvent.errors import BadAnswer, InsufficientBalance
 from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.privacy.keys import find_holders_secret, open_keys, public_keys
+from solvent.ml.privacy.keys import find_holders_secret, make_key, open_keys, public_keys, seal_keys
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
 from solvent.ml.submitter.errors import ChainRefused, InvalidRequest, NoResult
 from solvent.ml.submitter.outputs.delivery import Delivery
@@ -29,8 +29,10 @@ from solvent.ml.workers.inputs.task_inputs import admit_task
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
+from solvent.runtime.codec import encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed
 from solvent.runtime.pallets import disputes, groups, tasks
+from solvent.runtime.vm.program import Input, Named, Program
 from tests.scenarios.holder_markets import CHOSEN, NodeOperator, bundle_of, market_with_holders, submit_for
 from tests.scenarios.market import BOND, SUBMITTER, Market
 from tests.scenarios.task_parts import first_part, last_part
@@ -377,3 +379,40 @@ def test_a_solver_that_gives_holders_other_bytes_is_caught_by_a_reader(
     market.run(lambda: market.task(name).status == "pooled")
     assert market.slashes(name).keys() == {account("//Mallory")}
     assert "state_rejected" in market.workers["//Verifier1"].session.log.names()
+
+
+@pytest.mark.extended
+def test_a_false_program_from_the_node_makes_a_submitter_reject_no_honest_state(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With a wrong size a tensor seems forged, and the evidence for that would decrypt it for everybody."""
+    market = market_with_holders(market)
+    market.solver("//Solver1")
+    task_id = submit_for(market, tiny_task())
+    task = market.run_until(task_id, "auditing")
+    final = disputes.DemandKey(task_id, tasks.segment_count(task.spec))
+    market.chain.chain.submit(SUBMITTER, disputes.DemandState(task_id, final.segment, b""))
+    market.run(lambda: not market.chain.read(disputes.DEMANDS, final).open)
+
+    names = ("m1", "m2", "w1", "w2")
+    inputs = tuple(Input("state", name, "f32", (1,)) for name in names)
+    smaller = encode(Program(1, inputs, (), tuple(Named(name, index) for index, name in enumerate(names)), ()))
+    read = market.chain.read
+    monkeypatch.setattr(market.chain, "read", lambda item, *at: smaller if item is tasks.PROGRAMS else read(item, *at))
+    monkeypatch.setattr(market.chain, "foresee", lambda *call, **_: pytest.fail(f"the node saw {call[1:]}"))
+    with pytest.raises(BadAnswer, match="a program that does not hash"):
+        list(Delivery(cast(Client, market.chain), secret_key_of(SUBMITTER)).secure(task_id))
+
+
+def test_the_keys_of_another_accounts_task_with_the_same_id_replace_none(market: Market) -> None:
+    """An interrupted submission would encrypt its weights with them."""
+    task_id = submit_for(market, tiny_task())
+    copy_id, call = copy_task(market.chain, task_id)
+    own, foreign = kept_keys(task_id), (make_key(),)
+    keep_keys(copy_id, own)  # as if the node had held this account's submission of that spec back
+    boxes = seal_keys(foreign, map(account, ("//Whistle", SUBMITTER)))
+    market.chain.chain.submit("//Whistle", tasks.SubmitFor(call.counted, "", boxes, (), public_keys(foreign)[0]))
+
+    with pytest.raises(NoResult, match="has other keys than"):
+        restore_keys(cast(Client, market.chain), secret_key_of(SUBMITTER), copy_id)
+    assert kept_keys(copy_id) == own

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
 from solvent.errors import UnknownNetwork
+from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
@@ -199,7 +200,14 @@ def restore_keys(client: Client, secret_key: bytes, task_id: bytes) -> Keys:
     """Recover a task's keys from the chain, and store them locally. Raises `SolventError`."""
     from solvent.ml.privacy.keys import open_keys
 
-    keys = open_keys(require_readers(client, task_id), secret_key)
+    readers = require_readers(client, task_id)
+    keys = open_keys(readers, secret_key)
+    # Whoever sees a spec first can take its id. An interrupted submission would then encrypt with that account's keys.
+    if readers.submitter != account_of(secret_key) and has_kept_keys(task_id) and keys[0] not in kept_keys(task_id):
+        raise NoResult(
+            f"task 0x{task_id.hex()} of {to_ss58(readers.submitter)} has other keys than "
+            f"{keys_folder() / task_id.hex()}: that account took the id of your task, or the file is damaged"
+        )
     keep_keys(task_id, keys)
     return keys
 

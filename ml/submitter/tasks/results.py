@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.certificates.records import list_bases
 from solvent.certificates.weights import name_model
-from solvent.client import BlobFailed, Client
+from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.machine.directories import data_path
 from solvent.ml import training
@@ -430,8 +430,11 @@ def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
 
 
 def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
-    """Return the names, dtypes and shapes of the state of a task that is not over."""
+    """Return the names, dtypes and shapes of the state of a task that is not over. Raises `BadAnswer`."""
     program = check_bytes(client.read(tasks.PROGRAMS, spec.program))
+    # With false shapes an honest private state would seem forged, and its rejection would publish plaintext.
+    if program.root != spec.program:
+        raise BadAnswer(f"the node sent a program that does not hash to {spec.program.hex()}; use another node")
     return training.proof.state_layout(program)
 
 
