@@ -235,7 +235,8 @@ class Client:
                     f"the node has specVersion {version['specVersion']} and this client {system.SPEC_VERSION}; use "
                     "the same release for both"
                 )
-            self._genesis_hash = bytes_of_hex(hash_)
+            # Another thread may have asked meanwhile. Its answer stays, since proofs are checked against that one.
+            self._genesis_hash = self._genesis_hash or bytes_of_hex(hash_)
         return self._genesis_hash
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:

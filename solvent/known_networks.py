@@ -11,6 +11,7 @@ import os
 import re
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
@@ -51,7 +52,10 @@ def read_given_hash(variable: str) -> bytes:
 
 
 def locate_record(url: str) -> Path:
-    """Return the file that remembers a URL's network. Its name has none of the secrets that a URL can hold."""
+    """Return the file that remembers a URL's network. Its name has none of the secrets that a URL can hold.
+
+    :raises RuntimeError: The user has no home.
+    """
     parts = urlsplit(url)
     host = "localhost" if parts.hostname in LOOPBACK else re.sub(r"[^\w.]", "-", parts.hostname or "")
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -62,7 +66,11 @@ def locate_record(url: str) -> Path:
 
 def recall_networks(urls: Sequence[str]) -> dict[Path, KnownNetwork]:
     """Return the networks that were seen at these URLs, by their files. Raises `UnreadableFile`."""
-    return {file: _read_record(file) for file in map(locate_record, urls) if os.path.isfile(file)}  # noqa: PTH113
+    try:
+        files = [locate_record(url) for url in urls]
+    except RuntimeError:
+        return {}
+    return {file: _read_record(file) for file in files if os.path.isfile(file)}  # noqa: PTH113
 
 
 def _read_record(file: Path) -> KnownNetwork:
@@ -76,22 +84,21 @@ def _read_record(file: Path) -> KnownNetwork:
 
 def remember_network(url: str, network: KnownNetwork) -> None:
     """Record a URL's network. A failure is only logged, since a worker may have no writable home."""
-    file = locate_record(url)
     trusted = encode(network.trusted) if network.trusted else b""
     fields = {"genesis": network.genesis.hex(), "trusted": trusted.hex(), "checkpoint": network.checkpoint.hex()}
     try:
+        file = locate_record(url)
         file.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile("w", encoding="ascii", dir=file.parent, prefix=".", delete=False) as draft:
             json.dump(fields, draft)
             draft.flush()
             os.fsync(draft.fileno())
         Path(draft.name).replace(file)
-    except OSError as error:
-        logger.warning("Cannot remember this network in %s (%s); set %s instead.", file, error, GENESIS_VARIABLE)
+    except (OSError, RuntimeError) as error:
+        logger.warning("Cannot remember this network (%s); for private tasks, set %s.", error, GENESIS_VARIABLE)
 
 
 def forget_network(url: str) -> None:
     """Forget a URL's network, because the user has started a node there, and so has chosen its genesis."""
-    file = locate_record(url)
-    if os.access(file.parent, os.W_OK):
-        file.unlink(missing_ok=True)
+    with suppress(OSError, RuntimeError):  # a node needs no writable home
+        locate_record(url).unlink()

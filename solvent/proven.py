@@ -23,7 +23,6 @@ from solvent.known_networks import (
     CHECKPOINT_VARIABLE,
     GENESIS_VARIABLE,
     KnownNetwork,
-    locate_record,
     logger,
     read_given_hash,
     recall_networks,
@@ -229,8 +228,9 @@ class Prover:
         problem = f"private tasks need a proof of {descriptor.pallet}.{descriptor.name}, and there is none: {error}"
         if isinstance(error, StaleHead):
             return StaleHead(problem)
-        file = locate_record(self._client.active_url)
-        return BadAnswer(f"{problem}. Use another node or, if the network was restarted from genesis, delete {file}")
+        files = " and ".join(map(str, recall_networks(split_urls(self._client.url))))
+        advice = f" or, if the network was restarted from genesis, delete {files} and start again" if files else ""
+        return BadAnswer(f"{problem}. Use another node{advice}")
 
     def _follow(self) -> Header:
         """Return the latest finalized header, and record each new validator set."""
