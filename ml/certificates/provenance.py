@@ -92,6 +92,20 @@ def report_start(findings: Findings, tensors: Sequence[Supplied], subject: str =
     findings.assumed.append(UNREAD_PROGRAMS)
 
 
+def report_replaced(
+    findings: Findings, omitted: Leaves, suppliers: Mapping[Leaf, str], tensors: Sequence[Supplied]
+) -> None:
+    """Name the tensors that a folder leaves out, if a later task has given them other values than these first ones.
+
+    A loader takes them from the base model. The first init program's own are in the row already.
+    """
+    made = {tensor.name for tensor in tensors if tensor.supplier in (SEED, PROGRAM)}
+    replaced = sorted(name for name, leaf in omitted.items() if leaf not in suppliers and name not in made)
+    if replaced:
+        names = list_names([quote(name.removeprefix(MODEL_PREFIX)) for name in replaced])
+        findings.remark(TRAINING, f"changed or added later, and not in the folder: {names}")
+
+
 def _describe_origin(supplier: str, tensors: Sequence[Supplied], total: int) -> str:
     """Say where some of the ``total`` bytes came from."""
     size = sum(tensor.size for tensor in tensors)

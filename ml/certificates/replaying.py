@@ -25,7 +25,7 @@ from solvent.certificates.standings import has_training
 from solvent.certificates.steps import accumulates
 from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.parts import list_first_tasks
-from solvent.ml.certificates.provenance import Supplied, report_start, trace_start
+from solvent.ml.certificates.provenance import Supplied, report_replaced, report_start, trace_start
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replay_inputs import InputFinder
 from solvent.ml.certificates.retraining import Retraining, plan_training, report_training, retrain
@@ -174,6 +174,7 @@ class _FolderReplay:
             supplied += trace_start(leaves, self._tensors.suppliers, check_bytes(init) if init else None)
         self._tensors.doubt_unrelated_base()
         report_start(self._findings, list(dict.fromkeys(supplied)))
+        report_replaced(self._findings, self._verified.weights.omitted, self._tensors.suppliers, supplied)
         return starts
 
     @cached_property

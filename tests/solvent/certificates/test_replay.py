@@ -20,6 +20,7 @@ from solvent.certificates.claims import TRAINING, Check, Standing
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import LFS_POINTER
 from solvent.cli.verify import command
+from solvent.formats.model_format import ModelFormat, digest_names, with_format
 from solvent.ml.certificates import segments
 from solvent.ml.certificates.provenance import Supplied, report_start
 from solvent.ml.certificates.reader_inputs import Options
@@ -33,6 +34,10 @@ from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import layout_of
 from solvent.runtime import known_answers
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.vm.check import check_program, decode_program
+from solvent.runtime.vm.program import Named, Node, Program
 from tests.solvent.certificates.chains import PLAN, Site
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.verifying import list_standings, verify
@@ -325,3 +330,56 @@ def test_a_row_is_shown_as_text_without_padding_or_control_characters(tokenizer:
 @pytest.mark.parametrize("text", [b"", b"[]", b'{"model": {"vocab": [1]}}', b'{"model": {"vocab": {"a": []}}}'])
 def test_a_malformed_tokenizer_has_no_vocabulary(text: bytes) -> None:
     assert Vocabulary.parse(text) is None
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_planted_weights_beside_a_draw_are_not_drawn_from_the_seed(dev: Settled, tmp_path: Path) -> None:
+    planted = np.random.default_rng(0).uniform(-1, 1, harness.SHAPE).astype("f4").view("u4")
+    nodes = [Node("uniform", (0, 0, 0, *harness.SHAPE), (0,))]  # all zeros
+    for row in planted.tolist():
+        first = len(nodes) + 1
+        nodes += [Node("fill", (bits, 1, 1), ()) for bits in row]
+        for start in range(first, first + len(row), 8):
+            nodes.append(Node("concat", (1,), tuple(range(start, start + 8))))
+        nodes.append(Node("concat", (1,), tuple(range(len(nodes) - 3, len(nodes) + 1))))
+        if first > 2:
+            nodes.append(Node("concat", (0,), (first - 1, len(nodes))))
+    nodes.append(Node("add", (), (1, len(nodes))))
+    init = replace(harness.START, nodes=tuple(nodes), state=(Named("w", len(nodes)),))
+    with mock.patch.object(harness, "START", init):
+        task_id = dev.site.settle(PLAN._replace(salt=3013, segments=2))
+    folder = dev.site.certify(task_id, tmp_path / "model")
+    publish(dev.site, task_id, folder)
+    row = read_training(replay(Settled(dev.site, task_id, folder)))
+    assert row.endswith("; first weights: set by the publisher's program, 1 tensor (4.1 kB): `w`")
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_base_that_a_later_task_replaces_is_named(dev: Settled, tmp_path: Path, is_replaced: bool) -> None:
+    start = {"base": WEIGHTS["w"], "w": WEIGHTS["w"]}
+    copy = build_copy_program(layout_of(start))
+    adapter = ModelFormat(digest_names(start), transient=["base"])
+    first_init = decode_program(with_format(encode(copy), adapter))
+    zeroing = replace(copy, nodes=(Node("fill", (0, *harness.SHAPE), ()),), state=(Named("base", 2), copy.state[1]))
+    inputs = (*copy.inputs, *harness.TRAINING.inputs[1:])
+    step = Program(1, inputs, (Node("add", (), (0, 1)),), (Named("base", 0), Named("w", 4)), ())
+    plan = PLAN._replace(segments=2, program=step)
+    with mock.patch.object(harness, "RESUME", first_init):
+        first = dev.site.settle(plan._replace(salt=3014 + is_replaced), start)
+    later_init = zeroing if is_replaced else copy
+
+    def with_init(**fields: Any) -> TaskSpec:
+        return TaskSpec(**fields | {"init_program": check_program(later_init).root})
+
+    with mock.patch.multiple(harness, RESUME=later_init, TaskSpec=with_init):
+        last = dev.site.settle(plan._replace(salt=3016 + is_replaced, base=first))
+    folder = dev.site.certify(last, tmp_path / "model")
+    for task_id in (first, last):
+        publish(dev.site, task_id, folder)
+    document = replay(Settled(dev.site, last, folder), "--base", save_base(tmp_path / "base"))
+    remark = "; changed or added later, and not in the folder: `base`" if is_replaced else ""
+    assert document["ok"]
+    assert read_training(document).endswith(f"first weights: from your copy of the base model{remark}")
