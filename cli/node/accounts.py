@@ -11,7 +11,7 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.parameters import TOKEN
 
 FAUCET_BALANCE = 1000 * (FAUCET_AMOUNT + 10 * TOKEN)
-"""Enough for a thousand newcomers, with fees."""
+"""Enough for a thousand grants, with fees."""
 TOTAL_STAKE = FAUCET_BALANCE * 7 // 2
 """Over three times the faucet's balance, so that whoever empties the faucet and stakes it all cannot stop finality."""
 DEVELOPMENT_SECRETS = {

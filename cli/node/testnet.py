@@ -35,7 +35,7 @@ from solvent.p2p.addresses import address_at, parse_address, parse_public_addres
 from solvent.p2p.interface import AddressInvalid, Limits
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
-from solvent.runtime.genesis import canonical_json
+from solvent.runtime.genesis import canonical_json, parse_genesis
 from solvent.runtime.releases.versions import newest_version
 
 STATUS_SECONDS = 5.0
@@ -135,10 +135,14 @@ def write_network(
     genesis["parameters"] = parameters or {}
     genesis["upgrades"] = {str(newest_version()): 1}
     (folder / "genesis.json").write_text(canonical_json(genesis), encoding="utf-8")
+    (folder / "commands.sh").write_text(_format_commands(folder, members), encoding="utf-8")
+    return members
+
+
+def _format_commands(folder: Path, members: list[Member]) -> str:
     lines = ["#!/bin/sh", "# One node a line: run each in a terminal, or on a machine, of its own.", "exit 1", ""]
     lines += [shlex.join(["solvent", *arguments_of(folder.resolve(), member, members)]) for member in members]
-    (folder / "commands.sh").write_text("\n".join(lines) + "\n", encoding="utf-8")
-    return members
+    return "\n".join(lines) + "\n"
 
 
 def read_network(folder: Path) -> list[Member]:
@@ -320,7 +324,7 @@ def command(
         folder = out or temporary
         try:
             if is_there:
-                members = _take_up(folder, validators)
+                members = _move_to(folder, _take_up(folder, validators), hosts)
             else:
                 say(f"Generating keys for {validators} validator{'' if validators == 1 else 's'} ...")
                 count = (validators or 0) + 1
@@ -357,6 +361,25 @@ def _take_up(folder: Path, validators: int | None) -> list[Member]:
         raise NoNetwork(f"{folder} holds a network of {count} validators, not of {validators}: choose a new folder")
     say(f"Resuming the network in {folder}, with {count} validator{'s' if count > 1 else ''}.")
     return members
+
+
+def _move_to(folder: Path, members: list[Member], hosts: tuple[str, ...]) -> list[Member]:
+    """Give a resumed network the address of ``--host``, since a home's or a cloud machine's can change."""
+    if not hosts:
+        return members
+    if len(set(hosts)) > 1 or len({member.host for member in members}) > 1:
+        if list(hosts) != [member.host for member in members]:
+            warn(f"--host is ignored, because it moves only nodes that share one host; edit {folder / 'commands.sh'}")
+        return members
+    moved = [replace(member, host=hosts[0], interface=choose_interface(hosts[0])) for member in members]
+    if moved != members:
+        genesis = parse_genesis((folder / "genesis.json").read_bytes())
+        genesis["bootnodes"] = [member.address for member in moved if member.is_validator]  # not part of its hash
+        write_private(folder / "genesis.json", canonical_json(genesis).encode())
+        write_private(folder / "commands.sh", _format_commands(folder, moved).encode())
+    if hosts[0] != members[0].host:
+        say(f"Its address changes from {members[0].host} to {hosts[0]}. Hand out the new join URL.")
+    return moved
 
 
 def run_network(folder: Path, members: list[Member], workers: bool) -> None:

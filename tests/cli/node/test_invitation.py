@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.chains import pin_genesis
-from solvent.cli.node import invitation
+from solvent.cli.node import invitation, testnet
 from solvent.cli.node.invitation import Invitation, JoinFailed, load_invited, parse_invitation
 from solvent.cli.node.testnet import arguments_of, read_network
 from solvent.cli.node.workers import worker_arguments
@@ -226,6 +226,32 @@ def test_a_founder_announces_an_address_that_it_does_not_own(
     assert options["--public-addr"] == f"{public}/tcp/30333"
     assert options["--bootnodes"] == f"/ip4/127.0.0.1/tcp/30334/p2p/{validator.peer}"
     assert Origins(tuple(options.get("--rpc-cors", "").split())).allows(url, url.removeprefix("http://"))
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_resumed_network_moves_to_the_given_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def resume(*options: str) -> str:
+        done = CliRunner().invoke(solvent, ["testnet", "--out", str(tmp_path), "--run", *options])
+        assert done.exit_code == 0, done.output
+        assert started.pop() == read_network(tmp_path)
+        return done.output
+
+    started: list[list[testnet.Member]] = []
+    monkeypatch.setattr(testnet, "run_network", lambda folder, members, workers: started.append(members))
+    with monkeypatch.context() as earlier:  # release 0.6.1 listened at any host, and then could not start
+        earlier.setattr(testnet, "choose_interface", lambda host: "")
+        first, _ = write_testnet(tmp_path, "--fresh-keys", "--host", "192.0.2.1")
+    assert "changes" not in resume("--host", "192.0.2.1")
+    assert {member.interface for member in read_network(tmp_path)} == {"0.0.0.0"}
+
+    assert "changes from 192.0.2.1 to 192.0.2.9" in resume("--host", "192.0.2.9")
+    assert "--host is ignored" in resume("--host", "192.0.2.1", "--host", "192.0.2.2")
+    assert "--host" not in resume()
+    validator, full = read_network(tmp_path)
+    assert full.public_url == "http://192.0.2.9:9944"
+    genesis = parse_genesis((tmp_path / "genesis.json").read_bytes())
+    assert genesis == {**first, "bootnodes": [f"/ip4/192.0.2.9/tcp/30334/p2p/{validator.peer}"]}
 
 
 @pytest.mark.parametrize("host", ["http://example.org", "example.org:9944", "192.0.2", "fe80::1%eth0", ""])
