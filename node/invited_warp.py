@@ -144,6 +144,11 @@ class InvitedSync:
             return chain.warp.progress
         return chain.trusted and chain.trusted.traced, chain.ledger.head_number
 
+    def _has_useful_peers(self) -> bool:
+        """Return whether another checkpoint could help. Among pruned peers it would only repeat the download."""
+        chain = self._chain
+        return bool(chain.sync.peers) and (chain.is_warping or chain.sync.oldest_wanted is None)
+
     async def _wait_for_end(self) -> bool:
         """Wait while the sync makes progress, and return whether it has ended."""
         idle_looks = 0
@@ -152,7 +157,7 @@ class InvitedSync:
             await trio.sleep(LOOK_SECONDS)
             if self._get_progress() != before:
                 idle_looks = 0
-            elif self._chain.sync.peers:
+            elif self._has_useful_peers():
                 idle_looks += 1
         return self._has_ended()
 

@@ -227,6 +227,33 @@ def test_a_full_sync_keeps_its_checkpoint_over_restarts_until_it_has_finalized_i
     trio.run(main)
 
 
+@pytest.mark.thorough
+def test_a_full_sync_among_pruned_peers_does_not_download_their_blocks_over_and_over(
+    old: OldChain, copied: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(invited_warp, "LOOK_SECONDS", 0.002)
+    oldest = HEIGHT - 20
+
+    async def main() -> None:
+        async with running(old, copied) as founder:
+            ledger = founder.ledger
+            kept = {ledger.hash_at(number) for number in range(oldest, HEIGHT + 1)}
+            read_block = ledger.block
+            monkeypatch.setattr(ledger, "block", lambda hash_: read_block(hash_) if hash_ in kept else None)
+            monkeypatch.setattr(ledger.store, "oldest_block", lambda: oldest)
+            inviter = ScriptedInviter(header_at(founder, HEIGHT - 1), header_at(founder, HEIGHT))
+            command = {"bootnodes": founder.host.addresses(), "inviter": inviter, "is_full_sync": True}
+            async with running(old, tmp_path, **command) as joiner:
+                chain = joiner.chain
+                await until(lambda: chain.trusted is not None and chain.trusted.traced > 0)
+                for _ in range(4 * invited_warp.PATIENCE_LOOKS):
+                    await trio.sleep(invited_warp.LOOK_SECONDS)
+                assert chain.trusted is not None
+                assert chain.trusted.checkpoint == ledger.hash_at(HEIGHT - 1)
+
+    trio.run(main)
+
+
 def test_the_same_warp_command_restarts_a_node_whose_checkpoint_has_aged(
     old: OldChain, copied: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
