@@ -47,7 +47,7 @@ services:
     image: ${COMPOSE_PROJECT_NAME}-node
     build: {context: ., target: node}
     command: [node, --join, &join "${SOLVENT_JOIN:?set it to the join URL that the founder handed out}", --base-path, /data, --prometheus-external, --name, node, --rpc-external, --port, "${SOLVENT_PEER_PORT:-30333}"]
-    environment: &syncing {<<: *environment, SOLVENT_SYNC: "${SOLVENT_SYNC:-}"}
+    environment: &syncing {<<: *environment, SOLVENT_SYNC: "${SOLVENT_SYNC:-}", SOLVENT_RELAY_BANDWIDTH: "${SOLVENT_RELAY_BANDWIDTH:-}"}
     ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944", "${SOLVENT_PEER_PORT:-30333}:${SOLVENT_PEER_PORT:-30333}"]
     volumes: ["node:/data"]
 

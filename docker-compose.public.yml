@@ -4,7 +4,7 @@
 #   docker compose up --build --detach
 #   docker compose run --rm invite
 #
-# Every node publishes a peer port, because nodes fetch tasks' data and checkpoints only from their direct peers.
+# Every node publishes a peer port, so that others fetch tasks' data and checkpoints from it without a relay.
 # They are 30333 to 30338; SOLVENT_PEER_PORT_PREFIX=3034 makes them 30343 to 30348.
 
 services:

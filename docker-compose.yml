@@ -27,6 +27,7 @@ x-service: &service
 x-node: &node
   <<: *service
   image: ${COMPOSE_PROJECT_NAME}-node
+  environment: {<<: *environment, SOLVENT_RELAY_BANDWIDTH: "${SOLVENT_RELAY_BANDWIDTH:-}"}
 
 x-worker: &worker
   <<: *service

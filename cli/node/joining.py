@@ -151,11 +151,13 @@ joining_options = gather(
         click.IntRange(1),
         "Accept at most this many peers per IP address. Raise it for nodes behind one NAT, as in containers.",
     ),
-    option_with_default(
+    click.option(
         "--relay-bandwidth",
-        f"{RELAY_BANDWIDTH // 2**20}MiB",
-        SizeType(),
-        "Relay at most this many bytes of blobs a second, on average, between peers that cannot dial each other. "
+        default=f"{RELAY_BANDWIDTH // 2**20}MiB",
+        show_default=True,
+        type=SizeType(),
+        envvar="SOLVENT_RELAY_BANDWIDTH",
+        help="Relay at most this many bytes of blobs a second, on average, between peers that cannot dial each other. "
         "0 turns relaying off.",
     ),
     serving_options,

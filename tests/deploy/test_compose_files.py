@@ -106,6 +106,13 @@ def test_a_worker_restarts_after_a_reboot_but_does_not_rejoin_after_leaving(file
         assert "--no-rejoin" in services[name]["command"]
 
 
+@pytest.mark.parametrize("files", [FOUNDER, JOINER])
+def test_a_variable_limits_the_relay_of_every_node(files: str, tmp_path: Path) -> None:
+    services = load_project(files, tmp_path, SOLVENT_RELAY_BANDWIDTH="1MB")["services"]
+    for name in ("node", "validator") if files == JOINER else NODES:
+        assert services[name]["environment"].items() >= {"SOLVENT_RELAY_BANDWIDTH": "1MB", "TMPDIR": "/data"}.items()
+
+
 @pytest.mark.parametrize("mode", ["", "full"])
 def test_a_variable_chooses_the_sync_mode_of_a_joiner(mode: str, tmp_path: Path) -> None:
     services = load_project(JOINER, tmp_path, SOLVENT_SYNC=mode)["services"]
