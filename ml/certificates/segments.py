@@ -87,8 +87,8 @@ class Work:
         gflop = self.operations / 1e9
         amount = f"{gflop:,.1f}" if gflop >= 0.1 else "under 0.1"
         return (
-            f"{count(self.segments, 'segment')}: {count(self.steps, 'step')} on {count(self.samples, 'sample')}, "
-            f"{amount} GFLOP, and about {format_size(self.memory)} of memory"
+            f"{count(self.segments, 'segment')}: {count(self.steps, 'program run')} on "
+            f"{count(self.samples, 'sample')}, {amount} GFLOP, and about {format_size(self.memory)} of memory"
         )
 
 
