@@ -154,10 +154,10 @@ def search(node: NodeView, query: str) -> list[MatchJson]:
     matches = [*_search_numbers(node, text), *_search_account(node, text), *_search_names(node, indexes, text)]
     matches += _search_addresses(indexes, beginning, end)
     matches += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
-    if not matches:
-        require_whole_index(indexes, repr(text[:80]))
     if not matches and re.fullmatch("(0x)?[0-9a-f]{64}", text.lower()):
         require_all_blocks(indexes, text)
+    if not matches:
+        require_whole_index(indexes, repr(text[:80]))
     return matches[:MAX_MATCHES]
 
 

@@ -90,8 +90,8 @@ def require_whole_index(indexes: Indexes, what: str) -> None:
 
 
 def require_all_blocks(indexes: Indexes, what: str) -> None:
-    """Raise -32001 if blocks were pruned. Call it before reporting that no extrinsic has a hash."""
-    if indexes.pruned_below:
+    """Raise -32001 if indexed blocks were pruned. Call it before `require_whole_index` when no extrinsic has a hash."""
+    if indexes.pruned_below > indexes.cursor.first and not indexes.is_behind:
         raise UnknownBlock(
             f"{what} was not found in block {indexes.pruned_below} or later; this node has pruned earlier blocks, so "
             "query another node"

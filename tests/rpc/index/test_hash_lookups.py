@@ -97,6 +97,21 @@ def test_pruning_removes_the_lookups_and_keeps_the_other_rows(chain: DevChain, t
         assert TABLE.call(view, "explorer_search", ["no such name"]) == []
 
 
+def test_a_node_that_warped_and_then_pruned_names_the_blocks_that_it_searched(chain: DevChain, tmp_path: Path) -> None:
+    heights = add_blocks(chain, 5)
+    skip_blocks(chain, range(1, 3))
+    view = View(chain, tmp_path)
+    with closing(view.indexes) as indexes:
+        assert find_heights(indexes, heights) == [3, 4, 5]
+        chain.ledger.store.block_window = 2
+        heights |= add_blocks(chain, 1)
+        assert find_heights(indexes, heights) == [4, 5, 6]
+        pruned = next(f"0x{hash_.hex()}" for hash_, height in heights.items() if height == 3)
+        for method in ("explorer_search", "explorer_extrinsic", "explorer_storedExtrinsic"):
+            with pytest.raises(UnknownBlock, match="not found in block 4 or later"):
+                TABLE.call(view, method, [pruned])
+
+
 def test_the_index_of_an_earlier_release_loses_the_lookups_of_pruned_blocks(chain: DevChain, tmp_path: Path) -> None:
     heights = add_blocks(chain, 5)
     with closing(Indexes(tmp_path / "index", chain.ledger)) as indexes:
