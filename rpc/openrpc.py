@@ -138,8 +138,8 @@ callers with more than an equal share are disconnected. A connection over `--rpc
 from one remote address, gets HTTP status 503 with `Retry-After`. The node logs that at most once a minute, and still
 answers `GET /health`.
 
-**Pings.** The node pings each WebSocket every 20 seconds, and needs no pong. On Linux it closes one whose data TCP has
-not acknowledged for a minute.
+**Pings.** The node pings each WebSocket every 20 seconds, and needs no pong. On Linux it closes one whose TCP has
+stopped acknowledging, about a minute after the last acknowledgement.
 """
 
 
