@@ -248,12 +248,6 @@ class Indexes:
         oldest = self._ledger.store.oldest_block()
         return max(self.cursor.first, oldest if oldest > 1 else 0)
 
-    @property
-    def pruned_below(self) -> int:
-        """The height below which blocks are pruned, so that no extrinsic is found by its hash; 0 if none are."""
-        height = self._ledger.store.pruned_below()
-        return height if height > 1 else 0
-
     def events_since(self, height: int) -> int:
         """Return `events_from` for something that began at ``height``: 0 if none of its events is missing."""
         first = self.events_from
@@ -287,6 +281,10 @@ class Indexes:
         """Return (height, index) of a signed extrinsic on the best chain."""
         data = self._database.get(b"x" + hash_)
         return None if data is None else place_of(data)
+
+    def may_be_pruned(self, hash_: bytes) -> bool:
+        """Return whether a signed extrinsic may have been in a block that was indexed, and then pruned."""
+        return hash_lookups.may_be_pruned(self._database.get, hash_)
 
     def task(self, task: bytes) -> TaskRow | None:
         data = self._database.get(b"T" + task)

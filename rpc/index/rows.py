@@ -3,7 +3,8 @@
 A row's key is a letter, what it is looked up by, and the height and position as big-endian numbers, so that a range is
 in the order of the chain. Rows hold no more than that: events and extrinsics are read from the blocks.
 
-``x`` extrinsic hash, ``X`` the same by height, ``Z`` the progress of `solvent.rpc.index.hash_lookups`;
+``x`` extrinsic hash, ``X`` the same by height, ``p`` pruned ones, ``Z`` the progress of
+`solvent.rpc.index.hash_lookups`;
 ``b`` block hash; ``e`` signed extrinsics; ``k`` kind of event; ``a`` account, ``A`` accounts
 that were seen; ``t`` task, ``T`` what is known of it, ``g`` its heartbeats, ``P`` its proofs, ``l`` all tasks, ``s``
 by status, ``S`` by submitter, ``v`` those that continue one, ``m`` what any was called; ``d`` dispute, ``D`` disputes

@@ -37,8 +37,8 @@ from solvent.rpc.views.pages import (
     MAX_SCAN,
     indexed_from,
     page_of,
-    require_all_blocks,
     require_index,
+    require_unpruned,
     require_whole_index,
     rows_page,
 )
@@ -155,7 +155,7 @@ def search(node: NodeView, query: str) -> list[MatchJson]:
     matches += _search_addresses(indexes, beginning, end)
     matches += [hit for hit in _search_hashes(node, indexes, beginning) if not cut or hit["id"].endswith(end.lower())]
     if not matches and re.fullmatch("(0x)?[0-9a-f]{64}", text.lower()):
-        require_all_blocks(indexes, text)
+        require_unpruned(indexes, bytes.fromhex(text[-64:]))
     if not matches:
         require_whole_index(indexes, repr(text[:80]))
     return matches[:MAX_MATCHES]
@@ -334,9 +334,8 @@ def stored_extrinsic(node: NodeView, hash: bytes) -> StoredExtrinsicJson | None:
 
 
 def _require_absence_known(indexes: Indexes, hash_: bytes) -> None:
-    what = f"extrinsic {hex_of(hash_)}"
-    require_all_blocks(indexes, what)
-    require_whole_index(indexes, what)
+    require_unpruned(indexes, hash_)
+    require_whole_index(indexes, f"extrinsic {hex_of(hash_)}")
 
 
 @TABLE.method("explorer_extrinsics", limit=LIMIT, cursor=CURSOR)

@@ -89,13 +89,10 @@ def require_whole_index(indexes: Indexes, what: str) -> None:
         )
 
 
-def require_all_blocks(indexes: Indexes, what: str) -> None:
-    """Raise -32001 if indexed blocks were pruned. Call it before `require_whole_index` when no extrinsic has a hash."""
-    if indexes.pruned_below > indexes.cursor.first and not indexes.is_behind:
-        raise UnknownBlock(
-            f"{what} was not found in block {indexes.pruned_below} or later; this node has pruned earlier blocks, so "
-            "query another node"
-        )
+def require_unpruned(indexes: Indexes, hash_: bytes) -> None:
+    """Raise -32001 if an extrinsic may be in a pruned block. Call it before reporting that none has this hash."""
+    if indexes.may_be_pruned(hash_):
+        raise UnknownBlock(f"extrinsic 0x{hash_.hex()} may be in a block that this node has pruned; query another node")
 
 
 def page_of(

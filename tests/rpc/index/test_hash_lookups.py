@@ -92,12 +92,13 @@ def test_pruning_removes_the_lookups_and_keeps_the_other_rows(chain: DevChain, t
         oldest, *_, newest = (f"0x{hash_.hex()}" for hash_ in heights)
         for method in ("explorer_search", "explorer_extrinsic", "explorer_storedExtrinsic"):
             assert TABLE.call(view, method, [newest])
-            with pytest.raises(UnknownBlock, match="not found in block 4 or later; this node has pruned"):
+            with pytest.raises(UnknownBlock, match="may be in a block that this node has pruned"):
                 TABLE.call(view, method, [oldest])
+            assert not TABLE.call(view, method, ["0x" + "77" * 32])
         assert TABLE.call(view, "explorer_search", ["no such name"]) == []
 
 
-def test_a_node_that_warped_and_then_pruned_names_the_blocks_that_it_searched(chain: DevChain, tmp_path: Path) -> None:
+def test_a_node_that_warped_and_then_pruned_does_not_deny_a_pruned_extrinsic(chain: DevChain, tmp_path: Path) -> None:
     heights = add_blocks(chain, 5)
     skip_blocks(chain, range(1, 3))
     view = View(chain, tmp_path)
@@ -108,7 +109,7 @@ def test_a_node_that_warped_and_then_pruned_names_the_blocks_that_it_searched(ch
         assert find_heights(indexes, heights) == [4, 5, 6]
         pruned = next(f"0x{hash_.hex()}" for hash_, height in heights.items() if height == 3)
         for method in ("explorer_search", "explorer_extrinsic", "explorer_storedExtrinsic"):
-            with pytest.raises(UnknownBlock, match="not found in block 4 or later"):
+            with pytest.raises(UnknownBlock, match="may be in a block that this node has pruned"):
                 TABLE.call(view, method, [pruned])
 
 
