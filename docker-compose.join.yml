@@ -118,7 +118,13 @@ services:
             solvent purge-chain --base-path $$folder --leave-network --yes
           fi
         done
-    volumes: ["node:/nodes/node", "validator:/nodes/validator"]
+        rm -rf /clients/*/solvent/known-networks # or they would refuse private tasks on the new chain
+    volumes:
+      - node:/nodes/node
+      - validator:/nodes/validator
+      - solver:/clients/solver
+      - verifier:/clients/verifier
+      - cli:/clients/cli
 
   cli: # not started by `up`: what `docker compose run --rm cli ...` runs. No `depends_on`: `run` would start those
     <<: *worker

@@ -19,6 +19,7 @@ from solvent.connection.transport import split_urls
 from solvent.errors import BadAnswer, NotFinalized, RateLimited, RpcFailed, StaleHead, UnknownNetwork
 from solvent.extrinsics.arguments import storage_key
 from solvent.extrinsics.balance_checks import Reader
+from solvent.finality.known_keys import has_known_keys
 from solvent.known_networks import (
     CHECKPOINT_VARIABLE,
     GENESIS_VARIABLE,
@@ -244,8 +245,11 @@ class Prover:
     def _save_validators(self) -> None:
         trusted = self.light.trusted
         saved = self._saved.trusted if self._saved else None
-        if trusted is not None and (saved is None or saved.set_id != trusted.set_id):
-            self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
+        if trusted is None or (saved is not None and saved.set_id == trusted.set_id):
+            return
+        self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
+        # A network with known keys is often started again from the same genesis, and anybody can sign for it anyway.
+        if not has_known_keys(self.light._first_state()):
             remember_network(self._client.active_url, self._saved)
 
     def _read_at(self, head: Header, descriptor: Map[Any, Any], keys: Sequence[Any], max_age: float) -> list[Any]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
+from solvent.finality.known_keys import has_known_keys
 from solvent.finality.steps import changes_validators, is_skip, verify_step
 from solvent.runtime.block import Header, header_hash, slot_of
-from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.finality import TrustedSet
 from solvent.runtime.known_answers import validate_library
@@ -21,8 +21,6 @@ FOUNDER_KEYS = (system.PARAMETERS.key, system.AUTHORITIES.key, session.MEMBERS.k
 """The keys of the genesis state that a certificate proves."""
 CHAIN_KEYS = (system.PARAMETERS.key, system.CHAIN_ID.key, system.GENESIS_HASH.key, timestamp.NOW.key)
 """The keys of the proof block's state that it proves, besides those of its tasks."""
-KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
-"""The validators of test networks, as in `solvent.node.networks`, which the SDK may not import."""
 
 
 @dataclass(frozen=True)
@@ -85,7 +83,7 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         slashable=min(map(_count_slashable_slots, (first, state))) * slot,
         anchors=_date_blocks(genesis, [block.header for block in evidence.blocks], slot),
         last_change=(changes[-1].number, header_hash(changes[-1])),
-        has_known_keys=_has_known_keys(first),
+        has_known_keys=has_known_keys(first),
         has_skips=any(is_skip(block.justification) for block in evidence.blocks),
         slot_seconds=slot,
         markets=(system.parameters(first).market, system.parameters(state).market),
@@ -98,11 +96,6 @@ def _count_slashable_slots(state: State) -> int:
     consensus = system.parameters(state).consensus
     era_slots = consensus.epoch_slots * consensus.era_sessions
     return max(session.punishable_slots(state) - era_slots, era_slots)
-
-
-def _has_known_keys(first: State) -> bool:
-    known = {public_key(derive_seed(f"//{name}//session")) for name in KNOWN_VALIDATORS}
-    return any(member.key in known for member in session.MEMBERS.get(first))
 
 
 def _date_blocks(genesis: bytes, headers: list[Header], slot: float) -> dict[bytes, float]:

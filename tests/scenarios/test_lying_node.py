@@ -249,6 +249,16 @@ def test_another_genesis_warns_and_decides_about_no_key(
 
 
 @pytest.mark.thorough
+def test_the_validators_of_a_network_with_known_keys_are_not_remembered(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It can then start again from its genesis, as after ``docker compose down --volumes``."""
+    monkeypatch.setattr(proven, "has_known_keys", lambda _: True)
+    assert proven.read_proven(client, groups.GROUPS, ["none"]) == [None]
+    assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
+
+
+@pytest.mark.thorough
 def test_the_next_process_resumes_from_the_verified_validators_or_the_users_checkpoint(
     network: Network, liar: LyingNode, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,6 +18,7 @@ from solvent.certificates.records import NotSettled
 from solvent.certificates.standings import continues_training
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MODEL_FILE, SCALARS_FILE
 from solvent.errors import BadAnswer, RpcFailed, WaitTimedOut
+from solvent.finality import known_keys
 from solvent.ml.training import bundle
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensor_files import parse_tensors
@@ -162,7 +163,7 @@ def test_a_network_with_a_publicly_known_validator_key_gets_a_warning(network: S
     founders = verify_entries((evidence := read_evidence(network.original)).genesis, [evidence.founders])
     with mock.patch.object(finality, "public_key", return_value=session.MEMBERS.get(founders)[0].key):
         assert warns()
-    assert finality.KNOWN_VALIDATORS == KNOWN_VALIDATORS
+    assert known_keys.KNOWN_VALIDATORS == KNOWN_VALIDATORS
     assert finality._has_known_keys(build_genesis(local_genesis()))
 
 
