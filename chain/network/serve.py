@@ -33,7 +33,6 @@ from solvent.chain.network.messages import (
 )
 from solvent.chain.storage.db import DatabaseCorrupt
 from solvent.chain.storage.store import changes_authorities
-from solvent.chain.sync.history import get_proofs_from
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.merkle_range import leaves_between, prove_range
@@ -137,7 +136,7 @@ def answer_finality(ledger: Ledger, request: FinalityRequest) -> FinalityRespons
 
 def answer_warp(ledger: Ledger, request: WarpRequest) -> WarpResponse:
     """Return the authority set changes after a height with their justifications, then the last justification."""
-    if request.number < get_proofs_from(ledger.store):
+    if request.number < ledger.store.proofs_from():
         return WarpResponse((), complete=True)  # a proof with a hole would get this node banned
     steps: list[WarpStep] = []
     number, room = request.number + 1, MAX_RESPONSE_BYTES - ENTRY_OVERHEAD

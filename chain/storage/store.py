@@ -35,6 +35,7 @@ RULES = META + b"rules"
 DRAFT = META + b"draft"
 JUSTIFICATION_PERIOD = 32
 """One justification in this many heights is kept as long as its block, so that every sync request has one."""
+PROOFS_FROM = META + b"proofs from"
 FORGOTTEN_AT_ONCE = 8
 """Blocks that are forgotten with each finalized block, at most."""
 
@@ -226,6 +227,10 @@ class Store:
         for key, data in self.database.range(JUSTIFICATION, JUSTIFICATION + height_key(number)):
             return int.from_bytes(key[1:], "big"), data
         return None
+
+    def proofs_from(self) -> int:
+        """Return the height after which the justification of every set change is kept."""
+        return int.from_bytes(self.database.get(PROOFS_FROM) or b"", "big")
 
     def stage_justification(self, batch: Batch, header: Header, justification: bytes) -> None:
         """Add a justification to ``batch``; the one before it goes unless it starts a period or changes the voters."""

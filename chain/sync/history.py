@@ -18,7 +18,7 @@ from solvent.chain.network.messages import BLOCK_RANGE, MAX_RANGE, MAX_RESPONSE_
 from solvent.chain.network.requests import Requests
 from solvent.chain.storage.columns import height_key
 from solvent.chain.storage.db import Batch
-from solvent.chain.storage.store import HEADER, JUSTIFICATION, META, Gap, Store, changes_authorities
+from solvent.chain.storage.store import HEADER, JUSTIFICATION, PROOFS_FROM, Gap, changes_authorities
 from solvent.chain.sync.block_sync import USELESS_POINTS, PeerState, read_blocks
 from solvent.runtime.block import Header, extrinsics_root, header_hash
 
@@ -26,12 +26,6 @@ PAUSE_SECONDS = 20.0
 FALSE_POINTS = 100
 KNOWN_AT_ONCE = 512
 """Blocks of an earlier history that are stepped over at once."""
-PROOFS_FROM = META + b"proofs from"
-
-
-def get_proofs_from(store: Store) -> int:
-    """Return the height after which this node has the justification of every set change."""
-    return int.from_bytes(store.database.get(PROOFS_FROM) or b"", "big")
 
 
 class History:
@@ -127,7 +121,7 @@ class History:
         if proved is not None:
             batch[HEADER + proved] = None
             batch[JUSTIFICATION + height_key(header.number)] = None
-        if header.number > get_proofs_from(store):
+        if header.number > store.proofs_from():
             batch.setdefault(PROOFS_FROM, height_key(header.number))  # blocks come highest first
 
     def _step_over(self, gap: Gap, low: int) -> list[Effect]:

@@ -104,6 +104,9 @@ class History:
     def header(self, block: bytes) -> Header | None:
         return self._headers.get(block)
 
+    def proofs_from(self) -> int:
+        return 0
+
     def next_justification(self, number: int) -> tuple[int, bytes] | None:
         if number > self.finalized_number:
             return None
