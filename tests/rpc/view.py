@@ -13,6 +13,7 @@ from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.methods.registry import TABLE
+from solvent.rpc.node_view import RelayCounts
 from solvent.rpc.notifier import Notifier
 from solvent.rpc.table import MethodTable
 from solvent.rpc.transport.protocol import answer
@@ -56,6 +57,9 @@ class View:
 
     def peers(self) -> tuple[()]:
         return ()
+
+    def relay_counts(self) -> RelayCounts:
+        return RelayCounts()
 
     def peer_id(self) -> str:
         return ""

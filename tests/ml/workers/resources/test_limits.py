@@ -29,7 +29,7 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, workers
-from solvent.runtime.pallets.tasks import compute_footprint, segment_count
+from solvent.runtime.pallets.tasks import compute_footprint, compute_task_id, segment_count
 from tests.scenarios.market import BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import secret_key_of
@@ -131,13 +131,13 @@ def session_of(folder: Path, limits: Limits) -> Session:
 def test_nothing_is_fetched_for_a_task_that_does_not_fit(tmp_path: Path) -> None:
     greedy = replace(TINY.spec, data=replace(TINY.spec.data, sample_count=2**40))
     with pytest.raises(TaskRefused, match="disk"):
-        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, 2**30)), name_of(1), greedy)
+        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, 2**30)), compute_task_id(greedy), greedy)
     assert not list(tmp_path.iterdir())
 
 
 def test_a_task_that_fits_gets_as_far_as_its_download(tmp_path: Path) -> None:
     with pytest.raises(BlobFailed):
-        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, NEED.disk)), name_of(1), TINY.spec)
+        fetch_task_inputs(session_of(tmp_path, Limits(NEED.memory, NEED.disk)), compute_task_id(TINY.spec), TINY.spec)
 
 
 def test_a_solver_that_comes_back_with_lower_limits_refuses_the_task_it_was_drawn_for(tmp_path: Path) -> None:
