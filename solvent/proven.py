@@ -248,7 +248,7 @@ class Prover:
         if trusted is None or (saved is not None and saved.set_id == trusted.set_id):
             return
         self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
-        # A network with known keys is often started again from the same genesis, and anybody can sign for it anyway.
+        # A network with known keys is for trying things out, and is often started again from the same genesis.
         if not has_known_keys(self.light._first_state()):
             remember_network(self._client.active_url, self._saved)
 

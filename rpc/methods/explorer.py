@@ -306,8 +306,8 @@ def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
 @TABLE.method("explorer_extrinsic", hash=HASH)
 def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None:
     """Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-    whole chain, the call fails instead of returning null. It also fails for a block that the node has not executed:
-    use `explorer_storedExtrinsic` there."""
+    whole chain, the call fails instead of returning null. It also fails if the hash may be in a pruned block, or is in
+    one that the node has not executed: use `explorer_storedExtrinsic` for that."""
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is not None:
@@ -323,8 +323,8 @@ def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None
 @TABLE.method("explorer_storedExtrinsic", hash=HASH)
 def stored_extrinsic(node: NodeView, hash: bytes) -> StoredExtrinsicJson | None:
     """Return an included signed extrinsic by hash, without its result, or null if there is none. It also finds those of
-    blocks that were downloaded after a warp sync. If the index does not cover the whole chain, the call fails instead
-    of returning null."""
+    blocks that were downloaded after a warp sync. If the index does not cover the whole chain, or the hash may be in a
+    pruned block, the call fails instead of returning null."""
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is None:

@@ -133,8 +133,8 @@ export interface MethodTypes {
   "explorer_events": { params: [kind?: string | null, limit?: number | null, cursor?: string | null] | { kind?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfEvent };
   /**
    * Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-   * whole chain, the call fails instead of returning null. It also fails for a block that the node has not executed:
-   * use `explorer_storedExtrinsic` there.
+   * whole chain, the call fails instead of returning null. It also fails if the hash may be in a pruned block, or is
+   * in one that the node has not executed: use `explorer_storedExtrinsic` for that.
    */
   "explorer_extrinsic": { params: [hash: string] | { hash: string }; result: Extrinsic | Pending | null };
   /**
@@ -155,8 +155,8 @@ export interface MethodTypes {
   "explorer_storedBlocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfStoredBlock };
   /**
    * Return an included signed extrinsic by hash, without its result, or null if there is none. It also finds those of
-   * blocks that were downloaded after a warp sync. If the index does not cover the whole chain, the call fails instead
-   * of returning null.
+   * blocks that were downloaded after a warp sync. If the index does not cover the whole chain, or the hash may be in
+   * a pruned block, the call fails instead of returning null.
    */
   "explorer_storedExtrinsic": { params: [hash: string] | { hash: string }; result: StoredExtrinsic | null };
   /** End a subscription created by `explorer_subscribeBlocks`, and return whether it existed. */

@@ -161,10 +161,10 @@ def test_a_network_with_a_publicly_known_validator_key_gets_a_warning(network: S
 
     assert not warns()
     founders = verify_entries((evidence := read_evidence(network.original)).genesis, [evidence.founders])
-    with mock.patch.object(finality, "public_key", return_value=session.MEMBERS.get(founders)[0].key):
+    with mock.patch.object(known_keys, "public_key", return_value=session.MEMBERS.get(founders)[0].key):
         assert warns()
     assert known_keys.KNOWN_VALIDATORS == KNOWN_VALIDATORS
-    assert finality._has_known_keys(build_genesis(local_genesis()))
+    assert known_keys.has_known_keys(build_genesis(local_genesis()))
 
 
 def test_a_proof_leads_from_a_trusted_block_through_every_validator_set(network: Settled) -> None:
