@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import secrets
 from typing import TYPE_CHECKING, cast
@@ -43,7 +44,8 @@ def with_price_limit(client: Client, request: Request) -> Request:
     """Return the request with a price limit, so that all parts of a training share it."""
     if request.price_limit:
         return request
-    return DefaultPricedRequest(**vars(request) | {"price_limit": default_price_limit(client)})
+    priced = dataclasses.replace(request, price_limit=default_price_limit(client))
+    return DefaultPricedRequest(**vars(priced)) if type(request) is Request else priced  # a subclass keeps its fields
 
 
 def covers_proxies(request: Request) -> bool:
