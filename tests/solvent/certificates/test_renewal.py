@@ -124,7 +124,11 @@ def assert_true(confirmed: Certified, settled: Settled) -> None:
 
 @pytest.mark.parametrize("lie", LIES)
 @pytest.mark.parametrize("chain", ["dev", "pruned", "unhashed"])
-def test_no_forged_record_is_confirmed(chain: str, lie: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_no_forged_record_is_confirmed(
+    chain: str, lie: str, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The forged option needs a start state, which this task lacks. It would be refused before the node is asked.
+    monkeypatch.setattr("solvent.certificates.validation.validate_options", lambda *_: None)
     settled: Settled = request.getfixturevalue(chain)
     folder, client = settled.copy(tmp_path / "model"), settled.site.client
     forge(settled, folder, lie)
