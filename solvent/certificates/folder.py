@@ -168,16 +168,14 @@ def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Pa
     return path
 
 
-def refuse_absent(folder: Path, name: str) -> None:
-    """Raise `NotChecked` if a folder lacks a file. A subfolder may have it, as after unpacking an archive."""
+def refuse_parent(folder: Path, name: str) -> None:
+    """Raise `NotChecked` if only a subfolder has a file, as in the folder that unpacking an archive leaves."""
     if os.path.lexists(folder / name):
         return
     for subfolder in islice(_walk_subfolders(folder), MAX_SEARCHED_FOLDERS):
         if os.path.lexists(subfolder / name):
             shown = quote(subfolder.relative_to(folder).as_posix())
             raise NotChecked(f"this folder has no {name}, but its subfolder {shown} has one: verify that instead")
-    if sys.platform != "emscripten":  # there, `require_file` knows another cause
-        raise NotChecked(f"this folder has no {name}: pass the folder of a certified model, with all of its files")
 
 
 def _walk_subfolders(folder: Path) -> Iterator[Path]:

@@ -23,7 +23,7 @@ from solvent.certificates.folder import (
     Listing,
     list_others,
     read_file,
-    refuse_absent,
+    refuse_parent,
     require_file,
     scan_folder,
     validate_digest,
@@ -233,7 +233,7 @@ def find_weights_file(folder: Path) -> Path:
 
 
 def _read_statement(folder: Path) -> Statement:
-    refuse_absent(folder, CERTIFICATE_FILE)
+    refuse_parent(folder, CERTIFICATE_FILE)
     return parse_statement(read_file(folder, CERTIFICATE_FILE, MAX_BYTES))
 
 

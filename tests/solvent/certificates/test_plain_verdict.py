@@ -96,14 +96,6 @@ def test_a_parent_folder_is_not_accused(dev: Settled, tmp_path: Path, subfolder:
     assert CliRunner().invoke(command, [str(tmp_path), "--replay", "all"]).exit_code == 4
 
 
-def test_a_model_without_a_certificate_is_not_accused(dev: Settled, tmp_path: Path) -> None:
-    folder = dev.copy(tmp_path / "model")
-    (folder / "certificate.json").unlink()
-    document = verify(dev.site, folder)
-    assert (document["verdict"], document["claims"]) == ("unchecked", [])
-    assert document["error"].startswith("this folder has no certificate.json")
-
-
 def test_a_wrong_genesis_hash_does_not_invite_the_folders_own(dev: Settled) -> None:
     result = CliRunner().invoke(command, [str(dev.original), "--genesis", "12" * 32])
     assert result.exit_code == 1
