@@ -269,7 +269,7 @@ def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_progr
         trained.certify("model", client)
     certified = verify_folder("model", notebook.site.genesis).certified
     assert certified.list_lacking(certified.last) == []
-    assert "Last step of the program: 8 of 8, in 2 tasks" in Path("model", "README.md").read_text()
+    assert "Last micro-batch of the program: 8 of 8, in 2 tasks" in Path("model", "README.md").read_text()
 
 
 def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(notebook: Notebook, tmp_path: Path) -> None:
