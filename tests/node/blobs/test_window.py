@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncGenerator
 from pathlib import Path
 
 import pytest
 import trio
 
-from solvent.chain.network.messages import BLOB_UNITS, MAX_UNIT_MESSAGE_BYTES, BlobUnit
+from solvent.chain.network.messages import BLOB_UNITS, MAX_UNIT_MESSAGE_BYTES, MAX_UNITS, BlobUnit
 from solvent.node.blobs import fetch, server
 from solvent.node.blobs.units import UNIT_BYTES
 from solvent.node.blobs.window import LARGEST, QUEUE_SECONDS, Window
@@ -27,6 +28,21 @@ def test_the_window_fills_a_link_and_queues_little_more(first: int, rate: float,
     for _ in range(16):
         window.on_range(window.size, max(window.size * UNIT_BYTES / rate, round_trip))
     assert rate * round_trip <= window.size * UNIT_BYTES <= rate * (round_trip + QUEUE_SECONDS) + UNIT_BYTES
+
+
+@pytest.mark.parametrize(("rate", "round_trip", "requests"), [(2e7, 0.001, 2), (1.25e7, 0.1, 4), (3e7, 0.3, 6)])
+def test_a_window_takes_few_requests_and_the_link_stays_full_when_one_ends(
+    rate: float, round_trip: float, requests: int
+) -> None:
+    window = Window(LARGEST, round_trip)
+    window.on_range(1000, 1000 * UNIT_BYTES / rate)
+    length = window.next_range(0)
+    assert math.ceil(window.size / length) == requests
+    assert (window.size - length) * UNIT_BYTES >= rate * round_trip
+
+
+def test_a_range_is_never_longer_than_a_request_may_be() -> None:
+    assert Window(LARGEST, 0.0).next_range(0) == MAX_UNITS
 
 
 def test_the_largest_window_fits_into_what_a_connection_may_hold_unread() -> None:
