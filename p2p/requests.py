@@ -32,6 +32,7 @@ from solvent.p2p.interface import (
     RequestTimedOut,
     StreamHandler,
 )
+from solvent.p2p.wire import QuickLock
 
 _log = logging.getLogger(__name__)
 _CHUNK, _END, _REFUSAL = 0, 1, 2
@@ -60,6 +61,7 @@ class Pipe:
     def __init__(self, stream: Any, echo: tuple[bytes, ...] = ()) -> None:
         self._stream, self._echo = stream, echo
         self._buffer = bytearray()
+        stream._state_lock = QuickLock()  # the library's yields to the scheduler for every read and write
 
     async def receive_exactly(self, size: int) -> bytes:
         """Return ``size`` bytes. Raises one of the library's errors when the stream ends before."""

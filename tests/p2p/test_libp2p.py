@@ -12,6 +12,7 @@ from libp2p.host.basic_host import BasicHost
 from libp2p.io.trio import TrioTCPStream
 from libp2p.network.auto_connector import AutoConnector
 from libp2p.network.connection.swarm_connection import SwarmConn
+from libp2p.network.stream.net_stream import NetStream
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.pubsub.gossipsub import GossipSub
@@ -101,6 +102,7 @@ def test_overridden_methods_exist_with_the_same_parameters(ours: type, base: typ
         (yamux.Yamux.handle_incoming, "await self._write_frame(ack_header)", "15: the reader waits to write"),
         (Swarm.new_stream, "connections = await self.dial_peer(peer_id)", "17: opening a stream dials"),
         (SwarmConn._handle_muxed_stream, "await self.swarm.common_stream_handler", "1: a handler's error spreads"),
+        (NetStream.__init__, "self._state_lock = trio.Lock()", "each read and write yields to the scheduler"),
         (RpcQueue.__init__, "PriorityQueue(max_size)", "the outgoing queue is where it was"),
     ],
 )
