@@ -4,8 +4,8 @@ The follower writes them for the blocks that it executes. This module adds those
 warp sync, and deletes those of pruned blocks. A pruned block cannot be read, so each row has a twin that is sorted by
 height (`solvent.rpc.index.rows.lookup_rows`).
 
-A node must not say that a pruned extrinsic never existed, or its sender may pay again. So it keeps one bit for the
-first three bytes of each pruned hash, in at most 65,536 rows.
+A node must not say that a pruned extrinsic never existed, or its sender may pay again. So it keeps the first eight
+bytes of each pruned hash. With a billion of them, one unknown hash in 18 billion is taken for a pruned one.
 """
 
 from __future__ import annotations
@@ -42,15 +42,11 @@ EARLIER_INDEX = LookupProgress(0, 0, b"", has_all_twins=False)
 
 def may_be_pruned(get: Get, hash_: bytes) -> bool:
     """Return whether an extrinsic may have been in a pruned block of the index that ``get`` reads."""
-    return bool(_read_bits(get(_bits_key(hash_))) >> hash_[2] & 1)
+    return get(_tombstone_key(hash_)) is not None
 
 
-def _bits_key(hash_: bytes) -> bytes:
-    return b"p" + hash_[:2]
-
-
-def _read_bits(row: bytes | None) -> int:
-    return int.from_bytes(row or b"", "big")
+def _tombstone_key(hash_: bytes) -> bytes:
+    return b"p" + hash_[:8]
 
 
 class HashLookups:
@@ -92,9 +88,7 @@ class HashLookups:
             rows[key] = rows[b"e" + place] = None
             if self._database.get(b"x" + hash_) == place:  # a later block may have the same extrinsic
                 rows[b"x" + hash_] = None
-            bits_key = _bits_key(hash_)
-            bits = _read_bits(rows.get(bits_key) or self._database.get(bits_key))
-            rows[bits_key] = (bits | 1 << hash_[2]).to_bytes(256 // 8, "big")
+            rows[_tombstone_key(hash_)] = b""
         if not rows:
             self._swept_below = kept_from
         return rows

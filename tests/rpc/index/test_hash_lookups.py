@@ -94,7 +94,7 @@ def test_pruning_removes_the_lookups_and_keeps_the_other_rows(chain: DevChain, t
             assert TABLE.call(view, method, [newest])
             with pytest.raises(UnknownBlock, match="may be in a block that this node has pruned"):
                 TABLE.call(view, method, [oldest])
-            assert not TABLE.call(view, method, ["0x" + "77" * 32])
+            assert not TABLE.call(view, method, [oldest[:16] + "77" * 25])  # an unknown hash that begins alike
         assert TABLE.call(view, "explorer_search", ["no such name"]) == []
 
 
