@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import decimal
 import math
+import operator
+from array import array
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import cycle, starmap
 
 from solvent.formats.evaluation_format import CLASSIFICATION, REGRESSION
 
@@ -57,29 +60,38 @@ def _score_classes(labels: Sequence[float], predictions: Sequence[float]) -> dic
 def _score_numbers(targets: Sequence[float], predictions: Sequence[float], rows: int, version: int) -> dict[str, float]:
     """RMSE and R² are the means of each output's own. In version 1, RMSE is the root of ``mse``."""
     width = len(targets) // rows
-    errors = [predicted - target for predicted, target in zip(predictions, targets, strict=True)]
-    roots = []
-    unexplained = []
-    for output in range(width):
-        mean = _sum(targets[output::width]) / rows
-        variation = _sum_squares(target - mean for target in targets[output::width])
-        squared_error = _sum_squares(errors[output::width])
-        roots.append(math.sqrt(squared_error / rows))
-        if version > 1 and variation == 0 and rows > 1 and math.isfinite(squared_error):
-            unexplained.append(float(squared_error > 0))  # R² of a constant is 1 if it is predicted exactly, else 0
-        else:
-            unexplained.append(_divide(squared_error, variation))
-    mse = _sum_squares(errors) / len(errors)
+    errors = array("d", starmap(operator.sub, zip(predictions, targets, strict=True)))
+    squares = _square(errors)
+    means = [total / rows for total in _sum_by_output(targets, width)]
+    deviations = array("d", map(operator.sub, targets, cycle(means)))
+    variations = _sum_by_output(_square(deviations), width)
+    squared_errors = _sum_by_output(squares, width)
+    scores_constants = version > 1 and rows > 1
+    unexplained = (
+        float(error > 0)  # R² of a constant is 1 if it is predicted exactly, else 0
+        if scores_constants and variation == 0 and math.isfinite(error)
+        else _divide(error, variation)
+        for error, variation in zip(squared_errors, variations, strict=True)
+    )
+    mse = _sum(squares) / len(errors)
     return {
         "mse": mse,
-        "rmse": _sum(roots) / width if version > 1 else math.sqrt(mse),
+        "rmse": _sum(math.sqrt(error / rows) for error in squared_errors) / width if version > 1 else math.sqrt(mse),
         "mae": _sum(map(abs, errors)) / len(errors),
         "r2": 1 - _sum(unexplained) / width,
     }
 
 
-def _sum_squares(numbers: Iterable[float]) -> float:
-    return _sum(number * number for number in numbers)
+def _square(numbers: Sequence[float]) -> array[float]:
+    return array("d", map(operator.mul, numbers, numbers))
+
+
+def _sum_by_output(table: Sequence[float], width: int) -> array[float]:
+    """Sum each output over the rows. A table may have a million outputs or rows, so it slices whichever are fewer."""
+    if width * width <= len(table):
+        return array("d", (_sum(table[output::width]) for output in range(width)))
+    rows = [table[start : start + width] for start in range(0, len(table), width)]
+    return array("d", map(_sum, zip(*rows, strict=True)))
 
 
 def _sum(numbers: Iterable[float]) -> float:
