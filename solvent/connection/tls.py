@@ -14,6 +14,8 @@ def build_tls_context() -> ssl.SSLContext:
     If ``SSL_CERT_FILE`` or ``SSL_CERT_DIR`` is set, it trusts only the authorities there.
     """
     context = httpx.create_ssl_context()
-    if not (os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")):
+    if folder := os.environ.get("SSL_CERT_DIR"):
+        context.load_verify_locations(capath=folder)  # httpx skips it if there is a file too
+    elif not os.environ.get("SSL_CERT_FILE"):
         context.load_default_certs()
     return context

@@ -89,6 +89,21 @@ def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
         call_and_subscribe()
 
 
+@pytest.mark.thorough
+def test_a_client_trusts_the_authorities_of_both_variables(
+    public: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = tmp_path / "authorities"
+    folder.mkdir()
+    shutil.copy(tmp_path / "fullchain.pem", folder)
+    subprocess.run(["openssl", "rehash", str(folder)], check=True)
+    monkeypatch.setenv("SSL_CERT_FILE", certifi.where())
+    monkeypatch.setenv("SSL_CERT_DIR", str(folder))
+    with Client(public.url, patience=0.0) as client:
+        assert client.call("system_name")
+        client.subscribe("chain_subscribeNewHeads").close()
+
+
 def test_clients_get_safe_methods_only_whatever_headers_they_send(public: Client) -> None:
     claims = ({}, {"X-Forwarded-For": ""}, {"X-Forwarded-For": "127.0.0.1"}, {"Connection": "X-Forwarded-For"})
     for headers in claims:
