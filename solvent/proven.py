@@ -229,6 +229,8 @@ class Prover:
         problem = f"private tasks need a proof of {descriptor.pallet}.{descriptor.name}, and there is none: {error}"
         if isinstance(error, StaleHead):
             return StaleHead(problem)
+        if self.light.trusted is None and read_given_hash(CHECKPOINT_VARIABLE):
+            return BadAnswer(f"{problem}. Check {CHECKPOINT_VARIABLE}, from which proofs start")
         files = " and ".join(map(str, recall_networks(split_urls(self._client.url))))
         advice = f" or, if the network was restarted from genesis, delete {files} and start again" if files else ""
         return BadAnswer(f"{problem}. Use another node{advice}")

@@ -275,7 +275,7 @@ def test_the_next_process_resumes_from_the_verified_validators_or_the_users_chec
     monkeypatch.setenv("SOLVENT_CHECKPOINT", network.full.finalized_hash().hex())
     read()
     monkeypatch.setenv("SOLVENT_CHECKPOINT", "11" * 32)
-    with pytest.raises(BadAnswer, match="does not know block"):
+    with pytest.raises(BadAnswer, match=r"does not know block.*Check SOLVENT_CHECKPOINT, from which proofs start$"):
         read()
 
 
