@@ -74,7 +74,9 @@ class WebSocket:
                 with suppress(AttributeError, OSError):  # not every system has, or accepts, all of them
                     self._socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
             if secure:
-                self._socket = build_tls_context().wrap_socket(self._socket, server_hostname=address.hostname)
+                context = build_tls_context()
+                context.load_default_certs()  # subscriptions have always trusted these, whatever the variables say
+                self._socket = context.wrap_socket(self._socket, server_hostname=address.hostname)
         except OSError as error:
             if proxy is not None:
                 raise proxy.failure(url, error) from None
