@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import math
 import threading
 import weakref
 from collections import Counter
@@ -19,6 +20,7 @@ from solvent.ml.workers.audit import replaying, side_by_side
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.resources import compute, limits
 from solvent.ml.workers.resources.limits import Need
+from solvent.ml.workers.solving import training
 from solvent.runtime.pallets import disputes, proofs
 from tests.scenarios.audits import Audit, Slots
 from tests.scenarios.market import Market
@@ -64,8 +66,10 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> Steps:
 @pytest.mark.extended
 @pytest.mark.parametrize("task", [tiny_task(), tolerant_task("bf16", 100_000_000)], ids=["exact", "tolerant"])
 def test_three_segments_run_at_once_and_the_chain_gets_the_same_audit(
-    tmp_path: Path, steps: Steps, task: TinyTask
+    tmp_path: Path, steps: Steps, task: TinyTask, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Timed heartbeats would give the two chains different blocks, and so different beacons.
+    monkeypatch.setattr(training, "HEARTBEAT_SECONDS", (math.inf, math.inf))
     steps.meet(0, INTERVAL, 2 * INTERVAL)
     found = []
     for slots in (1, 3):
