@@ -30,7 +30,7 @@ from solvent.ml.capture.trace.standard_step import NO_EVALUATION, capture_task
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import encode_tensors
-from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.resources.compute import Compute
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.runtime import codec

@@ -10,11 +10,11 @@ from solvent.ml.adversaries.strategies import HONEST, SILENT, become
 from solvent.ml.dispute.fast_tracer import FaultyRunner
 from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import StepRunner
-from solvent.ml.workers.audit.auditor import Auditor
-from solvent.ml.workers.audit.noise_profiles import Profiler
-from solvent.ml.workers.audit.tolerance_reports import Reporter
 from solvent.ml.workers.audit.witnesses import Witness, secret_of
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.tolerant.noise_profiles import Profiler
+from solvent.ml.workers.tolerant.reports import Reporter
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import profiles, proofs, reports, tasks
 from solvent.runtime.pallets.profiles import Profile

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from solvent.ml.adversaries.strategies import HONEST, SILENT, become
 from solvent.ml.adversaries.verifiers import erring_runner
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.jackpot_bets import Bettor
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.tasks import Task

@@ -34,11 +34,10 @@ from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.admission.upload_room import require_upload_room
-from solvent.ml.workers.audit.auditor import Auditor
-from solvent.ml.workers.audit.contest_report import answer_reports, find_next_accusation
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import (
     blobs_of,
@@ -58,7 +57,8 @@ from solvent.ml.workers.solving.lazy_upload import LazyUploader
 from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
 from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
-from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse, explain_risk
+from solvent.ml.workers.tolerant.challenges import answer_reports, find_next_accusation
+from solvent.ml.workers.tolerant.training import SelfCheckingRunner, TooCoarse, explain_risk
 from solvent.pacing import due_at
 from solvent.proven import read_task
 from solvent.runtime.codec import encode

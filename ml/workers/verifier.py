@@ -3,7 +3,7 @@
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
 a *pass* it opens a witness, and at the end of the window the secret behind it (`witnesses`). Its secrets follow from
 its key, the task and the attempt, so a restarted verifier knows them again and nobody else can. It also profiles
-tolerant tasks before they are trained (`profile_duties`).
+tolerant tasks before they are trained (`tolerant.profiling`).
 """
 
 from __future__ import annotations
@@ -14,12 +14,11 @@ from functools import partial
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.admission.dispute_limits import require_playable
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
-from solvent.ml.workers.audit.profile_duties import continue_profile, profile_stage
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
@@ -27,6 +26,7 @@ from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.tolerant.profiling import continue_profile, profile_stage
 from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import (
     commit_challenge,
     commit_report_challenge,
@@ -24,9 +23,9 @@ from solvent.ml.workers.audit.commit_reveal import (
     reveal_challenges,
 )
 from solvent.ml.workers.audit.jackpot_bets import Bettor
-from solvent.ml.workers.audit.profile_duties import is_profile_in_window, question_profile
 from solvent.ml.workers.audit.result_cache import ResultCache, finished_note, proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
 from solvent.ml.workers.registration import report_end
@@ -34,6 +33,7 @@ from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile
 from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof

@@ -14,8 +14,8 @@ from solvent.extrinsics import salt
 from solvent.ml.submitter import run
 from solvent.ml.submitter.engine import submission
 from solvent.ml.submitter.pricing import task_terms
-from solvent.ml.workers import tolerant_training
 from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.ml.workers.tolerant import training
 
 
 def seed_generators(name: str) -> None:
@@ -38,7 +38,7 @@ def seed_secrets(name: str) -> None:
     secrets = SimpleNamespace(
         randbits=generator.getrandbits, randbelow=generator.randrange, token_bytes=generator.randbytes
     )
-    for module in (run, submission, task_terms, tolerant_training, withheld_checkpoints):
+    for module in (run, submission, task_terms, training, withheld_checkpoints):
         module.secrets = secrets
     # Tips have a generator of their own, since the number of their draws depends on timing.
     salt.secrets = SimpleNamespace(randbelow=random.Random(name).randrange, token_bytes=os.urandom)

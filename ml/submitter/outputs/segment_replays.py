@@ -6,8 +6,8 @@ from solvent.ml.submitter.tasks.results import keep_end
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import replay
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.result_cache import ResultCache
+from solvent.ml.workers.auditor import Auditor
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec, first_segment, segment_count

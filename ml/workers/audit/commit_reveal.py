@@ -10,11 +10,11 @@ from itertools import product
 
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
-from solvent.ml.workers.audit.magnitude_checks import Misstated
 from solvent.ml.workers.audit.result_cache import ResultCache, proof_note
 from solvent.ml.workers.service.open_disputes import has_opened_dispute
 from solvent.ml.workers.service.session import CallFailed, Session
-from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
+from solvent.runtime.codec import U32, Hash, Record
+from solvent.runtime.pallets import disputes, jackpot, magnitudes, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
 from solvent.runtime.pallets.profiles import Profile, ProfileKey
 from solvent.runtime.pallets.proofs import Audit, Board
@@ -27,6 +27,19 @@ CONTEST_SINCE = 4
 """The first runtime version in which a pass can be disputed. Earlier ones slash the verifier with the solver."""
 MAX_CLAIMS = MAX_REPLAYS + 2
 """The most claims of one report: the exact replay, the perturbed ones, and the comparison."""
+
+
+class Misstated(Record):
+    """A segment whose magnitude differs from its solver's claim. ``start`` and ``end`` are the tensor roots, by name,
+    of the states around it."""
+
+    segment: U32
+    start: tuple[Hash, ...]
+    end: tuple[Hash, ...]
+
+    def reveal(self, number: int, salt: bytes) -> magnitudes.Reveal:
+        """Return the call that reveals commitment ``number``, and so opens its dispute."""
+        return magnitudes.Reveal(number, self.segment, salt, self.start, self.end)
 
 
 def salt_of(session: Session, task_id: bytes, attempt: int) -> bytes:

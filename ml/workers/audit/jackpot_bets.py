@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import require_bond
+from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.witnesses import secret_of
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.jobs import Work
@@ -25,7 +25,7 @@ CHEAP_BETS = 4
 class Bettor:
     """A bettor on witnesses. It is stateless: salts derive from the key, and replays are cached."""
 
-    def __init__(self, session: Session, auditor: Auditor) -> None:
+    def __init__(self, session: Session, auditor: Replayer) -> None:
         self.session = session
         self.auditor = auditor
 

@@ -16,9 +16,9 @@ from solvent.bench.market.harness.tasks import TaskTerms, key_of
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays
 from solvent.ml.training.replay import StepRunner
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.lost_states import ProofStore, StateLost
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import Limits
 from solvent.ml.workers.solver import Solver

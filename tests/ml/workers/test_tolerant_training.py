@@ -9,11 +9,11 @@ import numpy as np
 import pytest
 import torch
 
-import solvent.ml.workers.tolerant_training
+import solvent.ml.workers.tolerant.training
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.telemetry.event_log import EventLog
-from solvent.ml.workers.tolerant_training import SelfCheckingRunner, TooCoarse
+from solvent.ml.workers.tolerant.training import SelfCheckingRunner, TooCoarse
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.tolerance import PARTS, Judgement
 from tests.ml.tolerant.captured_tasks import Task, meter_of, perceptron
@@ -43,7 +43,7 @@ def cautious(ordinary: TorchRunner, task: Task, tau_max: int) -> SelfCheckingRun
 def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(solvent.ml.workers.tolerant_training.secrets, "randbelow", lambda bound: 0)
+    monkeypatch.setattr(solvent.ml.workers.tolerant.training.secrets, "randbelow", lambda bound: 0)
     torch.manual_seed(3)
     task = perceptron()
     ordinary = Skewed(task.checked, task.job, task.inputs, "fp32")
@@ -60,13 +60,13 @@ def test_one_small_tensor_that_is_too_far_off_ends_training_with_ordinary_kernel
 def test_after_a_segment_that_came_close_to_the_tolerance_the_next_one_is_checked_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(solvent.ml.workers.tolerant_training.secrets, "randbelow", lambda bound: 1)
+    monkeypatch.setattr(solvent.ml.workers.tolerant.training.secrets, "randbelow", lambda bound: 1)
     distances = iter((PARTS // 3, PARTS // 5))
 
     def judge(*_: object) -> Judgement:
         return Judgement(True, True, 0, next(distances), PARTS, 0)
 
-    monkeypatch.setattr(solvent.ml.workers.tolerant_training, "judge_figures", judge)
+    monkeypatch.setattr(solvent.ml.workers.tolerant.training, "judge_figures", judge)
     torch.manual_seed(3)
     task = perceptron()
     runner = cautious(TorchRunner(task.checked, task.job, task.inputs, "fp32"), task, PARTS)
@@ -81,7 +81,7 @@ def test_the_longer_a_segment_the_less_of_the_tolerance_it_may_use_up(
     steps: int, is_enough: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        solvent.ml.workers.tolerant_training, "judge_figures", lambda *_: Judgement(True, True, 0, PARTS // 4, PARTS, 0)
+        solvent.ml.workers.tolerant.training, "judge_figures", lambda *_: Judgement(True, True, 0, PARTS // 4, PARTS, 0)
     )
     torch.manual_seed(3)
     task = perceptron()

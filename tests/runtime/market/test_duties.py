@@ -20,7 +20,7 @@ from solvent.ml.adversaries.verifiers import erring_runner
 from solvent.ml.dispute import Challenger
 from solvent.ml.submitter.accounting.budget import price_demand
 from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees, compute_worst_cost
-from solvent.ml.workers.audit.auditor import Auditor
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, encode, replace

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.ml.workers.tolerant_training import expected_loss, explain_risk
+from solvent.ml.workers.tolerant.training import expected_loss, explain_risk
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import groups, proofs, system, tasks, workers

@@ -11,7 +11,7 @@ from solvent.ml.tolerant.measuring import Measurement
 from solvent.ml.training.replay import replay
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.replaying import Replayer
-from solvent.ml.workers.audit.tolerance_reports import Noted, Reporter
+from solvent.ml.workers.tolerant.reports import Noted, Reporter
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.pallets import profiles
 from solvent.runtime.pallets.disputes import Dispute

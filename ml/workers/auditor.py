@@ -7,17 +7,17 @@ from functools import partial
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.workers.admission.dispute_limits import TooSlow, require_playable
-from solvent.ml.workers.audit.commit_reveal import contest_passes, list_challenged_segments
+from solvent.ml.workers.audit.commit_reveal import Misstated, contest_passes, list_challenged_segments
 from solvent.ml.workers.audit.dispute_loop import play_disputes
-from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker, Misstated
-from solvent.ml.workers.audit.noise_profiles import Profiler
 from solvent.ml.workers.audit.players import Players
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
-from solvent.ml.workers.audit.tolerance_reports import Reporter
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.tolerant.magnitude_checks import MagnitudeChecker
+from solvent.ml.workers.tolerant.noise_profiles import Profiler
+from solvent.ml.workers.tolerant.reports import Reporter
 from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes

@@ -10,10 +10,11 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
 from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import State
+from solvent.ml.workers.audit.commit_reveal import Misstated
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.result_cache import proof_note
-from solvent.runtime.codec import U32, Hash, Record, decode, encode
-from solvent.runtime.pallets import magnitudes, proofs
+from solvent.runtime.codec import decode, encode
+from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.random_draws import derive_number
@@ -22,19 +23,6 @@ from solvent.runtime.vm.job import Job
 
 SURVEYED_BYTES = 256 * 1024 * 1024
 """The bytes of checkpoints that a survey of one proof fetches. It always fetches those around one segment."""
-
-
-class Misstated(Record):
-    """A segment whose magnitude differs from its solver's claim. ``start`` and ``end`` are the tensor roots, by name,
-    of the states around it."""
-
-    segment: U32
-    start: tuple[Hash, ...]
-    end: tuple[Hash, ...]
-
-    def reveal(self, number: int, salt: bytes) -> magnitudes.Reveal:
-        """Return the call that reveals commitment ``number``, and so opens its dispute."""
-        return magnitudes.Reveal(number, self.segment, salt, self.start, self.end)
 
 
 class MagnitudeChecker:

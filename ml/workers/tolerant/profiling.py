@@ -6,8 +6,8 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.private_tasks import can_read
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session

@@ -15,12 +15,12 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import State, StepRunner, replay
-from solvent.ml.workers.audit.magnitude_checks import MagnitudeChecker
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.inputs.task_inputs import NO_INPUTS
 from solvent.ml.workers.service.session import CallFailed
+from solvent.ml.workers.tolerant.magnitude_checks import MagnitudeChecker
 from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.disputes import Dispute

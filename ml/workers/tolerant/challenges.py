@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from solvent.ml.workers.audit.auditor import Auditor
 from solvent.ml.workers.audit.result_cache import proof_note
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
