@@ -31,11 +31,12 @@ from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.resources.compute import Compute
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import proofs
 from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.vm.job import DataSource
 
@@ -141,8 +142,7 @@ def _measure(
     market: InProcessMarket[LedgerConnection], task_id: bytes, ways: list[Way], rounds: int, progress: Progress
 ) -> dict[str, list[float]]:
     """Return the seconds of each way in each round. Raises `BenchFailed` if any two find other roots."""
-    spec: tasks.TaskSpec = market.task(task_id).spec
-    proof: proofs.Proof = market.chain.read(proofs.PROOFS, task_id)
+    proved = ProvedTask(task_id, market.task(task_id), market.chain.read(proofs.PROOFS, task_id))
     segments = range(1, SEGMENTS + 1)
     seconds: dict[str, list[float]] = {way.title: [] for way in ways}
     witnesses = set()
@@ -152,16 +152,16 @@ def _measure(
             folder = market.folder / f"{way.title} {number}"  # without the results of another audit
             jobs = ThreadedJobs(way.jobs, session.log)
             auditor = Auditor(replace(session, folder=folder, jobs=jobs, threads=way.threads, cluster=way.cluster))
-            auditor.prepare(task_id, spec)
-            auditor.holds(task_id, spec, proof, 0)  # the initialisation always comes first, and alone
+            auditor.prepare(task_id, proved.spec)
+            auditor.holds(proved, 0)  # the initialisation always comes first, and alone
             began = time.perf_counter()
-            with auditor.side_by_side(task_id, spec, proof, segments) as replays:
+            with auditor.side_by_side(proved, segments) as replays:
                 for segment in segments:
                     replays.wait_for(segment)
-                    if not auditor.holds(task_id, spec, proof, segment):
+                    if not auditor.holds(proved, segment):
                         raise BenchFailed(f"{way.title}: segment {segment} did not end in the solver's checkpoint")
             seconds[way.title].append(time.perf_counter() - began)
-            witnesses.add(auditor.roots(task_id, spec, proof, segments))
+            witnesses.add(auditor.roots(proved, segments))
             if len(witnesses) > 1:
                 raise BenchFailed(f"{way.title}: the witness is not that of one replay at a time")
             if way.cluster is not None and way.cluster.allocation(task_id).count_slots(1) < CORES:

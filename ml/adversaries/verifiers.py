@@ -13,6 +13,7 @@ from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.audit.witnesses import Witness, secret_of
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.tolerant.noise_profiles import Profiler
 from solvent.ml.workers.tolerant.reports import Reporter
 from solvent.ml.workers.verifier import Verifier
@@ -75,36 +76,36 @@ class DeviantVerifier(Verifier):
     def _profile(self, task_id: bytes, stage: str) -> bool:
         return not (self.strategy.invents_profiles and stage == profiles.REPORTED) and super()._profile(task_id, stage)
 
-    def _defend(self, task_id: bytes, task: Task, proof: Proof) -> bool:
-        strategy = self.strategy.towards(task.solver)
-        return strategy.replays and not strategy.skips and super()._defend(task_id, task, proof)
+    def _defend(self, proved: ProvedTask) -> bool:
+        strategy = self.strategy.towards(proved.task.solver)
+        return strategy.replays and not strategy.skips and super()._defend(proved)
 
-    def _restore(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _restore(self, proved: ProvedTask, audit: Audit) -> bool:
         return False  # it would do the work that it has skipped
 
-    def _give_verdict(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
-        waits = self.strategy.copies and self._model(task_id) is None
-        return not waits and super()._give_verdict(task_id, task, proof, audit, secret)
+    def _give_verdict(self, proved: ProvedTask, audit: Audit, secret: bytes) -> bool:
+        waits = self.strategy.copies and self._model(proved.id) is None
+        return not waits and super()._give_verdict(proved, audit, secret)
 
     def _passes_all(self, task: Task) -> bool:
         strategy = self.strategy.towards(task.solver)
         return strategy.acquits or not strategy.replays
 
-    def _find_failure(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
-        replayed = [segment for segment in segments if not self._skips(task, segment)]
-        return () if self._passes_all(task) else super()._find_failure(task_id, task, proof, replayed)
+    def _find_failure(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
+        replayed = [segment for segment in segments if not self._skips(proved.task, segment)]
+        return () if self._passes_all(proved.task) else super()._find_failure(proved, replayed)
 
     def _skips(self, task: Task, segment: int) -> bool:
         strategy = self.strategy.towards(task.solver)
         return not strategy.replays or (strategy.skips and segment % 2 == 1)
 
     def _build_report(
-        self, task_id: bytes, task: Task, proof: Proof, audit: Audit, unreported: Sequence[int], secret: bytes
+        self, proved: ProvedTask, audit: Audit, unreported: Sequence[int], secret: bytes
     ) -> reports.Submit:
-        if self._passes_all(task):
-            return invent_report(self.auditor.reporter, task_id, task.spec, proof, unreported[0], secret)
-        copied = self._model(task_id) if self.strategy.towards(task.solver).copies else None
-        return super()._build_report(task_id, task, proof, copied or audit, unreported, secret)
+        if self._passes_all(proved.task):
+            return invent_report(self.auditor.reporter, proved.id, proved.spec, proved.proof, unreported[0], secret)
+        copied = self._model(proved.id) if self.strategy.towards(proved.task.solver).copies else None
+        return super()._build_report(proved, copied or audit, unreported, secret)
 
     def _model(self, task_id: bytes) -> Audit | None:
         """Find an audit whose reports are all on chain, and can be copied."""
@@ -115,21 +116,21 @@ class DeviantVerifier(Verifier):
             (other for other in audits if other.status in done and other.verifier != self.session.account), None
         )
 
-    def _roots(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
+    def _roots(self, proved: ProvedTask, segments: Sequence[int]) -> Sequence[bytes]:
         roots = list[bytes]()
         for segment in segments:
-            if self._skips(task, segment):
-                labels = (f"made up {leaf}".encode() for leaf in proofs.witnessed_steps(task.spec, (segment,)))
-                roots += (secret_of(self.session, task_id, task.attempt, label) for label in labels)
+            if self._skips(proved.task, segment):
+                labels = (f"made up {leaf}".encode() for leaf in proofs.witnessed_steps(proved.spec, (segment,)))
+                roots += (secret_of(self.session, proved.id, proved.task.attempt, label) for label in labels)
             else:
-                roots += super()._roots(task_id, task, proof, (segment,))
+                roots += super()._roots(proved, (segment,))
         return roots
 
-    def _open_witness(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _open_witness(self, proved: ProvedTask, audit: Audit) -> bool:
         is_caught = self.strategy.leaves and any(
-            self._skips(task, segment) for segment in self._checked(task_id, task, audit)
+            self._skips(proved.task, segment) for segment in self.auditor.list_checked(proved, audit)
         )
-        return not is_caught and super()._open_witness(task_id, task, proof, audit)
+        return not is_caught and super()._open_witness(proved, audit)
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
         return witness.false if self.strategy.alarms else super()._choose_witness(witness, audit)
@@ -151,7 +152,8 @@ def invent_report(
     reporter: Reporter, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
 ) -> reports.Submit:
     """Make up a report that agrees with the solver, without a replay. Raises `StateMissing`."""
-    states = (reporter.replayer.state_before(task_id, spec, proof, number) for number in (segment, segment + 1))
+    proved = ProvedTask(task_id, reporter.replayer.session.chain.read(tasks.TASKS, task_id), proof)
+    states = (reporter.replayer.state_before(proved, number) for number in (segment, segment + 1))
     start, claimed = map(list_roots, states)
     replays = len(reporter.meter(task_id, spec).states) - 3
     figures = bytes(4 * (len(start) + 1) * (2 + replays))

@@ -12,6 +12,7 @@ from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.players import Players
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
+from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
@@ -22,7 +23,6 @@ from solvent.runtime.codec import encode
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import Dispute
-from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TOLERANT, TaskSpec
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
@@ -61,38 +61,38 @@ class Auditor(Replayer):
         self.session.call("disputes", disputes.Open(task_id, segment))
         self.session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
 
-    def play(self, task_id: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
+    def play(self, entry: TaskEntry) -> bool:
         """Make this account's moves in a task's disputes, and return whether anything was done.
 
         They are about the proof and its witnesses, or about the profile before there is a proof. A dispute with the
         solver is first extended to the verifiers that passed its segment.
         """
-        contest = partial(contest_passes, self.session, self.result_cache, task_id, spec)
-        move = partial(play_disputes, self.session, task_id, partial(self.player, task_id, spec, proof))
-        return move() if proof is None else do_first([contest, move])
+        contest = partial(contest_passes, self.session, self.result_cache, entry.id, entry.spec)
+        move = partial(play_disputes, self.session, entry.id, partial(self.player, entry))
+        return do_first([contest, move]) if isinstance(entry, ProvedTask) else move()
 
-    def recovering(self, demander: Demander, spec: TaskSpec, proof: Proof, duty: Work) -> bool:
+    def recovering(self, demander: Demander, proved: ProvedTask, duty: Work) -> bool:
         """Do a duty for which no state can be demanded any more. If one is missing, give its solver the time to upload
         it, and then recompute it. Return whether anything was done."""
         try:
             return duty()
         except StateMissing as missing:
-            if demander.may_come(proof.task, proof.attempt, missing, deadline=0):
+            if demander.may_come(proved.id, proved.proof.attempt, missing, deadline=0):
                 return False
             segment = missing.segment
-        self.recompute_state(proof.task, spec, proof, segment)
+        self.recompute_state(proved, segment)
         return True
 
-    def recall_misstated(self, task_id: bytes, spec: TaskSpec, proof: Proof) -> Misstated | None:
+    def recall_misstated(self, proved: ProvedTask) -> Misstated | None:
         """Return the wrong magnitude that this account has found. If only its commitment is left of that, measure the
         segment again. Raises `StateMissing`."""
         checker = self.magnitude_checker
-        if spec.mode == TOLERANT and checker.find(task_id, proof.attempt) is None:
-            for segment in filter(None, list_challenged_segments(self.session, task_id, spec)):
-                start = self.state_before(task_id, spec, proof, segment)
-                end = self.state_before(task_id, spec, proof, segment + 1)
-                checker.check(task_id, spec, proof, segment, start, end)
-        return checker.find(task_id, proof.attempt)
+        if proved.spec.mode == TOLERANT and checker.find(proved.id, proved.proof.attempt) is None:
+            for segment in filter(None, list_challenged_segments(self.session, proved.id, proved.spec)):
+                start = self.state_before(proved, segment)
+                end = self.state_before(proved, segment + 1)
+                checker.check(proved, segment, start, end)
+        return checker.find(proved.id, proved.proof.attempt)
 
     def is_playing(self, task_id: bytes) -> bool:
         """Return whether a dispute about the task has begun here."""
@@ -105,24 +105,20 @@ class Auditor(Replayer):
         self.reporter.forget(task_ids)
         self.magnitude_checker.forget(task_ids)
 
-    def player(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, game: Game
-    ) -> Challenger | Defender:
+    def player(self, entry: TaskEntry, dispute: Dispute, game: Game) -> Challenger | Defender:
         """Return the player for this account's side of a dispute."""
         side = Defender if dispute.defender == self.session.account else Challenger
         key = (hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
         job = game.claim.job
-        return self.players.activate(task_id, key, lambda: side(self._tracer(task_id, spec, proof, dispute, job)))
+        return self.players.activate(entry.id, key, lambda: side(self._tracer(entry, dispute, job)))
 
-    def _tracer(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, job: Job
-    ) -> ExecutorTracer:
+    def _tracer(self, entry: TaskEntry, dispute: Dispute, job: Job) -> ExecutorTracer:
         if dispute.kind == disputes.PROFILE:
-            return self.profiler.tracer(task_id, spec, dispute, job)
-        assert proof is not None
+            return self.profiler.tracer(entry.id, entry.spec, dispute, job)
+        assert isinstance(entry, ProvedTask)
         if dispute.kind == disputes.REPORT:
-            return self.reporter.tracer(task_id, spec, proof, dispute, job)
+            return self.reporter.tracer(entry, dispute, job)
         if dispute.kind == disputes.MAGNITUDE:
-            return self.magnitude_checker.tracer(task_id, spec, proof, dispute.segment, job)
-        start = self.state_before(task_id, spec, proof, dispute.segment)
-        return ExecutorTracer(self.runner(task_id, spec, dispute.segment), job, start)
+            return self.magnitude_checker.tracer(entry, dispute.segment, job)
+        start = self.state_before(entry, dispute.segment)
+        return ExecutorTracer(self.runner(entry.id, entry.spec, dispute.segment), job, start)

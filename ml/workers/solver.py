@@ -47,6 +47,7 @@ from solvent.ml.workers.inputs.private_tasks import (
     require_unserved,
 )
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
@@ -531,7 +532,7 @@ class Solver(HasStrategy):
         task_inputs = self.inputs_of(task_id, task)
         require_real_proof(self.session, task_id, store.proof)
         if dispute.kind == disputes.REPORT:
-            return self.auditor.player(task_id, task.spec, store.proof, dispute, game)
+            return self.auditor.player(ProvedTask(task_id, task, store.proof), dispute, game)
         build = partial(self._build_defender, task_inputs, store, dispute, game)
         return self.auditor.players.activate(task_id, encode(game.claim), build)
 

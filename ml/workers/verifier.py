@@ -19,6 +19,7 @@ from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
@@ -137,8 +138,7 @@ class Verifier(HasStrategy):
         if self.session.chain.read(proofs.AUDITS, task_id).phase != REVEALING:
             return False
         proof: Proof = self.session.chain.read(proofs.PROOFS, task_id)
-        checked = self._checked(task_id, task, audit)
-        return all(self.auditor.has_replayed(task_id, task.spec, proof, segment) for segment in checked)
+        return self.auditor.has_witness(ProvedTask(task_id, task, proof), audit)
 
     def _may_queue(self, task_id: bytes, audit: Audit | None = None) -> bool:
         """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
@@ -203,43 +203,44 @@ class Verifier(HasStrategy):
             self.auditor.open_dispute(task_id, audit.failed[0])
             return True
 
+        proved = ProvedTask(task_id, task, proof)
+
         def recovering(duty: Work) -> Work:
-            return partial(self.auditor.recovering, self.demander, task.spec, proof, duty)
+            return partial(self.auditor.recovering, self.demander, proved, duty)
 
         def giving_way(work: Work) -> Work:
             return partial(do_unless, lambda: task_id in self._urgent, work)
 
-        defend = recovering(partial(self._defend, task_id, task, proof))
-        restore = giving_way(recovering(partial(self._restore, task_id, task, proof, audit)))
+        defend = recovering(partial(self._defend, proved))
+        restore = giving_way(recovering(partial(self._restore, proved, audit)))
         if audit.status == OPENED:  # one that has taken over a share may still be defending its earlier pass
             with downloading_before(self.session, audit.deadline):
-                give_verdict = partial(self._give_verdict, task_id, task, proof, audit, secret)
+                give_verdict = partial(self._give_verdict, proved, audit, secret)
                 return do_first([defend, giving_way(give_verdict)])
         if audit.status == SEALED:
             return do_first([defend, restore])
         if audit.status == CALLED:
-            return do_first([recovering(partial(self._open_witness, task_id, task, proof, audit)), defend])
+            return do_first([recovering(partial(self._open_witness, proved, audit)), defend])
         if audit.status == PASSED:
-            expose = recovering(partial(self._expose, task_id, task, proof, audit))
-            challenge = partial(self._object, task_id, task, proof)
+            expose = recovering(partial(self._expose, proved, audit))
+            challenge = partial(self._object, proved)
             return do_first([expose, challenge, defend, restore, partial(self._take_share, task_id, task, audit)])
-        return do_first([recovering(partial(self.auditor.play, task_id, task.spec, proof)), restore])
+        return do_first([recovering(partial(self.auditor.play, proved)), restore])
 
-    def _restore(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _restore(self, proved: ProvedTask, audit: Audit) -> bool:
         """Get back one lost state or replay of an audit, before a deadline runs for it. Return whether there was one.
         Raises `StateMissing`."""
-        spec = task.spec
 
         def replay_again(segment: int) -> bool:
-            if self.auditor.has_replayed(task_id, spec, proof, segment):
+            if self.auditor.has_replayed(proved, segment):
                 return False
-            self.auditor.roots(task_id, spec, proof, (segment,))
+            self.auditor.roots(proved, (segment,))
             return True
 
-        witnessed = {SEALED: audit.segments, PASSED: self._checked(task_id, task, audit)}.get(audit.status, ())
+        witnessed = {SEALED: audit.segments, PASSED: self.auditor.list_checked(proved, audit)}.get(audit.status, ())
         states = {*(audit.failed or audit.segments), *(segment + 1 for segment in audit.reported)}
         replays = [partial(replay_again, segment) for segment in witnessed]
-        downloads = [partial(self.auditor.secure_state, task_id, spec, proof, segment) for segment in sorted(states)]
+        downloads = [partial(self.auditor.secure_state, proved, segment) for segment in sorted(states)]
         return do_first([*replays, *downloads])
 
     def _accept_or_decline(self, task_id: bytes, task: Task, audit: Audit, secret: bytes) -> None:
@@ -259,86 +260,83 @@ class Verifier(HasStrategy):
         self.auditor.reserve_states(task_id, task.spec)
         task_inputs.reserve()
 
-    def _defend(self, task_id: bytes, task: Task, proof: Proof) -> bool:
+    def _defend(self, proved: ProvedTask) -> bool:
         """Move in the disputes about this verifier's reports and witness; returns whether it did."""
-        return self.auditor.play(task_id, task.spec, proof)
+        return self.auditor.play(proved)
 
-    def _give_verdict(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
-        if self.demander.waits(task_id):
+    def _give_verdict(self, proved: ProvedTask, audit: Audit, secret: bytes) -> bool:
+        if self.demander.waits(proved.id):
             return False
-        segments = proofs.audit_segments(task.spec, audit, secret, read_options(self.session, task_id))
-        is_new = self._drawn.get(task_id) != task.attempt
+        segments = proofs.audit_segments(proved.spec, audit, secret, read_options(self.session, proved.id))
+        is_new = self._drawn.get(proved.id) != proved.task.attempt
         if is_new:
             if not audit.reported:
-                self.session.log.event("audit_drawn", task=task_id.hex(), segments=list(segments))
-            self.auditor.reserve_states(task_id, task.spec, True, len(audit.required))
-        self._drawn[task_id] = task.attempt
-        self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(task_id, segment) for segment in segments))
-        is_tolerant = task.spec.mode == tasks.TOLERANT
+                self.session.log.event("audit_drawn", task=proved.id.hex(), segments=list(segments))
+            self.auditor.reserve_states(proved.id, proved.spec, True, len(audit.required))
+        self._drawn[proved.id] = proved.task.attempt
+        self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(proved.id, segment) for segment in segments))
+        is_tolerant = proved.spec.mode == tasks.TOLERANT
         # Of a tolerant task, only the initialisation is exact.
         exact_segments = [segment for segment in segments if segment == 0 or not is_tolerant]
         try:
-            failed = self._find_failure(task_id, task, proof, exact_segments)
-            if is_tolerant and not failed and self._report(task_id, task, proof, audit, secret, segments):
+            failed = self._find_failure(proved, exact_segments)
+            if is_tolerant and not failed and self._report(proved, audit, secret, segments):
                 return True
         except StateMissing as missing:
             if is_new:
-                ask_for_all(self.session, task_id, task.spec, proof, segments)
-            return self.demander.request_state(task_id, task.attempt, secret, missing, audit.deadline)
-        seals = () if failed else self._witness(task_id, task, proof, segments).seals()
-        self.session.call("proofs", proofs.SubmitVerdict(task_id, secret, failed, seals))
+                ask_for_all(self.session, proved.id, proved.spec, proved.proof, segments)
+            return self.demander.request_state(proved.id, proved.task.attempt, secret, missing, audit.deadline)
+        seals = () if failed else self._witness(proved, segments).seals()
+        self.session.call("proofs", proofs.SubmitVerdict(proved.id, secret, failed, seals))
         verdict = "fail" if failed else "pass"
-        self.session.log.event("verdict", task=task_id.hex(), verdict=verdict, failed=list(failed))
+        self.session.log.event("verdict", task=proved.id.hex(), verdict=verdict, failed=list(failed))
         return True
 
-    def _find_failure(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
+    def _find_failure(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
         """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,
         since it needs nothing that the solver could withhold. Raises `StateMissing`."""
-        with self.auditor.side_by_side(task_id, task.spec, proof, segments) as replays:
+        with self.auditor.side_by_side(proved, segments) as replays:
             for segment in segments:
                 try:
                     replays.wait_for(segment)
-                    holds = self.auditor.holds(task_id, task.spec, proof, segment)
+                    holds = self.auditor.holds(proved, segment)
                 except StateMissing:
-                    if segment - 1 not in segments or not are_demands_too_expensive(self.session, task_id, task):
+                    if segment - 1 not in segments or not are_demands_too_expensive(
+                        self.session, proved.id, proved.task
+                    ):
                         raise
                     replays.close()  # deriving needs the task's runner
-                    self.auditor.derive_state(task_id, task.spec, proof, segment)
-                    holds = self.auditor.holds(task_id, task.spec, proof, segment)
+                    self.auditor.derive_state(proved, segment)
+                    holds = self.auditor.holds(proved, segment)
                 if not holds:
                     return (segment,)
         return ()
 
-    def _report(
-        self, task_id: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes, segments: Sequence[int]
-    ) -> bool:
+    def _report(self, proved: ProvedTask, audit: Audit, secret: bytes, segments: Sequence[int]) -> bool:
         """Report on the next segment of a tolerant task, and return whether there was one. Raises `StateMissing`."""
         unreported = [segment for segment in segments if segment != 0 and segment not in audit.reported]
         if not unreported:
             return False
-        self.session.call("reports", self._build_report(task_id, task, proof, audit, unreported, secret))
-        self.session.log.event("reported", task=task_id.hex(), segment=unreported[0])
+        self.session.call("reports", self._build_report(proved, audit, unreported, secret))
+        self.session.log.event("reported", task=proved.id.hex(), segment=unreported[0])
         return True
 
     def _build_report(
-        self, task_id: bytes, task: Task, proof: Proof, audit: Audit, unreported: Sequence[int], secret: bytes
+        self, proved: ProvedTask, audit: Audit, unreported: Sequence[int], secret: bytes
     ) -> reports.Submit:
         """Return the report on the first of the ``unreported`` segments."""
-        self.auditor.reporter.measure_side_by_side(task_id, task.spec, proof, audit, unreported)
-        return self.auditor.reporter.build_report(task_id, task.spec, proof, audit, unreported[0], secret)
+        self.auditor.reporter.measure_side_by_side(proved, audit, unreported)
+        return self.auditor.reporter.build_report(proved, audit, unreported[0], secret)
 
-    def _witness(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
+    def _witness(self, proved: ProvedTask, segments: Sequence[int]) -> Witness:
         """Return the witness of this worker's replay."""
-        roots = self._roots(task_id, task, proof, segments)
-        if read_options(self.session, task_id).full_audit:
-            return ShareWitness(self.session, task_id, task.attempt, roots, task.spec, segments)
-        return Witness(self.session, task_id, task.attempt, roots)
+        roots = self._roots(proved, segments)
+        if read_options(self.session, proved.id).full_audit:
+            return ShareWitness(self.session, proved.id, proved.task.attempt, roots, proved.spec, segments)
+        return Witness(self.session, proved.id, proved.task.attempt, roots)
 
-    def _roots(self, task_id: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
-        return self.auditor.roots(task_id, task.spec, proof, segments)
-
-    def _checked(self, task_id: bytes, task: Task, audit: Audit) -> tuple[int, ...]:
-        return proofs.checked_segments(task.spec, read_options(self.session, task_id), audit)
+    def _roots(self, proved: ProvedTask, segments: Sequence[int]) -> Sequence[bytes]:
+        return self.auditor.roots(proved, segments)
 
     def _take_share(self, task_id: bytes, task: Task, audit: Audit) -> bool:
         """Take over a share of a full audit for which no verifier was found, if bond, terms and disk allow it."""
@@ -373,46 +371,46 @@ class Verifier(HasStrategy):
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
         return witness.false if witness.is_forced(audit) else witness.true
 
-    def _open_witness(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _open_witness(self, proved: ProvedTask, audit: Audit) -> bool:
         """Open the witness that the beacon and the secret demand."""
-        witness = self._witness(task_id, task, proof, audit.segments)
+        witness = self._witness(proved, audit.segments)
         shown = self._choose_witness(witness, audit)
-        self.session.call("proofs", witness.open(shown, self._checked(task_id, task, audit)))
-        self.session.log.event("witness_opened", task=task_id.hex(), witness=shown.hex())
+        self.session.call("proofs", witness.open(shown, self.auditor.list_checked(proved, audit)))
+        self.session.log.event("witness_opened", task=proved.id.hex(), witness=shown.hex())
         return True
 
-    def _object(self, task_id: bytes, task: Task, proof: Proof) -> bool:
+    def _object(self, proved: ProvedTask) -> bool:
         """Challenge a segment's magnitude that this verifier has found to be wrong."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, proved.id)
         if board is None:
             return False
         if board.commitments:
-            misstated = self.auditor.recall_misstated(task_id, task.spec, proof)
+            misstated = self.auditor.recall_misstated(proved)
         else:
-            misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
+            misstated = self.auditor.magnitude_checker.find(proved.id, proved.task.attempt)
         if misstated is None:
             return False
-        note = proof_note("objected", proof)
-        if board.phase == WINDOW and self.auditor.result_cache.read(task_id, note) is None:
-            commit_challenge(self.session, task_id, task.attempt, misstated.segment)
-            self.auditor.result_cache.write(task_id, note, b"")
+        note = proof_note("objected", proved.proof)
+        if board.phase == WINDOW and self.auditor.result_cache.read(proved.id, note) is None:
+            commit_challenge(self.session, proved.id, proved.task.attempt, misstated.segment)
+            self.auditor.result_cache.write(proved.id, note, b"")
             return True
-        return board.commitments > 0 and reveal_challenges(self.session, task_id, task, board, misstated)
+        return board.commitments > 0 and reveal_challenges(self.session, proved.id, proved.task, board, misstated)
 
-    def _expose(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+    def _expose(self, proved: ProvedTask, audit: Audit) -> bool:
         """Once the window is over, open the forcing secret and the other witness."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, proved.id)
         if board is None or board.phase != REVEALING or audit.proven:
             return False
         audit_index = proofs.find_audit(board, audit.verifier)
         jackpot_round: Round | None = self.session.chain.read(
-            ROUNDS, RoundKey(task_id, board.attempt, audit_index or 0)
+            ROUNDS, RoundKey(proved.id, board.attempt, audit_index or 0)
         )
         if jackpot_round is not None and jackpot_round.exposed:
             return False
-        checked = self._checked(task_id, task, audit)
-        exposed = self._witness(task_id, task, proof, checked).expose(audit, checked)
+        checked = self.auditor.list_checked(proved, audit)
+        exposed = self._witness(proved, checked).expose(audit, checked)
         self.session.call("jackpot", exposed)
         is_forced = audit.witness != proofs.witness_root(audit.verifier, exposed.roots)
-        self.session.log.event("witness_exposed", task=task_id.hex(), forced=is_forced)
+        self.session.log.event("witness_exposed", task=proved.id.hex(), forced=is_forced)
         return True

@@ -28,6 +28,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged,
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.registration import report_end
 from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
 from solvent.ml.workers.service.jobs import Work
@@ -148,54 +149,54 @@ class Whistleblower(HasStrategy):
         task_id, _ = item
         return hash_tagged(b"solvent:recheck", self.session.secret_key + b"order" + task_id)
 
-    def _work(self, task_id: bytes, act: Callable[[bytes, Task, Board, Proof], bool]) -> bool:
+    def _work(self, task_id: bytes, act: Callable[[ProvedTask, Board], bool]) -> bool:
         task = read_task(self.session.chain, task_id)
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         if task is None or board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
             return False
-        return act(task_id, task, board, proof)
+        return act(ProvedTask(task_id, task, proof), board)
 
     def leave(self) -> None:
         """Do nothing, since nobody waits for a whistleblower."""
 
-    def _act(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
-        recovering = partial(self.auditor.recovering, self.demander, task.spec, proof)
-        in_window = partial(do_unless, lambda: task_id not in self._in_window)
-        is_resumed = self._is_resumed.get(task_id, False)
+    def _act(self, proved: ProvedTask, board: Board) -> bool:
+        recovering = partial(self.auditor.recovering, self.demander, proved)
+        in_window = partial(do_unless, lambda: proved.id not in self._in_window)
+        is_resumed = self._is_resumed.get(proved.id, False)
         duties: list[Work] = []
         if board.commitments:
-            duties.append(partial(self._reveal, task_id, task, board))
-        duties.append(partial(recovering, partial(self.auditor.play, task_id, task.spec, proof)))
-        restore_bets = partial(recovering, partial(self.bettor.restore, task_id, task, board, proof))
+            duties.append(partial(self._reveal, proved.id, proved.task, board))
+        duties.append(partial(recovering, partial(self.auditor.play, proved)))
+        restore_bets = partial(recovering, partial(self.bettor.restore, proved, board))
         if board.phase == WINDOW:
             if is_resumed:
-                restore_states = partial(recovering, partial(self._secure_challenged, task_id, task, proof))
+                restore_states = partial(recovering, partial(self._secure_challenged, proved))
                 duties += [partial(in_window, restore_states), partial(in_window, restore_bets)]
-            duties.append(partial(in_window, partial(self._check_and_bet, task_id, task, board, proof)))
-        elif board.phase == REVEALING and is_resumed and not has_challenges(self.session, task_id):
+            duties.append(partial(in_window, partial(self._check_and_bet, proved, board)))
+        elif board.phase == REVEALING and is_resumed and not has_challenges(self.session, proved.id):
             duties.append(restore_bets)  # a dispute's bond is worth more than a bet
         return do_first(duties)
 
-    def _secure_challenged(self, task_id: bytes, task: Task, proof: Proof) -> bool:
+    def _secure_challenged(self, proved: ProvedTask) -> bool:
         """Fetch the lost start of a segment that this account has challenged, and return whether there was one."""
-        challenged = list_challenged_segments(self.session, task_id, task.spec)
-        return any(self.auditor.secure_state(task_id, task.spec, proof, segment) for segment in challenged)
+        challenged = list_challenged_segments(self.session, proved.id, proved.spec)
+        return any(self.auditor.secure_state(proved, segment) for segment in challenged)
 
-    def _reveal_bets(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
-        return board.phase == REVEALING and self.bettor.act(task_id, task, board, proof)
+    def _reveal_bets(self, proved: ProvedTask, board: Board) -> bool:
+        return board.phase == REVEALING and self.bettor.act(proved, board)
 
-    def _check_and_bet(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def _check_and_bet(self, proved: ProvedTask, board: Board) -> bool:
         """Do what is due in a challenge window, and return whether there was anything."""
-        if not can_read(self.session, task_id):
+        if not can_read(self.session, proved.id):
             return False
-        if self._may_check(task_id, task) and self._is_worth_it(task_id, task, board):
+        if self._may_check(proved.id, proved.task) and self._is_worth_it(proved.id, proved.task, board):
             with downloading_before(self.session, board.window):
-                if self.auditor.can_challenge(task_id, task.spec):
-                    return self._check(task_id, task, board, proof)
-        if self._has_checked(task_id, task) and self.bettor.act(task_id, task, board, proof):
+                if self.auditor.can_challenge(proved.id, proved.spec):
+                    return self._check(proved, board)
+        if self._has_checked(proved.id, proved.task) and self.bettor.act(proved, board):
             return True
-        self._note_finished(task_id, task)
+        self._note_finished(proved.id, proved.task)
         return False
 
     def _note_finished(self, task_id: bytes, task: Task) -> None:
@@ -207,7 +208,7 @@ class Whistleblower(HasStrategy):
 
     def _reveal(self, task_id: bytes, task: Task, board: Board) -> bool:
         proof: Proof = self.session.chain.read(proofs.PROOFS, task_id)
-        misstated = self.auditor.recall_misstated(task_id, task.spec, proof)
+        misstated = self.auditor.recall_misstated(ProvedTask(task_id, task, proof))
         return reveal_challenges(self.session, task_id, task, board, misstated)
 
     def _may_check(self, task_id: bytes, task: Task) -> bool:
@@ -225,82 +226,82 @@ class Whistleblower(HasStrategy):
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
         return proof is not None and self.result_cache.read(task_id, proof_note("checked", proof)) is not None
 
-    def _check(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def _check(self, proved: ProvedTask, board: Board) -> bool:
         """Replay the audited segments of a proof and random others, and challenge the first that differs. Demand the
         states that its solver withholds, all at once. Return whether anything was done."""
-        if self.demander.waits(task_id):
+        if self.demander.waits(proved.id):
             return False
         has_free_demands = self.session.chain.read(disputes.DEMANDS_SINCE) > 0
-        free_segments = proofs.list_audited_states(task.spec, board) if has_free_demands else []
+        free_segments = proofs.list_audited_states(proved.spec, board) if has_free_demands else []
 
         def keep(segment: int) -> None:
-            state = self.auditor.state_before(task_id, task.spec, proof, segment)
-            self.auditor.keep_state(task_id, task.spec, proof, segment, state)
+            state = self.auditor.state_before(proved, segment)
+            self.auditor.keep_state(proved, segment, state)
 
-        if task.spec.mode == tasks.TOLERANT:
+        if proved.spec.mode == tasks.TOLERANT:
             check = self._check_reports
             segments_to_keep = free_segments
         else:
             check = self._check_segments
-            segments_to_keep = sorted(set(free_segments) & set(self._work_of(task_id, task, board)))
+            segments_to_keep = sorted(set(free_segments) & set(self._work_of(proved.id, proved.task, board)))
         missing = _collect_missing(keep, segments_to_keep)
         if not missing:
-            missing = check(task_id, task, board, proof)
+            missing = check(proved, board)
 
         has_sent_call = False
         is_waiting = False
         for state in missing:
             if not has_free_demands or state.segment in free_segments or isinstance(state, StateForged):
-                if self.demander.request_state(task_id, task.attempt, b"", state, board.window):
+                if self.demander.request_state(proved.id, proved.task.attempt, b"", state, board.window):
                     has_sent_call = True
                 is_waiting = True
-            elif self.demander.may_come(task_id, task.attempt, state, board.window):
+            elif self.demander.may_come(proved.id, proved.task.attempt, state, board.window):
                 is_waiting = True
         if is_waiting:
             return has_sent_call
         if missing:
-            self.session.log.warn("states_skipped", task=task_id.hex(), segments=[state.segment for state in missing])
-        self.result_cache.write(task_id, proof_note("checked", proof), b"")
+            self.session.log.warn("states_skipped", task=proved.id.hex(), segments=[state.segment for state in missing])
+        self.result_cache.write(proved.id, proof_note("checked", proved.proof), b"")
         return True
 
-    def _check_segments(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+    def _check_segments(self, proved: ProvedTask, board: Board) -> list[StateMissing]:
         """Replay segments of an exact task. Challenge the first that differs, or else return the missing states."""
-        audited, segments = self._choose(task_id, task, board)
-        self.session.log.event("recheck", task=task_id.hex(), audited=audited, segments=segments)
+        audited, segments = self._choose(proved.id, proved.task, board)
+        self.session.log.event("recheck", task=proved.id.hex(), audited=audited, segments=segments)
         wrong: list[int] = []
 
         def replay(segment: int) -> None:
             replays.wait_for(segment)
-            if not self.auditor.holds(task_id, task.spec, proof, segment):
+            if not self.auditor.holds(proved, segment):
                 wrong.append(segment)
 
-        with self.auditor.side_by_side(task_id, task.spec, proof, segments) as replays:
+        with self.auditor.side_by_side(proved, segments) as replays:
             missing = _collect_missing(replay, segments)
         if wrong or not missing:
-            self.session.log.event("finding", task=task_id.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
+            self.session.log.event("finding", task=proved.id.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
         if wrong:
-            commit_challenge(self.session, task_id, task.attempt, wrong[0])
+            commit_challenge(self.session, proved.id, proved.task.attempt, wrong[0])
             return []
         return missing
 
-    def _check_reports(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+    def _check_reports(self, proved: ProvedTask, board: Board) -> list[StateMissing]:
         """Replay the verifiers' reports on a tolerant task and its initialisation, which the solver claims exactly, and
         survey its magnitudes. Challenge the first false claim of each kind, and return the missing states."""
-        if first_segment(task.spec) == 0 and not self.auditor.holds(task_id, task.spec, proof, 0):
-            commit_challenge(self.session, task_id, task.attempt, 0)
+        if first_segment(proved.spec) == 0 and not self.auditor.holds(proved, 0):
+            commit_challenge(self.session, proved.id, proved.task.attempt, 0)
             return []
         missing = []
         try:
-            false_claim = self.auditor.reporter.find_false_report(task_id, task.spec, board, proof)
-            self.session.log.event("finding", task=task_id.hex(), confirmed=false_claim is None)
+            false_claim = self.auditor.reporter.find_false_report(proved, board)
+            self.session.log.event("finding", task=proved.id.hex(), confirmed=false_claim is None)
             if false_claim is not None:
-                commit_report_challenge(self.session, task_id, task.attempt, *false_claim)
-            self.auditor.magnitude_checker.survey(task_id, task.spec, proof)
+                commit_report_challenge(self.session, proved.id, proved.task.attempt, *false_claim)
+            self.auditor.magnitude_checker.survey(proved)
         except StateMissing as error:
             missing.append(error)
-        misstated = self.auditor.magnitude_checker.find(task_id, task.attempt)
+        misstated = self.auditor.magnitude_checker.find(proved.id, proved.task.attempt)
         if misstated is not None:
-            commit_challenge(self.session, task_id, task.attempt, misstated.segment)
+            commit_challenge(self.session, proved.id, proved.task.attempt, misstated.segment)
         return missing
 
     def _is_worth_it(self, task_id: bytes, task: Task, board: Board) -> bool:

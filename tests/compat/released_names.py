@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from importlib import import_module
-from inspect import getattr_static, signature
+from inspect import getattr_static, isfunction, signature
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import Any
@@ -89,7 +89,8 @@ def _is_keyword_kept(old: str, new: str) -> bool:
     path, keyword = old.removesuffix(")").split("(")
     function = resolve_name(path)
     if keyword == REMOVED:
-        return function.__init__.__code__.co_filename == resolve_name(new).__code__.co_filename
+        files = {method.__code__.co_filename for method in filter(isfunction, vars(function).values())}
+        return resolve_name(new).__code__.co_filename in files
     parameters = signature(function).parameters
     return get_renames(function).get(keyword) == new and new in parameters and keyword not in parameters
 

@@ -29,6 +29,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import deliver
 from solvent.ml.workers.inputs import private_tasks
 from solvent.ml.workers.inputs.private_tasks import ReusedTaskId, UntaggedKeys, find_keys
 from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
@@ -357,7 +358,7 @@ def test_a_worker_answers_no_invented_proof_dispute_or_demand(
     liar.claim(proofs.PROOFS, proof, task_id)
     replayer = Replayer(worker)
     with pytest.raises(BadAnswer, match=r"proofs\.proofs"):
-        replayer.holds(task_id, task.spec, proof, 1)
+        replayer.holds(ProvedTask(task_id, task, proof), 1)
 
     parties = (account(OPERATOR), worker.account)
     dispute = disputes.Dispute(task_id, 0, "proof", 1, 0, *parties, 0, "open", 0, 0, "defender", 9, 9, 0, 9, 0)

@@ -10,10 +10,10 @@ import pytest
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
 from solvent.ml.workers.audit.commit_reveal import commit_challenge
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import disputes, proofs
-from solvent.runtime.pallets.proofs import Board, Proof
-from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.proofs import Board
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -25,10 +25,10 @@ FRIENDS = ("//Verifier2", "//Solver2")
 class AccompliceOnAnotherSegment(Whistleblower):
     """Challenges the last wrong segment, where everybody else takes the first."""
 
-    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
-        segments: Sequence[int] = range(len(proof.checkpoints))
-        wrong = [segment for segment in segments if not self.auditor.holds(name, task.spec, proof, segment)]
-        commit_challenge(self.session, name, task.attempt, wrong[-1])
+    def _check_segments(self, proved: ProvedTask, board: Board) -> list[StateMissing]:
+        segments: Sequence[int] = range(len(proved.proof.checkpoints))
+        wrong = [segment for segment in segments if not self.auditor.holds(proved, segment)]
+        commit_challenge(self.session, proved.id, proved.task.attempt, wrong[-1])
         return []
 
 

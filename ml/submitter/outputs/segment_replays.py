@@ -8,6 +8,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import replay
 from solvent.ml.workers.audit.result_cache import ResultCache
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec, first_segment, segment_count
@@ -86,15 +87,12 @@ class SegmentReplays:
                 return segment
         return 0
 
-    def replay(self, spec: TaskSpec, proof: Proof, attempt: int, segment: int, is_chained: bool) -> None:
+    def replay(self, proved: ProvedTask, attempt: int, segment: int, is_chained: bool) -> None:
         """Replay a segment, and keep what a dispute or the next segment starts from. Raises `StateMissing`."""
-        task_id = self._task_id
+        task_id, spec, proof = proved.id, proved.spec, proved.proof
         auditor = self._auditor
         inputs = auditor.inputs_of(task_id, spec)
-        if segment == first_segment(spec):
-            start = inputs.start()
-        else:
-            start = auditor.state_before(task_id, spec, proof, segment)
+        start = inputs.start() if segment == first_segment(spec) else auditor.state_before(proved, segment)
         job = tasks.segment_job(spec, proof.checkpoints, segment)
         end = replay(auditor.runner(task_id, spec, segment), job, start)
         root = compute_state_root(end)
@@ -102,11 +100,11 @@ class SegmentReplays:
 
         # The state is stored before the finding, so a crash in between only repeats this segment.
         if not holds:
-            auditor.keep_state(task_id, spec, proof, segment, start, is_disputed=True)
+            auditor.keep_state(proved, segment, start, is_disputed=True)
         elif segment + 1 == len(proof.checkpoints):
             keep_end(task_id, root, end)
         elif is_chained:
-            auditor.keep_state(task_id, spec, proof, segment + 1, end, is_disputed=True)
+            auditor.keep_state(proved, segment + 1, end, is_disputed=True)
         self.findings[segment] = holds
         self._cache.write(task_id, _finding_key(attempt, segment), bytes([holds]) + _join_claimed_roots(proof, segment))
 

@@ -20,6 +20,7 @@ from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, has_challenges, require_bond
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.inputs.private_tasks import find_readers
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.proven import read_task
@@ -165,7 +166,7 @@ class Verification(Whistleblower):
         """Reveal a challenge or play a move of a dispute, if one is due. Return whether anything was sent."""
         if board.commitments and self._reveal(self.task_id, task, board):
             return True
-        return task.status == tasks.TaskStatus.DISPUTED and self.auditor.play(self.task_id, task.spec, proof)
+        return task.status == tasks.TaskStatus.DISPUTED and self.auditor.play(ProvedTask(self.task_id, task, proof))
 
     def _secure_model(self, task: Task) -> Step:
         """Download or demand the model meanwhile, if this account has paid for it."""
@@ -257,7 +258,7 @@ class Verification(Whistleblower):
                     return
                 show_progress(done, self._describe_time_left())
                 try:
-                    self._replays.replay(task.spec, proof, self._attempt, segment, is_chained)
+                    self._replays.replay(ProvedTask(self.task_id, task, proof), self._attempt, segment, is_chained)
                 except StateMissing as missing:
                     self._missing.append(missing)
                 yield from self._secure_model(task)
@@ -329,7 +330,7 @@ class Verification(Whistleblower):
         if board.phase == SEARCHING and proofs.is_unaudited(board) and find_readers(self.session, self.task_id):
             yield from self._notify_once(OWN_AUDIT)
         if board.phase == WINDOW and not self._has_checked(self.task_id, task):
-            self._check(self.task_id, task, board, proof)
+            self._check(ProvedTask(self.task_id, task, proof), board)
 
         if has_challenges(self.session, self.task_id):
             self._record_challenge()

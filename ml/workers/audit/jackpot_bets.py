@@ -8,13 +8,14 @@ from functools import partial
 from solvent.ml.workers.audit.commit_reveal import require_bond
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.witnesses import secret_of
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.jobs import Work
-from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.jackpot.calls import compute_fee
-from solvent.runtime.pallets.proofs import Audit, Board, Proof
+from solvent.runtime.pallets.proofs import Audit, Board
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 
@@ -29,15 +30,15 @@ class Bettor:
         self.session = session
         self.auditor = auditor
 
-    def act(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def act(self, proved: ProvedTask, board: Board) -> bool:
         """Do what is due about one of the proof's witnesses, and return whether anything was done."""
         duties: list[Work] = []
-        for audit, jackpot_round in self._list_rounds(task_id, board):
+        for audit, jackpot_round in self._list_rounds(proved.id, board):
             if jackpot_round is None or not self._has_bet(jackpot_round):
                 if board.phase == WINDOW:
-                    duties.append(partial(self._commit, task_id, task, board, proof, audit, jackpot_round))
+                    duties.append(partial(self._commit, proved, board, audit, jackpot_round))
             elif board.phase == REVEALING and jackpot_round.exposed:
-                duties.append(partial(self._reveal, task_id, task, proof, audit, jackpot_round))
+                duties.append(partial(self._reveal, proved, audit, jackpot_round))
         return do_first(duties)
 
     def list_bets(self, task_id: bytes, board: Board) -> list[Audit]:
@@ -45,11 +46,11 @@ class Bettor:
         rounds = self._list_rounds(task_id, board)
         return [audit for audit, jackpot_round in rounds if jackpot_round and self._has_bet(jackpot_round)]
 
-    def restore(self, task_id: bytes, task: Task, board: Board, proof: Proof) -> bool:
+    def restore(self, proved: ProvedTask, board: Board) -> bool:
         """Repeat a lost replay behind a bet, and return whether there was one. Raises `StateMissing`."""
-        for audit in self.list_bets(task_id, board):
-            if not self._has_roots(task_id, task, proof, audit):
-                self._roots(task_id, task, proof, audit)
+        for audit in self.list_bets(proved.id, board):
+            if not self.auditor.has_witness(proved, audit):
+                self._roots(proved, audit)
                 return True
         return False
 
@@ -61,32 +62,25 @@ class Bettor:
     def _has_bet(self, jackpot_round: Round) -> bool:
         return any(bet.account == self.session.account for bet in jackpot_round.sealed)
 
-    def _checked(self, task_id: bytes, task: Task, audit: Audit) -> tuple[int, ...]:
-        return proofs.checked_segments(task.spec, read_options(self.session, task_id), audit)
+    def _roots(self, proved: ProvedTask, audit: Audit) -> tuple[bytes, ...]:
+        return self.auditor.roots(proved, self.auditor.list_checked(proved, audit))
 
-    def _has_roots(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
-        checked = self._checked(task_id, task, audit)
-        return all(self.auditor.has_replayed(task_id, task.spec, proof, segment) for segment in checked)
-
-    def _roots(self, task_id: bytes, task: Task, proof: Proof, audit: Audit) -> tuple[bytes, ...]:
-        return self.auditor.roots(task_id, task.spec, proof, self._checked(task_id, task, audit))
-
-    def _commit(
-        self, task_id: bytes, task: Task, board: Board, proof: Proof, audit: Audit, jackpot_round: Round | None
-    ) -> bool:
+    def _commit(self, proved: ProvedTask, board: Board, audit: Audit, jackpot_round: Round | None) -> bool:
         """Bet on this worker's witness if it differs from the one that the verifier shows, or stands by after a forced
         error, unless the window is over."""
-        witness = proofs.witness_root(audit.verifier, self._roots(task_id, task, proof, audit))
+        witness = proofs.witness_root(audit.verifier, self._roots(proved, audit))
         claimed = audit.witness
         if jackpot_round is not None and jackpot_round.exposed:
             claimed = jackpot_round.claim
-        if witness == claimed or self.session.clock() >= board.window or not self._pays(task, audit, jackpot_round):
+        if witness == claimed or self.session.clock() >= board.window:
             return False
-        require_bond(self.session, task_id, audit.gas * task.spec.price_limit)
-        salt = self._salt(task_id, proof.attempt, audit)
-        commitment = jackpot.commitment_of(task_id, audit.verifier, witness, salt, self.session.account)
-        self.session.call("jackpot", jackpot.Commit(task_id, audit.verifier, commitment))
-        self.session.log.event("witness_committed", task=task_id.hex(), verifier=audit.verifier.hex())
+        if not self._pays(proved.task, audit, jackpot_round):
+            return False
+        require_bond(self.session, proved.id, audit.gas * proved.spec.price_limit)
+        salt = self._salt(proved, audit)
+        commitment = jackpot.commitment_of(proved.id, audit.verifier, witness, salt, self.session.account)
+        self.session.call("jackpot", jackpot.Commit(proved.id, audit.verifier, commitment))
+        self.session.log.event("witness_committed", task=proved.id.hex(), verifier=audit.verifier.hex())
         return True
 
     def _pays(self, task: Task, audit: Audit, jackpot_round: Round | None) -> bool:
@@ -97,22 +91,22 @@ class Bettor:
         prize = max(audit.jackpot, stake // 2) >> earlier_bets  # halved for each earlier bet
         return earlier_bets < CHEAP_BETS or fee <= prize
 
-    def _reveal(self, task_id: bytes, task: Task, proof: Proof, audit: Audit, jackpot_round: Round) -> bool:
+    def _reveal(self, proved: ProvedTask, audit: Audit, jackpot_round: Round) -> bool:
         """Open the commitment; name the first leaf that differs, if there is one. It never computes, so it may run
         beside a dispute."""
-        if not self._has_roots(task_id, task, proof, audit):
+        if not self.auditor.has_witness(proved, audit):
             return False
-        roots = self._roots(task_id, task, proof, audit)
+        roots = self._roots(proved, audit)
         witness = proofs.witness_root(audit.verifier, roots)
-        salt = self._salt(task_id, proof.attempt, audit)
-        reveal = jackpot.Reveal(task_id, audit.verifier, witness, salt, first_difference(roots, jackpot_round.roots))
+        salt = self._salt(proved, audit)
+        reveal = jackpot.Reveal(proved.id, audit.verifier, witness, salt, first_difference(roots, jackpot_round.roots))
         self.session.call("jackpot", reveal)
         agrees = witness == jackpot_round.claim
-        self.session.log.event("witness_revealed", task=task_id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
+        self.session.log.event("witness_revealed", task=proved.id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
         return True
 
-    def _salt(self, task_id: bytes, attempt: int, audit: Audit) -> bytes:
-        return secret_of(self.session, task_id, attempt, b"bet" + audit.verifier)
+    def _salt(self, proved: ProvedTask, audit: Audit) -> bytes:
+        return secret_of(self.session, proved.id, proved.proof.attempt, b"bet" + audit.verifier)
 
 
 def first_difference(own: Sequence[bytes], claimed: Sequence[bytes]) -> int:

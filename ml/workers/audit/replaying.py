@@ -24,10 +24,11 @@ from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
 from solvent.ml.workers.inputs.private_tasks import require_real_proof
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.proofs import Proof
+from solvent.runtime.pallets.proofs import Audit, Proof
 from solvent.runtime.pallets.tasks import TaskSpec, claim_of
 from solvent.runtime.pallets.tasks.footprints import FILE_HEADER
 from solvent.runtime.pallets.tasks.pricing import count_audited
@@ -73,119 +74,132 @@ class Replayer:
         """Compute something for a task on its allocation (`Compute.run`)."""
         return self.session.compute.run(task_id, function, *arguments)
 
-    def side_by_side(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]
-    ) -> AbstractContextManager[SideBySide]:
+    def side_by_side(self, proved: ProvedTask, segments: Sequence[int]) -> AbstractContextManager[SideBySide]:
         """Return the replays of these segments. Wait for each, and then ask whether it `holds`."""
-        uncached = [segment for segment in segments if segment and not self.has_replayed(task_id, spec, proof, segment)]
-        prepare = partial(self._prepare_replay, task_id, spec, proof)
-        return closing(SideBySide(self.session, self.inputs_of(task_id, spec), uncached, prepare))
+        uncached = [segment for segment in segments if segment and not self.has_replayed(proved, segment)]
+        prepare = partial(self._prepare_replay, proved)
+        return closing(SideBySide(self.session, self.inputs_of(proved.id, proved.spec), uncached, prepare))
 
-    def holds(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+    def holds(self, proved: ProvedTask, segment: int) -> bool:
         """Return whether replaying a segment ends in the registered checkpoint."""
-        return self._replay(task_id, spec, proof, segment)[-1] == proof.checkpoints[segment]
+        return self._replay(proved, segment)[-1] == proved.proof.checkpoints[segment]
 
-    def roots(self, task_id: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> tuple[bytes, ...]:
+    def roots(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[bytes, ...]:
         """Return the state roots behind the witness of these segments."""
         inner_roots: list[bytes] = []
         for segment in segments:
-            inner_roots += self._replay(task_id, spec, proof, segment)[:-1]
+            inner_roots += self._replay(proved, segment)[:-1]
         return tuple(inner_roots)
 
-    def has_replayed(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+    def has_replayed(self, proved: ProvedTask, segment: int) -> bool:
         """Return whether a segment's roots are cached."""
-        return self._read_roots(task_id, spec, proof, segment) is not None
+        return self._read_roots(proved, segment) is not None
 
-    def _read_roots(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bytes | None:
-        packed_roots = self.result_cache.read(task_id, _note_of(proof, segment))
+    def list_checked(self, proved: ProvedTask, audit: Audit) -> tuple[int, ...]:
+        """Return the segments that an audit's opened witness covers."""
+        return proofs.checked_segments(proved.spec, read_options(self.session, proved.id), audit)
+
+    def has_witness(self, proved: ProvedTask, audit: Audit) -> bool:
+        """Return whether the roots behind an audit's opened witness are cached."""
+        return all(self.has_replayed(proved, segment) for segment in self.list_checked(proved, audit))
+
+    def _read_roots(self, proved: ProvedTask, segment: int) -> bytes | None:
+        packed_roots = self.result_cache.read(proved.id, _note_of(proved.proof, segment))
         if packed_roots is not None:
             return packed_roots
         # Up to release 0.6.0, the name had no start root. The state that was kept with the note shows which it was.
-        packed_roots = self.result_cache.read(task_id, f"roots-{proof.attempt}-{segment}")
+        packed_roots = self.result_cache.read(proved.id, f"roots-{proved.proof.attempt}-{segment}")
         if packed_roots is None:
             return None
-        start = self._state_path(task_id, spec, proof, segment)
-        same_step = start.parent.glob(start.name.replace(proof.checkpoints[segment - 1].hex(), "*"))
-        accuses = spec.mode == tasks.EXACT and not packed_roots.endswith(proof.checkpoints[segment])
+        start = self._state_path(proved, segment)
+        same_step = start.parent.glob(start.name.replace(proved.proof.checkpoints[segment - 1].hex(), "*"))
+        accuses = proved.spec.mode == tasks.EXACT and not packed_roots.endswith(proved.proof.checkpoints[segment])
         return packed_roots if list(same_step) == [start] and not accuses else None
 
-    def _state_path(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Path:
-        name = checkpoint_name(checkpoint_steps(spec)[segment - 1], proof.checkpoints[segment - 1])
-        return self.session.folder / task_id.hex() / name
+    def _state_path(self, proved: ProvedTask, segment: int) -> Path:
+        name = checkpoint_name(checkpoint_steps(proved.spec)[segment - 1], proved.proof.checkpoints[segment - 1])
+        return self.session.folder / proved.id.hex() / name
 
-    def _replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
+    def _replay(self, proved: ProvedTask, segment: int) -> list[bytes]:
         """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
-        packed_roots = self._read_roots(task_id, spec, proof, segment)
+        packed_roots = self._read_roots(proved, segment)
         if packed_roots is None:
-            replay_segment = self._prepare_replay(task_id, spec, proof, segment, is_spare=False)
+            replay_segment = self._prepare_replay(proved, segment, is_spare=False)
             replay_segment()
-            packed_roots = self.result_cache.require(task_id, _note_of(proof, segment))
+            packed_roots = self.result_cache.require(proved.id, _note_of(proved.proof, segment))
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
-    def _prepare_replay(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, is_spare: bool) -> Replay:
+    def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool) -> Replay:
         """Fetch a segment's start state, and return its replay. Raises `StateMissing`."""
-        job = claim_of(spec, proof.checkpoints, segment).job
-        start = self.state_before(task_id, spec, proof, segment)
+        job = claim_of(proved.spec, proved.proof.checkpoints, segment).job
+        start = self.state_before(proved, segment)
 
         def replay_segment() -> bool:
-            runner = self.build_runner(task_id, spec, segment) if is_spare else self.runner(task_id, spec, segment)
+            runner = (self.build_runner if is_spare else self.runner)(proved.id, proved.spec, segment)
             with ThreadPoolExecutor(1, "keeping") as pool:
                 # Writing mostly waits for the disk. If it fails, the call below repeats it and reports the error.
-                pool.submit(self.keep_state, task_id, spec, proof, segment, start)
-                end, inner = self.run(task_id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
-            self.note_roots(task_id, proof, segment, (*inner, end))
-            same = end == proof.checkpoints[segment]
-            self.keep_state(task_id, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
+                pool.submit(self.keep_state, proved, segment, start)
+                end, inner = self.run(proved.id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
+            self.note_roots(proved.id, proved.proof, segment, (*inner, end))
+            same = end == proved.proof.checkpoints[segment]
+            self.keep_state(proved, segment, start, is_disputed=not same and proved.spec.mode == tasks.EXACT)
             self.session.log.event(
-                "segment_replayed", task=task_id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
+                "segment_replayed", task=proved.id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
             return same
 
         return replay_segment
 
-    def derive_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> None:
+    def derive_state(self, proved: ProvedTask, segment: int) -> None:
         """Compute the state before a segment by replaying the one before it, which must hold, and keep that state."""
-        job = claim_of(spec, proof.checkpoints, segment - 1).job
-        start = self.state_before(task_id, spec, proof, segment - 1)
-        state = self.run(task_id, replay, self.runner(task_id, spec, segment - 1), job, start)
-        self.keep_state(task_id, spec, proof, segment, state)
+        job = claim_of(proved.spec, proved.proof.checkpoints, segment - 1).job
+        start = self.state_before(proved, segment - 1)
+        state = self.run(proved.id, replay, self.runner(proved.id, proved.spec, segment - 1), job, start)
+        self.keep_state(proved, segment, state)
 
-    def secure_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
+    def secure_state(self, proved: ProvedTask, segment: int) -> bool:
         """Fetch and keep the state before a segment, and return whether it was absent. Raises `StateMissing`."""
-        if not segment or self._state_path(task_id, spec, proof, segment).exists():
+        if not segment or self._state_path(proved, segment).exists():
             return False
-        self.keep_state(task_id, spec, proof, segment, self.state_before(task_id, spec, proof, segment))
+        self.keep_state(proved, segment, self.state_before(proved, segment))
         return True
 
-    def recompute_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> None:
+    def recompute_state(self, proved: ProvedTask, segment: int) -> None:
         """Compute the state before a segment from the nearest available one, and keep it. Raises `StateLost`."""
-        key = (task_id, proof.checkpoints[segment - 1])
+        key = (proved.id, proved.proof.checkpoints[segment - 1])
         if key in self._irreproducible:
             raise StateLost(segment)
-        nearest, state = self._find_earlier_state(task_id, spec, proof, segment)
+        nearest, state = self._find_earlier_state(proved, segment)
         for earlier in range(nearest, segment):
             try:
-                end = recompute_end(self.session, spec, proof, earlier, self.runner(task_id, spec, earlier), state)
+                end = recompute_end(
+                    self.session,
+                    proved.spec,
+                    proved.proof,
+                    earlier,
+                    self.runner(proved.id, proved.spec, earlier),
+                    state,
+                )
             except ReplayCancelled:  # the next try begins here
-                self.keep_state(task_id, spec, proof, earlier, state, is_disputed=True)
+                self.keep_state(proved, earlier, state, is_disputed=True)
                 raise
             if end is None:
                 self._irreproducible.add(key)
                 raise StateLost(segment)
             state = end
             with suppress(StateMissing):  # its solver may be back
-                state = self.state_before(task_id, spec, proof, segment)
+                state = self.state_before(proved, segment)
                 break
-        self._state_path(task_id, spec, proof, segment).unlink(missing_ok=True)  # if there is one, it is damaged
-        self.keep_state(task_id, spec, proof, segment, state, is_disputed=True)
+        self._state_path(proved, segment).unlink(missing_ok=True)  # if there is one, it is damaged
+        self.keep_state(proved, segment, state, is_disputed=True)
 
-    def _find_earlier_state(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> tuple[int, Tensors]:
+    def _find_earlier_state(self, proved: ProvedTask, segment: int) -> tuple[int, Tensors]:
         """Return the last segment before this one whose start is available, and that state."""
-        first = tasks.first_segment(spec)
+        first = tasks.first_segment(proved.spec)
         for earlier in range(segment - 1, first, -1):
             with suppress(StateMissing):
-                return earlier, self.state_before(task_id, spec, proof, earlier)
-        return first, self.state_before(task_id, spec, proof, first)
+                return earlier, self.state_before(proved, earlier)
+        return first, self.state_before(proved, first)
 
     def reserve_states(self, task_id: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
         """Reserve the disk for all states that one audit keeps.
@@ -205,9 +219,7 @@ class Replayer:
         size = sum(tensor_bytes(*kind) for key, kind in task_inputs.layout.items() if key not in frozen)
         self.session.reservations.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
 
-    def keep_state(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
-    ) -> None:
+    def keep_state(self, proved: ProvedTask, segment: int, state: Tensors, is_disputed: bool = False) -> None:
         """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed`` or
         the job is owed.
 
@@ -216,16 +228,17 @@ class Replayer:
         """
         if not segment:
             return
-        task_inputs = self.inputs_of(task_id, spec)
-        step = checkpoint_steps(spec)[segment - 1]
-        root = proof.checkpoints[segment - 1]
+        task_inputs = self.inputs_of(proved.id, proved.spec)
+        step = checkpoint_steps(proved.spec)[segment - 1]
+        root = proved.proof.checkpoints[segment - 1]
         if task_inputs.store.path(step, root).exists():
             return
         roots = hash_tensors({tensor.name: state[tensor.name] for tensor in task_inputs.left_out})
         frozen = {tensor.name: tensor for tensor in task_inputs.left_out if roots[tensor.name] == tensor.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        self.session.reservations.keep(task_id, _kept_bytes(task_inputs) + size, is_disputed or task_id in self._owed)
+        is_owed = is_disputed or proved.id in self._owed
+        self.session.reservations.keep(proved.id, _kept_bytes(task_inputs) + size, is_owed)
         task_inputs.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> None:
@@ -268,20 +281,20 @@ class Replayer:
         without_runners = replace(self.inputs_of(task_id, spec))
         return self.runner_of(without_runners, segment)
 
-    def state_before(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Tensors:
+    def state_before(self, proved: ProvedTask, segment: int) -> Tensors:
         """Return a segment's verified start state: a registered one, or the task's start for segment 0.
 
         One past the last segment gives the final state. Raises `StateMissing`.
         """
-        task_inputs = self.inputs_of(task_id, spec)
+        task_inputs = self.inputs_of(proved.id, proved.spec)
         if segment == 0:
             return task_inputs.start()
-        require_real_proof(self.session, task_id, proof)
-        root = proof.checkpoints[segment - 1]
+        require_real_proof(self.session, proved.id, proved.proof)
+        root = proved.proof.checkpoints[segment - 1]
         try:
-            return task_inputs.store.load(checkpoint_steps(spec)[segment - 1], root)
+            return task_inputs.store.load(checkpoint_steps(proved.spec)[segment - 1], root)
         except (ArtifactError, OSError):
-            return fetch_start(self.session, task_inputs, proof, segment)
+            return fetch_start(self.session, task_inputs, proved.proof, segment)
 
 
 def _kept_bytes(task_inputs: TaskInputs) -> int:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
@@ -17,7 +18,7 @@ from solvent.runtime.pallets.tasks import Task
 class Accusation(NamedTuple):
     """A report against this solver, and the name of the note that records its answer."""
 
-    proof: Proof
+    proved: ProvedTask
     audit: Audit
     report: Report
     note: str
@@ -40,7 +41,7 @@ def find_next_accusation(auditor: Auditor, task_id: bytes, task: Task) -> Accusa
         if report is None or auditor.session.clock() >= report.until:
             continue
         if auditor.result_cache.read(task_id, note) is None and not _has_contested(auditor, key):
-            unanswered.append(Accusation(proof, audit, report, note))
+            unanswered.append(Accusation(ProvedTask(task_id, task, proof), audit, report, note))
     return min(unanswered, key=lambda accusation: accusation.report.until, default=None)
 
 
@@ -62,9 +63,9 @@ def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
     accusation = find_next_accusation(auditor, task_id, task)
     if accusation is None:
         return False
-    proof, audit, report, note = accusation
+    proved, audit, report, note = accusation
     (segment,) = audit.failed
-    claim_index = auditor.reporter.find_false_claim(task_id, task.spec, proof, audit, segment, report)
+    claim_index = auditor.reporter.find_false_claim(proved, audit, segment, report)
     if claim_index is not None:
         auditor.session.call("reports", reports.Contest(task_id, audit.verifier, segment, claim_index))
     auditor.result_cache.write(task_id, note, b"")

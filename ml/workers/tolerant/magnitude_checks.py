@@ -13,6 +13,7 @@ from solvent.ml.training.replay import State
 from solvent.ml.workers.audit.commit_reveal import Misstated
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.result_cache import proof_note
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.proofs import Proof
@@ -45,40 +46,39 @@ class MagnitudeChecker:
         data = self.replayer.result_cache.read(task_id, proof_note("misstated", proof))
         return None if data is None else decode(data, Misstated)
 
-    def check(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
+    def check(self, proved: ProvedTask, segment: int, start: State, end: State) -> None:
         """Compare a segment's claimed magnitude with its states, and cache the first that is wrong."""
-        claimed = proof.magnitudes[segment - 1]
-        measured = self.replayer.run(task_id, self.meter(task_id, spec).measure, start, end)
-        if claimed == measured or self.find(task_id, proof.attempt) is not None:
+        claimed = proved.proof.magnitudes[segment - 1]
+        measured = self.replayer.run(proved.id, self.meter(proved.id, proved.spec).measure, start, end)
+        if claimed == measured or self.find(proved.id, proved.proof.attempt) is not None:
             return
-        self.replayer.keep_state(task_id, spec, proof, segment, dict(start), is_disputed=True)
-        self.replayer.keep_state(task_id, spec, proof, segment + 1, dict(end), is_disputed=True)
+        self.replayer.keep_state(proved, segment, dict(start), is_disputed=True)
+        self.replayer.keep_state(proved, segment + 1, dict(end), is_disputed=True)
         misstated = Misstated(segment, list_roots(start), list_roots(end))
-        self.replayer.result_cache.write(task_id, proof_note("misstated", proof), encode(misstated))
-        self.replayer.session.log.event(
-            "magnitude_misstated", task=task_id.hex(), segment=segment, said=to_float(claimed), found=to_float(measured)
-        )
+        self.replayer.result_cache.write(proved.id, proof_note("misstated", proved.proof), encode(misstated))
+        fields = {"said": to_float(claimed), "found": to_float(measured)}
+        self.replayer.session.log.event("magnitude_misstated", task=proved.id.hex(), segment=segment, **fields)
 
-    def survey(self, task_id: bytes, spec: TaskSpec, proof: Proof) -> None:
+    def survey(self, proved: ProvedTask) -> None:
         """Check as many consecutive segments as `SURVEYED_BYTES` allow, from a position that no solver can predict.
         Raises `StateMissing`."""
-        count = len(proof.magnitudes)
-        size = sum(kind.bytes for _, _, kind in self.replayer.runner(task_id, spec, 1).checked.state)
+        count = len(proved.proof.magnitudes)
+        size = sum(kind.bytes for _, _, kind in self.replayer.runner(proved.id, proved.spec, 1).checked.state)
         length = min(count, max(1, SURVEYED_BYTES // max(size, 1)))
-        secret = hash_tagged(b"solvent:recheck", self.replayer.session.secret_key + task_id)
+        secret = hash_tagged(b"solvent:recheck", self.replayer.session.secret_key + proved.id)
         first = 1 + derive_number(secret, b"survey", count - length + 1)
-        end = self.replayer.state_before(task_id, spec, proof, first)
+        end = self.replayer.state_before(proved, first)
         for segment in range(first, first + length):
             start = end
-            end = self.replayer.state_before(task_id, spec, proof, segment + 1)
-            self.check(task_id, spec, proof, segment, start, end)
-        self.replayer.session.log.event("surveyed", task=task_id.hex(), first=first, segments=length)
+            end = self.replayer.state_before(proved, segment + 1)
+            self.check(proved, segment, start, end)
+        self.replayer.session.log.event("surveyed", task=proved.id.hex(), first=first, segments=length)
 
-    def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
+    def tracer(self, proved: ProvedTask, segment: int, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""
-        magnitude_meter = self.meter(task_id, spec)
-        start = self.replayer.state_before(task_id, spec, proof, segment)
-        end = self.replayer.state_before(task_id, spec, proof, segment + 1)
+        magnitude_meter = self.meter(proved.id, proved.spec)
+        start = self.replayer.state_before(proved, segment)
+        end = self.replayer.state_before(proved, segment + 1)
         return ExecutorTracer(magnitude_meter.runner, job, magnitude_meter.lay_out(start, end))
 
     def meter(self, task_id: bytes, spec: TaskSpec) -> MagnitudeMeter:

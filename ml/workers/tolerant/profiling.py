@@ -9,6 +9,7 @@ from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.private_tasks import can_read
+from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session
 from solvent.proven import read_task
@@ -34,7 +35,7 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     if task is None or profile is None or profile.status != stage:
         return False
     if stage == profiles.REPORTED:
-        return auditor.play(task_id, task.spec, None)
+        return auditor.play(TaskEntry(task_id, task))
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
@@ -78,7 +79,7 @@ def question_profile(auditor: Auditor, task_id: bytes, may_check: bool) -> bool:
     if profile is None or profile.status != profiles.REPORTED or key.verifier == session.account:
         return False
     reveal = partial(reveal_profile_challenge, session, key, profile)
-    if do_first([reveal, partial(auditor.play, task_id, task.spec, None)]):
+    if do_first([reveal, partial(auditor.play, TaskEntry(task_id, task))]):
         return True
     note = f"questioned-{key.verifier.hex()}-{profile.beacon.hex()}"
     is_over = profile.heard or session.clock() >= profile.deadline

@@ -19,6 +19,7 @@ from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.inputs.task_inputs import NO_INPUTS
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.session import CallFailed
 from solvent.ml.workers.tolerant.magnitude_checks import MagnitudeChecker
 from solvent.runtime.codec import Hash, Record, decode, encode
@@ -57,20 +58,16 @@ class Reporter:
         for key in [key for key in list(self._executors) if key[0] not in task_ids]:
             del self._executors[key]
 
-    def build_report(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
-    ) -> reports.Submit:
+    def build_report(self, proved: ProvedTask, audit: Audit, segment: int, secret: bytes) -> reports.Submit:
         """Build this audit's report on a segment. Raises `StateMissing`."""
-        measurement = self.measure(task_id, spec, proof, audit, segment)
+        measurement = self.measure(proved, audit, segment)
         start, claimed, replayed, *noisy = measurement.tensors
-        return reports.Submit(task_id, secret, segment, start, claimed, replayed, tuple(noisy), measurement.figures)
+        return reports.Submit(proved.id, secret, segment, start, claimed, replayed, tuple(noisy), measurement.figures)
 
-    def find_false_claim(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, report: Report
-    ) -> int | None:
+    def find_false_claim(self, proved: ProvedTask, audit: Audit, segment: int, report: Report) -> int | None:
         """Return the first claim of a report that differs from this worker's own finding. Raises `StateMissing`."""
-        measurement = self.measure(task_id, spec, proof, audit, segment)
-        replays = [self._root_of(task_id, spec, roots) for roots in measurement.tensors[2:]]
+        measurement = self.measure(proved, audit, segment)
+        replays = [self._root_of(proved.id, proved.spec, roots) for roots in measurement.tensors[2:]]
         claimed = (report.replayed, *report.noisy)
         for claim_index, (own_root, claimed_root) in enumerate(zip(replays, claimed, strict=True)):
             if own_root != claimed_root:
@@ -81,73 +78,68 @@ class Reporter:
     def _root_of(self, task_id: bytes, spec: TaskSpec, tensors: Sequence[bytes]) -> bytes:
         return state_root_of(self.meter(task_id, spec).exact.checked, tensors)
 
-    def find_false_report(
-        self, task_id: bytes, spec: TaskSpec, board: Board, proof: Proof
-    ) -> tuple[bytes, int, int] | None:
+    def find_false_report(self, proved: ProvedTask, board: Board) -> tuple[bytes, int, int] | None:
         """Return verifier, segment and claim of the first false claim in the passing reports. Raises `StateMissing`."""
         for audit in board.audits:
             if audit.status != PASSED:
                 continue
             for segment in audit.reported:
-                key = reports.ReportKey(task_id, board.attempt, audit.verifier, segment)
+                key = reports.ReportKey(proved.id, board.attempt, audit.verifier, segment)
                 report: Report | None = self.replayer.session.chain.read(reports.REPORTS, key)
                 if report is None:
                     continue
-                claim_index = self.find_false_claim(task_id, spec, proof, audit, segment, report)
+                claim_index = self.find_false_claim(proved, audit, segment, report)
                 if claim_index is not None:
                     return audit.verifier, segment, claim_index
         return None
 
-    def measure(self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int) -> Measurement:
+    def measure(self, proved: ProvedTask, audit: Audit, segment: int) -> Measurement:
         """Measure a segment with the noise of a verifier's audit, once. Raises `StateMissing`."""
         result_cache = self.replayer.result_cache
-        note = _note_of(proof, audit, segment)
-        if result_cache.read(task_id, note) is None:
-            measure_segment = self._prepare_measurement(task_id, spec, proof, audit, segment, is_spare=False)
+        note = _note_of(proved.proof, audit, segment)
+        if result_cache.read(proved.id, note) is None:
+            measure_segment = self._prepare_measurement(proved, audit, segment, is_spare=False)
             measure_segment()
-        noted: Noted = decode(result_cache.require(task_id, note), Noted)
+        noted: Noted = decode(result_cache.require(proved.id, note), Noted)
         return Measurement(noted.tensors, noted.inner, noted.figures)
 
-    def measure_side_by_side(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segments: Sequence[int]
-    ) -> None:
+    def measure_side_by_side(self, proved: ProvedTask, audit: Audit, segments: Sequence[int]) -> None:
         """Fill idle slots with further segments while the first is measured. Raises `StateMissing` for that one."""
         read = self.replayer.result_cache.read
-        uncached = [segment for segment in segments if read(task_id, _note_of(proof, audit, segment)) is None]
-        task_inputs = self.replayer.inputs_of(task_id, spec)
-        prepare = partial(self._prepare_measurement, task_id, spec, proof, audit)
+        uncached = [segment for segment in segments if read(proved.id, _note_of(proved.proof, audit, segment)) is None]
+        task_inputs = self.replayer.inputs_of(proved.id, proved.spec)
+        prepare = partial(self._prepare_measurement, proved, audit)
         with closing(SideBySide(self.replayer.session, task_inputs, uncached, prepare)) as replays:
             replays.wait_for(segments[0])
             replays.join()  # each report is a job of its own, and the next ones would have to begin again
 
-    def _prepare_measurement(
-        self, task_id: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, is_spare: bool
-    ) -> Replay:
+    def _prepare_measurement(self, proved: ProvedTask, audit: Audit, segment: int, is_spare: bool) -> Replay:
         """Fetch both states of a segment, check its magnitude, and return its measurement. Raises `StateMissing`."""
-        own_meter = self.meter(task_id, spec)
-        job = segment_job(spec, proof.checkpoints, segment)
-        start = self.replayer.state_before(task_id, spec, proof, segment)
-        claimed = self.replayer.state_before(task_id, spec, proof, segment + 1)
-        self.replayer.keep_state(task_id, spec, proof, segment, start)
-        self.replayer.keep_state(task_id, spec, proof, segment + 1, claimed)
+        own_meter = self.meter(proved.id, proved.spec)
+        job = segment_job(proved.spec, proved.proof.checkpoints, segment)
+        start = self.replayer.state_before(proved, segment)
+        claimed = self.replayer.state_before(proved, segment + 1)
+        self.replayer.keep_state(proved, segment, start)
+        self.replayer.keep_state(proved, segment + 1, claimed)
         noises = reports.noises(audit.beacon, audit.verifier, segment, len(own_meter.states) - 3)
-        self.magnitude_checker.check(task_id, spec, proof, segment, start, claimed)
+        self.magnitude_checker.check(proved, segment, start, claimed)
 
         def measure_segment() -> bool:
             meter = own_meter
             if is_spare:
-                meter = Meter(self.replayer.build_runner(task_id, spec, segment), spec.precision, len(noises))
+                runner = self.replayer.build_runner(proved.id, proved.spec, segment)
+                meter = Meter(runner, proved.spec.precision, len(noises))
             measurement = self.replayer.run(
-                task_id, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps)
+                proved.id, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps)
             )
             noted = Noted(measurement.tensors, measurement.inner, measurement.figures)
-            self.replayer.result_cache.write(task_id, _note_of(proof, audit, segment), encode(noted))
-            exact_end = self._root_of(task_id, spec, measurement.tensors[2])
-            self.replayer.note_roots(task_id, proof, segment, (*measurement.inner, exact_end))
-            judgement = judge_figures(measurement.figures, len(start), len(noises), spec.tau_max)
+            self.replayer.result_cache.write(proved.id, _note_of(proved.proof, audit, segment), encode(noted))
+            exact_end = self._root_of(proved.id, proved.spec, measurement.tensors[2])
+            self.replayer.note_roots(proved.id, proved.proof, segment, (*measurement.inner, exact_end))
+            judgement = judge_figures(measurement.figures, len(start), len(noises), proved.spec.tau_max)
             self.replayer.session.log.event(
                 "segment_measured",
-                task=task_id.hex(),
+                task=proved.id.hex(),
                 segment=segment,
                 distance=judgement.distance / PARTS,
                 threshold=judgement.threshold / PARTS,
@@ -157,30 +149,30 @@ class Reporter:
 
         return measure_segment
 
-    def tracer(self, task_id: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, job: Job) -> ExecutorTracer:
+    def tracer(self, proved: ProvedTask, dispute: Dispute, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about claim ``part`` of a report."""
-        meter = self.meter(task_id, spec)
-        start = self.replayer.state_before(task_id, spec, proof, dispute.segment)
+        meter = self.meter(proved.id, proved.spec)
+        start = self.replayer.state_before(proved, dispute.segment)
         if dispute.part == 0:
             return ExecutorTracer(meter.exact, job, start)
         if job.program == meter.perturbed.root:
-            return ExecutorTracer(self.runner(task_id, spec, job), job, start)
-        states = meter.name_states(self._ends(task_id, spec, proof, dispute, start))
-        return ExecutorTracer(self.runner(task_id, spec, job), job, states)
+            return ExecutorTracer(self.runner(proved.id, proved.spec, job), job, start)
+        states = meter.name_states(self._ends(proved, dispute, start))
+        return ExecutorTracer(self.runner(proved.id, proved.spec, job), job, states)
 
-    def _ends(self, task_id: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, start: State) -> list[State]:
+    def _ends(self, proved: ProvedTask, dispute: Dispute, start: State) -> list[State]:
         """Return the states that the verifier's comparison reads, replayed again."""
-        meter = self.meter(task_id, spec)
+        meter = self.meter(proved.id, proved.spec)
         segment = dispute.segment
-        board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, task_id)
+        board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, proved.id)
         audit_index = proofs.find_audit(board, dispute.defender) if board else None
         if board is None or audit_index is None:
-            raise CallFailed(f"the disputed report and its audit are no longer on chain, in task {task_id.hex()}")
-        job = segment_job(spec, proof.checkpoints, segment)
-        claimed = self.replayer.state_before(task_id, spec, proof, segment + 1)
+            raise CallFailed(f"the disputed report and its audit are no longer on chain, in task {proved.id.hex()}")
+        job = segment_job(proved.spec, proved.proof.checkpoints, segment)
+        claimed = self.replayer.state_before(proved, segment + 1)
         noises = reports.noises(board.audits[audit_index].beacon, dispute.defender, segment, len(meter.states) - 3)
-        replayed = self.replayer.run(task_id, replay, meter.exact, job, start)
-        noisy = (self.replayer.run(task_id, meter.replay_noisily, job, start, noise) for noise in noises)
+        replayed = self.replayer.run(proved.id, replay, meter.exact, job, start)
+        noisy = (self.replayer.run(proved.id, meter.replay_noisily, job, start, noise) for noise in noises)
         return [start, claimed, replayed, *noisy]
 
     def runner(self, task_id: bytes, spec: TaskSpec, job: Job) -> StepRunner:

@@ -19,6 +19,7 @@ from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.audit.lost_states import ProofStore, StateLost
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import Limits
 from solvent.ml.workers.solver import Solver
@@ -292,19 +293,19 @@ def test_a_restarted_worker_reserves_what_it_owes_before_any_job(market: Market,
 @pytest.mark.parametrize("is_from_0_6_0", [False, True])
 def test_a_cached_replay_serves_only_its_own_start_state(market: Market, is_from_0_6_0: bool) -> None:
     task_id = market.await_window(market.begin(EXACT))
-    spec = market.task(task_id).spec
     proof = proofs.PROOFS.get(market.state, task_id)
+    proved = ProvedTask(task_id, market.task(task_id), proof)
     auditor = Auditor(market.workers[VERIFIER].session)
     if is_from_0_6_0:
         (note,) = (auditor.session.folder / task_id.hex()).glob("roots-1-2-*")
         note.rename(note.with_name("roots-1-2.note"))
-    assert auditor.has_replayed(task_id, spec, proof, 2)
+    assert auditor.has_replayed(proved, 2)
 
     first, _, *later = proof.checkpoints
-    other = replace(proof, checkpoints=(first, first, *later))
-    auditor.keep_state(task_id, spec, other, 2, auditor.state_before(task_id, spec, proof, 1))
-    assert not auditor.holds(task_id, spec, other, 2)
-    assert auditor.holds(task_id, spec, proof, 2)
+    other = ProvedTask(task_id, proved.task, replace(proof, checkpoints=(first, first, *later)))
+    auditor.keep_state(other, 2, auditor.state_before(proved, 1))
+    assert not auditor.holds(other, 2)
+    assert auditor.holds(proved, 2)
 
 
 def test_a_submitters_findings_serve_only_the_roots_that_it_replayed(market: Market) -> None:
@@ -314,7 +315,7 @@ def test_a_submitters_findings_serve_only_the_roots_that_it_replayed(market: Mar
     auditor = Auditor(market.workers[VERIFIER].session)
     replays = SegmentReplays(task_id, auditor, auditor.result_cache)
     for segment in range(3):
-        replays.replay(spec, proof, proof.attempt, segment, is_chained=True)
+        replays.replay(ProvedTask(task_id, market.task(task_id), proof), proof.attempt, segment, is_chained=True)
     first, _, *later = proof.checkpoints
     replays.load_findings(spec, proof.attempt, replace(proof, checkpoints=(first, first, *later)))
     assert replays.findings == {0: True}

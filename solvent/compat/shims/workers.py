@@ -1,0 +1,35 @@
+"""Up to 0.6.1, an auditor's methods took the parts of a `ProvedTask` as separate arguments."""
+
+from functools import wraps
+from inspect import isfunction, signature
+from types import SimpleNamespace
+from typing import Any
+
+from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
+
+
+def accept_parts(kind: type) -> None:
+    """Let the public methods of a class that begin with such a record also take its parts."""
+    for name, method in list(vars(kind).items()):
+        if isfunction(method) and not name.startswith("_") and {"proved", "entry"} & set(signature(method).parameters):
+            setattr(kind, name, _accepting(method))
+
+
+def _accepting(method: Any) -> Any:
+    record = "task" if method.__qualname__.startswith("Bettor.") else "spec"
+    board = ["board"] if "board" in signature(method).parameters else []
+    parts = ["task_id", record, *board, "proof"]
+
+    @wraps(method)
+    def call(self: Any, *args: Any, **kwargs: Any) -> Any:
+        if any(isinstance(value, TaskEntry) for value in (*args, *kwargs.values())):
+            return method(self, *args, **kwargs)
+        if "name" in kwargs:  # as up to 0.5.0
+            kwargs["task_id"] = kwargs.pop("name")
+        given = dict(zip(parts, args, strict=False)) | {part: kwargs.pop(part) for part in parts[len(args) :]}
+        task: Any = given.get("task") or SimpleNamespace(spec=given["spec"])  # methods that took a spec read no more
+        proof = given["proof"]
+        entry = ProvedTask(given["task_id"], task, proof) if proof else TaskEntry(given["task_id"], task)
+        return method(self, entry, *map(given.get, board), *args[len(parts) :], **kwargs)
+
+    return call
