@@ -83,9 +83,9 @@ class DeviantVerifier(Verifier):
     def _restore(self, proved: ProvedTask, audit: Audit) -> bool:
         return False  # it would do the work that it has skipped
 
-    def _give_verdict(self, proved: ProvedTask, audit: Audit, secret: bytes) -> bool:
+    def _give_verdict(self, proved: ProvedTask, audit: Audit) -> bool:
         waits = self.strategy.copies and self._model(proved.id) is None
-        return not waits and super()._give_verdict(proved, audit, secret)
+        return not waits and super()._give_verdict(proved, audit)
 
     def _passes_all(self, task: Task) -> bool:
         strategy = self.strategy.towards(task.solver)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
@@ -12,8 +13,9 @@ from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.players import Players
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
+from solvent.ml.workers.duties import INTERRUPTIBLE, RECOVERS_STATES, Action
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
-from solvent.ml.workers.service.agenda import do_first
+from solvent.ml.workers.service.agenda import do_first, do_unless
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.tolerant.magnitude_checks import MagnitudeChecker
@@ -71,7 +73,19 @@ class Auditor(Replayer):
         move = partial(play_disputes, self.session, entry.id, partial(self.player, entry))
         return do_first([contest, move]) if isinstance(entry, ProvedTask) else move()
 
-    def recovering(self, demander: Demander, proved: ProvedTask, duty: Work) -> bool:
+    def try_in_order(
+        self, demander: Demander, proved: ProvedTask, actions: Mapping[Action, Work], must_stop: Callable[[], bool]
+    ) -> bool:
+        """Try actions until one does something, and return whether one did. Replays end if they ``must_stop``."""
+
+        def attempt(action: Action, work: Work) -> bool:
+            if action in RECOVERS_STATES:
+                work = partial(self._recovering, demander, proved, work)
+            return do_unless(must_stop, work) if action in INTERRUPTIBLE else work()
+
+        return do_first(partial(attempt, action, work) for action, work in actions.items())
+
+    def _recovering(self, demander: Demander, proved: ProvedTask, duty: Work) -> bool:
         """Do a duty for which no state can be demanded any more. If one is missing, give its solver the time to upload
         it, and then recompute it. Return whether anything was done."""
         try:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache, partial
@@ -38,6 +38,7 @@ from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.duties import Action, Duty, list_solver_duties, list_storage_duties
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import (
     blobs_of,
@@ -47,9 +48,9 @@ from solvent.ml.workers.inputs.private_tasks import (
     require_unserved,
 )
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
-from solvent.ml.workers.proved_task import ProvedTask
+from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
-from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first
+from solvent.ml.workers.service.agenda import Attempts, do_first, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
@@ -74,14 +75,9 @@ from solvent.runtime.pallets.tasks.storage import ASSIGNED, AUDITING, DISPUTED, 
 from solvent.runtime.vm.job import Job
 
 ROLE = workers.SOLVER
-DUE = {
-    tasks.EXACT: (ASSIGNED, TRAINING, DISPUTED),
-    tasks.TOLERANT: (ASSIGNED, TRAINING, AUDITING, DISPUTED),
-}
-"""Statuses in which something is asked of a solver, by the task's mode."""
 CHECKED = (PROVED, AUDITING, DISPUTED)
 """Statuses in which others may need the states of a proof."""
-DUTIES = {ASSIGNED: "accept", TRAINING: "train"}
+FINED_FOR = {ASSIGNED: "accept", TRAINING: "train"}
 """Status of a task -> what a solver is fined for missing, for the log."""
 HEARTBEAT = "tasks.Heartbeat"
 REPORTS_SHARE = 10
@@ -131,7 +127,7 @@ class Solver(HasStrategy):
         task_ids = refresh_registration(self.session, ROLE, self.offer)
         own_tasks = self._read_own_tasks(task_ids)
         self._forget(self._attempts.update(own_tasks))
-        self.session.metrics.duties |= {task_id: DUTIES.get(task.status, "") for task_id, task in own_tasks.items()}
+        self.session.metrics.duties |= {task_id: FINED_FOR.get(task.status, "") for task_id, task in own_tasks.items()}
 
         by_deadline = sorted(own_tasks.items(), key=lambda pair: pair[1].deadline)
         self._untrained = {task_id: task for task_id, task in by_deadline if task.status == TRAINING}
@@ -141,33 +137,36 @@ class Solver(HasStrategy):
         proved = [task_id for task_id, task in own_tasks.items() if task.status in CHECKED]
         self.session.prefetch(proofs.PROOFS, proved)
 
-        agenda = Agenda(self.session.jobs)
-        for task_id, task in own_tasks.items():
-            with agenda.planning(task_id):
-                self._plan(agenda, task_id, task)
+        planned = plan_jobs(self.session, own_tasks, self._list_duties, self._perform)
         self._serve_states([task_id for task_id in proved if task_id in self._admitted])
-        return agenda.start()
+        return start_jobs(self.session.jobs, planned)
 
-    def _plan(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
-        """Add a task's due jobs. Each that could have to wait for another has a name of its own."""
+    def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
+        """Reserve room for a task that this worker owes, and yield its duties."""
+        task = entry.task
         if task.status != ASSIGNED and task.status in LIVE:
-            self._admit(task_id, task)
-        if task.status == DISPUTED:
-            deliver_states = partial(self._once_restored, partial(self._deliver, task_id, task))
-            agenda.add(task_id + b"deliver", deliver_states, URGENT)
-        if task.status in DUE[task.spec.mode]:
-            blocks = max(task.spec.training_blocks, task.estimate.training_blocks)
-            heavy = task.status == TRAINING and self.session.may_queue(task.deadline, blocks)
-            agenda.add(task_id, partial(self._work, task_id, task.status), _deadline_of(task), heavy)
-        if task.status not in CHECKED:
-            return
-        store = self._store_of(task_id, task)
-        can_lose_blobs = isinstance(self.session.chain, CachingClient)  # only a real node can
-        if store.list_missing():
-            restore = partial(store.restore_next, partial(self.inputs_of, task_id, task))
-            agenda.add(task_id + b"restore", restore, _deadline_of(task))
-        elif can_lose_blobs and task_id not in self._published:
-            agenda.add(task_id + b"blobs", partial(self._republish, task_id, task), _deadline_of(task))
+            self._admit(entry.id, task)
+        yield from list_solver_duties(task)
+        if task.status in CHECKED:
+            lacks_states = bool(self._store_of(entry.id, task).list_missing())
+            can_lose_blobs = isinstance(self.session.chain, CachingClient)  # only a real node can
+            yield from list_storage_duties(task, lacks_states, entry.id in self._published or not can_lose_blobs)
+
+    def _perform(self, entry: TaskEntry, duty: Duty) -> bool:
+        """Do a duty, unless the job before this one just did it. Return whether anything was done."""
+        task = read_task(self.session.chain, entry.id) if duty.status else entry.task
+        if task is None or (duty.status and task.status != duty.status):
+            return False
+        handlers: dict[Action, Callable[[bytes, Task], bool]] = {
+            "accept": self._accept,
+            "train": self._train,
+            "answer reports": self._answer,
+            "defend": self._defend,
+            "deliver states": self._deliver,
+            "restore states": self._restore,
+            "republish": self._republish,
+        }
+        return handlers[duty.action](entry.id, task)
 
     def _read_own_tasks(self, task_ids: Sequence[bytes]) -> dict[bytes, Task]:
         """Return those of the tasks whose solver this account still is."""
@@ -188,14 +187,6 @@ class Solver(HasStrategy):
     def _serve_states(self, task_ids: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
         self.uploader.upload_requested(task_ids)
-
-    def _work(self, task_id: bytes, status: str) -> bool:
-        """Do what a task asks of its solver, unless the job before this one just did it."""
-        task = read_task(self.session.chain, task_id)
-        if task is None or task.status != status:
-            return False
-        handlers = {ASSIGNED: self._accept, TRAINING: self._train, AUDITING: self._answer, DISPUTED: self._defend}
-        return handlers[status](task_id, task)
 
     def leave(self) -> None:
         """Take no new tasks. The current ones resume when the worker restarts."""
@@ -521,7 +512,11 @@ class Solver(HasStrategy):
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
         uploads = self._deliveries.setdefault(task_id, {})
-        return deliver(self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task), uploads)
+        place = partial(deliver, self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task))
+        return self._once_restored(partial(place, uploads))
+
+    def _restore(self, task_id: bytes, task: Task) -> bool:
+        return self._store_of(task_id, task).restore_next(partial(self.inputs_of, task_id, task))
 
     def _shared(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
@@ -570,8 +565,3 @@ class Solver(HasStrategy):
                 del by_task[task_id]
         self._published.intersection_update(current_ids)
         self.auditor.forget(current_ids)
-
-
-def _deadline_of(task: Task) -> int:
-    """Return the clock height by which a task's solver must act; disputes come before everything."""
-    return URGENT if task.status == DISPUTED else task.deadline

@@ -8,7 +8,8 @@ tolerant tasks before they are trained (`tolerant.profiling`).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
 from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
@@ -17,17 +18,18 @@ from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
-from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret
+from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
-from solvent.ml.workers.proved_task import ProvedTask
+from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
+from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
-from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
+from solvent.ml.workers.service.agenda import Attempts, do_first, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
-from solvent.ml.workers.tolerant.profiling import continue_profile, profile_stage
+from solvent.ml.workers.tolerant.profiling import continue_profile
 from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
@@ -49,14 +51,11 @@ from solvent.runtime.pallets.proofs.storage import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
-from solvent.runtime.trees import hash_tagged
 
 ROLE = workers.VERIFIER
-DUE = (DRAWN, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
-"""Statuses of an audit in which something may be asked of its verifier."""
 OWED = (ACCEPTED, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
 """Statuses of an audit that its verifier has accepted, and may still have to compute for."""
-DUTIES = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "open the witness for"}
+FINED_FOR = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "open the witness for"}
 """Status of an audit -> what a verifier is fined for missing, for the log."""
 
 
@@ -87,12 +86,64 @@ class Verifier(HasStrategy):
         self.session.prefetch(
             profiles.PROFILES, (profiles.ProfileKey(task_id, self.session.account) for task_id in task_ids)
         )
-        agenda = Agenda(self.session.jobs)
-        for task_id, task in own_tasks.items():
-            with agenda.planning(task_id):
-                self._plan_profile(agenda, task_id, task)
-                self._plan_audit(agenda, task_id, task)
-        return agenda.start()
+        return start_jobs(self.session.jobs, plan_jobs(self.session, own_tasks, self._list_duties, self._perform))
+
+    def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
+        """Reserve room for a profile or an audit that this worker owes, and yield its duties."""
+        profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(entry.id, self.session.account))
+        if profile is not None:
+            if profile.status in AT_WORK and profile.status != profiles.DRAWN:
+                self.profiling.resume(entry.id, entry.spec)
+            yield from list_profile_duties(entry.task, profile)
+        audit = self._read_audit(entry.id)
+        if audit is None:
+            return
+        self.session.metrics.duties[entry.id] = FINED_FOR.get(audit.status, "")
+        if audit.status in OWED:
+            self.auditor.resume(entry.id, entry.spec, len(audit.required))
+        if audit.status in AUDIT_ACTIONS:
+            is_urgent = self._is_urgent(entry.id, entry.task, audit)
+            (self._urgent.add if is_urgent else self._urgent.discard)(entry.id)
+            yield from list_audit_duties(entry.task, audit, is_urgent)
+
+    def _perform(self, entry: TaskEntry, duty: Duty) -> bool:
+        """Do a duty, unless the job before this one just did it. Return whether anything was done."""
+        handlers = {"profile": self._profile, "audit": self._audit}
+        return handlers[duty.action](entry.id, duty.status)
+
+    def _audit(self, task_id: bytes, status: str) -> bool:
+        task = read_task(self.session.chain, task_id)
+        audit = self._read_audit(task_id)
+        with self.session.reservations.working(task_id):
+            if task is None or audit is None or audit.status != status:
+                return False
+            if status == DRAWN:  # accepting needs no proof
+                self._accept_or_decline(task_id, task, audit)
+                return True
+            proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
+            if proof is None or proof.attempt != task.attempt:
+                return False
+            return self._continue_audit(ProvedTask(task_id, task, proof), audit)
+
+    def _continue_audit(self, proved: ProvedTask, audit: Audit) -> bool:
+        handlers: dict[Action, Work] = {
+            "give verdict": partial(self._give_verdict, proved, audit),
+            "open dispute": partial(self._open_dispute, proved, audit),
+            "open witness": partial(self._open_witness, proved, audit),
+            "expose witness": partial(self._expose, proved, audit),
+            "challenge magnitude": partial(self._object, proved),
+            "dispute": partial(self.auditor.play, proved),
+            "defend": partial(self._defend, proved),
+            "restore states": partial(self._restore, proved, audit),
+            "take share": partial(self._take_share, proved.id, proved.task, audit),
+        }
+        actions = {action: handlers[action] for action in AUDIT_ACTIONS[audit.status]}
+        with downloading_before(self.session, audit.deadline) if audit.status == OPENED else nullcontext():
+            return self.auditor.try_in_order(self.demander, proved, actions, lambda: proved.id in self._urgent)
+
+    def _open_dispute(self, proved: ProvedTask, audit: Audit) -> bool:
+        self.auditor.open_dispute(proved.id, audit.failed[0])
+        return True
 
     def _forget(self, current_ids: set[bytes]) -> None:
         self.auditor.forget(current_ids)
@@ -100,35 +151,6 @@ class Verifier(HasStrategy):
         self._urgent &= current_ids
         for task_id in set(self._drawn) - current_ids:
             self._drawn.pop(task_id, None)
-
-    def _plan_profile(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
-        profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(task_id, self.session.account))
-        if profile is None:
-            return
-        if profile.status in AT_WORK and profile.status != profiles.DRAWN:
-            self.profiling.resume(task_id, task.spec)
-        stage = profile_stage(self.session, task_id)
-        if stage:
-            heavy = stage == profiles.OPENED and self._may_queue(task_id)
-            agenda.add(task_id, partial(self._profile, task_id, stage), profile.deadline, heavy)
-
-    def _plan_audit(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
-        audit = self._audit(task_id)
-        if audit is None:
-            return
-        self.session.metrics.duties[task_id] = DUTIES.get(audit.status, "")
-        if audit.status in OWED:
-            self.auditor.resume(task_id, task.spec, len(audit.required))
-        if audit.status not in DUE:
-            return
-        work = partial(self._work, task_id, audit.status)
-        if self._is_urgent(task_id, task, audit):
-            self._urgent.add(task_id)
-            agenda.add(task_id, work, URGENT)
-        else:
-            self._urgent.discard(task_id)
-            deadline = URGENT if audit.status in (DISPUTING, ACCUSING) else audit.deadline
-            agenda.add(task_id, work, deadline, heavy=audit.status == OPENED and self._may_queue(task_id, audit))
 
     def _is_urgent(self, task_id: bytes, task: Task, audit: Audit) -> bool:
         """Return whether it is this worker's turn in a dispute, or the time to expose a witness that it has at hand."""
@@ -139,15 +161,6 @@ class Verifier(HasStrategy):
             return False
         proof: Proof = self.session.chain.read(proofs.PROOFS, task_id)
         return self.auditor.has_witness(ProvedTask(task_id, task, proof), audit)
-
-    def _may_queue(self, task_id: bytes, audit: Audit | None = None) -> bool:
-        """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
-        read = self.session.chain.read
-        job = audit or read(profiles.PROFILES, profiles.ProfileKey(task_id, self.session.account))
-        task: Task | None = read(tasks.TASKS, task_id)
-        if job is None or task is None:
-            return True
-        return self.session.may_queue(job.deadline, task.estimate.verdict_blocks)
 
     def _profile(self, task_id: bytes, stage: str) -> bool:
         with self.session.reservations.working(task_id):
@@ -163,24 +176,15 @@ class Verifier(HasStrategy):
         self.session.log.event("spilled", task=task_id.hex(), reason="an audit with a larger stake needs its memory")
         return True
 
-    def _work(self, task_id: bytes, status: str) -> bool:
-        """Do what an audit asks of its verifier, unless the job before this one just did it."""
-        task = read_task(self.session.chain, task_id)
-        audit = self._audit(task_id)
-        with self.session.reservations.working(task_id):
-            if task is None or audit is None or audit.status != status:
-                return False
-            return self._act(task_id, task, audit)
-
     def leave(self) -> None:
         """Take no new audits. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
     def secret(self, task_id: bytes, attempt: int) -> bytes:
         """Return the draw secret for one audit."""
-        return hash_tagged(b"solvent:secret", self.session.secret_key + task_id + attempt.to_bytes(4, "big"))
+        return secret_of(self.session, task_id, attempt, b"")
 
-    def _audit(self, task_id: bytes) -> Audit | None:
+    def _read_audit(self, task_id: bytes) -> Audit | None:
         """Return this worker's audit of the task's latest proof."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
         if board is None:
@@ -189,43 +193,6 @@ class Verifier(HasStrategy):
             if audit.verifier == self.session.account and audit.status != REPLACED:
                 return audit
         return None
-
-    def _act(self, task_id: bytes, task: Task, audit: Audit) -> bool:
-        """Take the next step of an audit, and return whether there was one."""
-        secret = self.secret(task_id, task.attempt)
-        if audit.status == DRAWN:
-            self._accept_or_decline(task_id, task, audit, secret)
-            return True
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
-        if proof is None or proof.attempt != task.attempt:
-            return False
-        if audit.status == FAILED:
-            self.auditor.open_dispute(task_id, audit.failed[0])
-            return True
-
-        proved = ProvedTask(task_id, task, proof)
-
-        def recovering(duty: Work) -> Work:
-            return partial(self.auditor.recovering, self.demander, proved, duty)
-
-        def giving_way(work: Work) -> Work:
-            return partial(do_unless, lambda: task_id in self._urgent, work)
-
-        defend = recovering(partial(self._defend, proved))
-        restore = giving_way(recovering(partial(self._restore, proved, audit)))
-        if audit.status == OPENED:  # one that has taken over a share may still be defending its earlier pass
-            with downloading_before(self.session, audit.deadline):
-                give_verdict = partial(self._give_verdict, proved, audit, secret)
-                return do_first([defend, giving_way(give_verdict)])
-        if audit.status == SEALED:
-            return do_first([defend, restore])
-        if audit.status == CALLED:
-            return do_first([recovering(partial(self._open_witness, proved, audit)), defend])
-        if audit.status == PASSED:
-            expose = recovering(partial(self._expose, proved, audit))
-            challenge = partial(self._object, proved)
-            return do_first([expose, challenge, defend, restore, partial(self._take_share, task_id, task, audit)])
-        return do_first([recovering(partial(self.auditor.play, proved)), restore])
 
     def _restore(self, proved: ProvedTask, audit: Audit) -> bool:
         """Get back one lost state or replay of an audit, before a deadline runs for it. Return whether there was one.
@@ -243,12 +210,12 @@ class Verifier(HasStrategy):
         downloads = [partial(self.auditor.secure_state, proved, segment) for segment in sorted(states)]
         return do_first([*replays, *downloads])
 
-    def _accept_or_decline(self, task_id: bytes, task: Task, audit: Audit, secret: bytes) -> None:
+    def _accept_or_decline(self, task_id: bytes, task: Task, audit: Audit) -> None:
         prepare = partial(self._prepare, task_id, task)
         decline = proofs.Decline(task_id)
         if not prepare_or_decline(self.session, ACCEPT_AUDIT, audit.deadline, prepare, "proofs", decline):
             return
-        commitment = proofs.draw_commitment(secret, self.session.account, task_id)
+        commitment = proofs.draw_commitment(self.secret(task_id, task.attempt), self.session.account, task_id)
         forcing = forcing_secret(self.session, task_id, task.attempt)
         forcing_commitment = proofs.forcing_commitment(forcing, self.session.account, task_id)
         self.session.call("proofs", proofs.AcceptAudit(task_id, commitment, forcing_commitment))
@@ -264,9 +231,10 @@ class Verifier(HasStrategy):
         """Move in the disputes about this verifier's reports and witness; returns whether it did."""
         return self.auditor.play(proved)
 
-    def _give_verdict(self, proved: ProvedTask, audit: Audit, secret: bytes) -> bool:
+    def _give_verdict(self, proved: ProvedTask, audit: Audit) -> bool:
         if self.demander.waits(proved.id):
             return False
+        secret = self.secret(proved.id, proved.task.attempt)
         segments = proofs.audit_segments(proved.spec, audit, secret, read_options(self.session, proved.id))
         is_new = self._drawn.get(proved.id) != proved.task.attempt
         if is_new:
@@ -301,9 +269,8 @@ class Verifier(HasStrategy):
                     replays.wait_for(segment)
                     holds = self.auditor.holds(proved, segment)
                 except StateMissing:
-                    if segment - 1 not in segments or not are_demands_too_expensive(
-                        self.session, proved.id, proved.task
-                    ):
+                    can_derive = segment - 1 in segments
+                    if not can_derive or not are_demands_too_expensive(self.session, proved.id, proved.task):
                         raise
                     replays.close()  # deriving needs the task's runner
                     self.auditor.derive_state(proved, segment)

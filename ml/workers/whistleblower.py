@@ -26,11 +26,12 @@ from solvent.ml.workers.audit.jackpot_bets import Bettor
 from solvent.ml.workers.audit.result_cache import ResultCache, finished_note, proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.duties import Action, Duty, list_profile_checks, list_recheck_actions, list_recheck_duties
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
-from solvent.ml.workers.proved_task import ProvedTask
+from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import report_end
-from solvent.ml.workers.service.agenda import URGENT, Agenda, Attempts, do_first, do_unless
+from solvent.ml.workers.service.agenda import Attempts, do_unless, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
@@ -89,16 +90,69 @@ class Whistleblower(HasStrategy):
         live = {task_id: task for task_id, task in listed.items() if task.status in LIVE}
         self._forget(self._attempts.update(live))
         self.session.hold(live)
-        agenda = Agenda(self.session.jobs)
-        for task_id, task in sorted(live.items(), key=self._order):
-            with agenda.planning(task_id):
-                if task.status == PROFILING and not task.deadline:
-                    self._plan_profile(agenda, task_id, task)
-                elif task.status in LIVE_STATUSES:
-                    self._plan_proof(agenda, task_id, task)
+        shuffled = dict(sorted(live.items(), key=self._order))
+        planned = plan_jobs(self.session, shuffled, self._list_duties, self._perform)
         for task_id in self.session.metrics.note_jobs({task_id for task_id, task in live.items() if task.solver}):
             report_end(self.session, task_id)
-        return agenda.start()
+        return start_jobs(self.session.jobs, planned)
+
+    def _list_duties(self, entry: TaskEntry) -> list[Duty]:
+        """Reserve room for a task in which an earlier process has left a stake, and return the task's duties."""
+        task_id, task = entry.id, entry.task
+        if task.status == PROFILING and not task.deadline:
+            self._resume(entry, partial(has_challenges, self.session, task_id))
+            is_in_window = self._note_window(task_id, is_profile_in_window(self.session, task_id))
+            will_check = is_in_window and self._is_profile_worth_it(task_id, task) and self._has_agreed(task_id, task)
+            return list_profile_checks(is_in_window, will_check)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id) if task.status in LIVE_STATUSES else None
+        if board is None:
+            return []
+        is_resumed = self._resume(entry, partial(self._is_involved, task_id, board))
+        is_in_window = self._note_window(task_id, board.phase == WINDOW)
+        return list_recheck_duties(board, may_replay=is_in_window and not is_resumed and self._may_check(task_id, task))
+
+    def _perform(self, entry: TaskEntry, duty: Duty) -> bool:
+        """Do a duty on the chain's present state. Return whether anything was done."""
+        if duty.action == "dispute profile":
+            return question_profile(self.auditor, entry.id, may_check=False)
+        if duty.action == "check profile":
+            check = partial(question_profile, self.auditor, entry.id, may_check=True)
+            return do_unless(lambda: entry.id not in self._in_window, check)
+        task = read_task(self.session.chain, entry.id)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, entry.id)
+        proof: Proof | None = self.session.chain.read(proofs.PROOFS, entry.id)
+        if task is None or board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
+            return False
+        proved = ProvedTask(entry.id, task, proof)
+        if duty.action == "reveal bets":
+            return board.phase == REVEALING and self.bettor.act(proved, board)
+        return self._recheck(proved, board)
+
+    def _recheck(self, proved: ProvedTask, board: Board) -> bool:
+        handlers: dict[Action, Work] = {
+            "reveal challenges": partial(self._reveal, proved.id, proved.task, board),
+            "dispute": partial(self.auditor.play, proved),
+            "restore states": partial(self._secure_challenged, proved),
+            "restore bets": partial(self.bettor.restore, proved, board),
+            "check and bet": partial(self._check_and_bet, proved, board),
+        }
+        is_resumed = self._is_resumed.get(proved.id, False)
+        is_challenger = is_resumed and board.phase == REVEALING and has_challenges(self.session, proved.id)
+        actions = {action: handlers[action] for action in list_recheck_actions(board, is_resumed, is_challenger)}
+
+        def has_window_closed() -> bool:
+            return board.phase == WINDOW and proved.id not in self._in_window
+
+        return self.auditor.try_in_order(self.demander, proved, actions, has_window_closed)
+
+    def _note_window(self, task_id: bytes, is_open: bool) -> bool:
+        """Tell the running jobs whether a task's challenge window is open, and return that."""
+        (self._in_window.add if is_open else self._in_window.discard)(task_id)
+        return is_open
+
+    def _is_involved(self, task_id: bytes, board: Board) -> bool:
+        is_challenger = not is_quiet(board) and has_challenges(self.session, task_id)
+        return is_challenger or bool(self.bettor.list_bets(task_id, board))
 
     def _forget(self, current_ids: set[bytes]) -> None:
         self.auditor.forget(current_ids)
@@ -106,85 +160,26 @@ class Whistleblower(HasStrategy):
         for task_id in self._is_resumed.keys() - current_ids:
             del self._is_resumed[task_id]
 
-    def _plan_profile(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
-        self._resume(task_id, task, lambda: has_challenges(self.session, task_id))
-        if not is_profile_in_window(self.session, task_id):
-            self._in_window.discard(task_id)
-            agenda.add(task_id, partial(question_profile, self.auditor, task_id, may_check=False), URGENT)
-        elif self._is_profile_worth_it(task_id, task) and self._has_agreed(task_id, task):
-            self._in_window.add(task_id)
-            check = partial(question_profile, self.auditor, task_id, may_check=True)
-            agenda.add(task_id, partial(do_unless, lambda: task_id not in self._in_window, check), heavy=True)
-
-    def _plan_proof(self, agenda: Agenda, task_id: bytes, task: Task) -> None:
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        if board is None:
-            return
-
-        def is_involved() -> bool:
-            is_challenger = not is_quiet(board) and has_challenges(self.session, task_id)
-            return is_challenger or bool(self.bettor.list_bets(task_id, board))
-
-        is_resumed = self._resume(task_id, task, is_involved)
-        work = partial(self._work, task_id, self._act)
-        if board.phase == WINDOW:
-            self._in_window.add(task_id)
-            agenda.add(task_id, work, heavy=not is_resumed and self._may_check(task_id, task))
-            return
-        self._in_window.discard(task_id)
-        agenda.add(task_id, work, URGENT)
-        if board.phase == REVEALING:  # one bet's dispute must not delay the reveal of another
-            agenda.add(task_id + b"bets", partial(self._work, task_id, self._reveal_bets), URGENT)
-
-    def _resume(self, task_id: bytes, task: Task, is_involved: Callable[[], bool]) -> bool:
+    def _resume(self, entry: TaskEntry, is_involved: Callable[[], bool]) -> bool:
         """Reserve room for a task if this account ``is_involved`` when it first sees it. Return whether it was."""
-        if task_id not in self._is_resumed:
-            self._is_resumed[task_id] = is_involved()
-        if self._is_resumed[task_id]:
-            self.auditor.resume(task_id, task.spec)
-        return self._is_resumed[task_id]
+        if entry.id not in self._is_resumed:
+            self._is_resumed[entry.id] = is_involved()
+        if self._is_resumed[entry.id]:
+            self.auditor.resume(entry.id, entry.spec)
+        return self._is_resumed[entry.id]
 
     def _order(self, item: tuple[bytes, Task]) -> bytes:
         """Return a random order that only this account knows, so that no proof can hide behind others."""
         task_id, _ = item
         return hash_tagged(b"solvent:recheck", self.session.secret_key + b"order" + task_id)
 
-    def _work(self, task_id: bytes, act: Callable[[ProvedTask, Board], bool]) -> bool:
-        task = read_task(self.session.chain, task_id)
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        proof: Proof | None = self.session.chain.read(proofs.PROOFS, task_id)
-        if task is None or board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
-            return False
-        return act(ProvedTask(task_id, task, proof), board)
-
     def leave(self) -> None:
         """Do nothing, since nobody waits for a whistleblower."""
-
-    def _act(self, proved: ProvedTask, board: Board) -> bool:
-        recovering = partial(self.auditor.recovering, self.demander, proved)
-        in_window = partial(do_unless, lambda: proved.id not in self._in_window)
-        is_resumed = self._is_resumed.get(proved.id, False)
-        duties: list[Work] = []
-        if board.commitments:
-            duties.append(partial(self._reveal, proved.id, proved.task, board))
-        duties.append(partial(recovering, partial(self.auditor.play, proved)))
-        restore_bets = partial(recovering, partial(self.bettor.restore, proved, board))
-        if board.phase == WINDOW:
-            if is_resumed:
-                restore_states = partial(recovering, partial(self._secure_challenged, proved))
-                duties += [partial(in_window, restore_states), partial(in_window, restore_bets)]
-            duties.append(partial(in_window, partial(self._check_and_bet, proved, board)))
-        elif board.phase == REVEALING and is_resumed and not has_challenges(self.session, proved.id):
-            duties.append(restore_bets)  # a dispute's bond is worth more than a bet
-        return do_first(duties)
 
     def _secure_challenged(self, proved: ProvedTask) -> bool:
         """Fetch the lost start of a segment that this account has challenged, and return whether there was one."""
         challenged = list_challenged_segments(self.session, proved.id, proved.spec)
         return any(self.auditor.secure_state(proved, segment) for segment in challenged)
-
-    def _reveal_bets(self, proved: ProvedTask, board: Board) -> bool:
-        return board.phase == REVEALING and self.bettor.act(proved, board)
 
     def _check_and_bet(self, proved: ProvedTask, board: Board) -> bool:
         """Do what is due in a challenge window, and return whether there was anything."""

@@ -2,61 +2,61 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from itertools import starmap
 from math import inf
 from typing import NamedTuple
 
 from solvent.client import NodeUnreachable
 from solvent.ml.training.cancellation import ReplayCancelled, cancelling_if
+from solvent.ml.workers.duties import Duty
+from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.jobs import Jobs, Work
+from solvent.ml.workers.service.session import Session
 from solvent.pacing import due_at
 from solvent.runtime.pallets.tasks import Task
 
-URGENT = -1
-"""The deadline of disputes and demands, which come before everything."""
 
+class PlannedJob(NamedTuple):
+    """The arguments of `Jobs.run`, and the clock height at which the job is due."""
 
-class _Entry(NamedTuple):
     name: bytes
     work: Work
-    deadline: float
-    heavy: bool
+    deadline: float = inf
+    heavy: bool = False
 
 
-class Agenda:
-    """The jobs of one turn. Mutable.
+def plan_jobs(
+    session: Session,
+    tasks: Mapping[bytes, Task],
+    list_duties: Callable[[TaskEntry], Iterable[Duty]],
+    perform: Callable[[TaskEntry, Duty], bool],
+) -> list[PlannedJob]:
+    """Return a job for each duty of these tasks. An error ends only its task's list, and becomes a job that fails.
 
-    None starts before all tasks are planned, so a restarted worker has reserved room for what it owes before it
-    considers anything new.
+    None starts here, so a restarted worker has reserved room for all that it owes before it considers anything new.
     """
-
-    def __init__(self, jobs: Jobs) -> None:
-        self._jobs = jobs
-        self._entries: list[_Entry] = []
-
-    def add(self, name: bytes, work: Work, deadline: float = inf, heavy: bool = False) -> None:
-        """Plan a job that is due at clock height ``deadline``. Its ``name`` begins with its task's id."""
-        self._entries.append(_Entry(name, work, deadline, heavy))
-
-    @contextmanager
-    def planning(self, task_id: bytes) -> Iterator[None]:
-        """Confine an error of this block to one task. It is logged and shown like that of a failed job."""
+    planned = []
+    for entry in starmap(TaskEntry, tasks.items()):
         try:
-            yield
+            for duty in list_duties(entry):
+                may_wait = duty.is_heavy and (duty.deadline == inf or session.may_queue(duty.deadline, duty.blocks))
+                planned.append(PlannedJob(entry.id + duty.job, partial(perform, entry, duty), duty.deadline, may_wait))
         except NodeUnreachable:
             raise
         except Exception as error:
-            self.add(task_id + b"plan", partial(_fail, error))
+            planned.append(PlannedJob(entry.id + b"plan", partial(_fail, error)))
+    return planned
 
-    def start(self) -> bool:
-        """Start the jobs, nearest deadline first, and return whether something was already done."""
-        for entry in sorted(self._entries, key=lambda entry: entry.deadline):
-            with due_at(entry.deadline):
-                if self._jobs.run(entry.name, entry.work, entry.heavy):
-                    return True
-        return False
+
+def start_jobs(jobs: Jobs, planned: Iterable[PlannedJob]) -> bool:
+    """Start the jobs, nearest deadline first, and return whether something was already done."""
+    for job in sorted(planned, key=lambda job: job.deadline):
+        with due_at(job.deadline):
+            if jobs.run(job.name, job.work, job.heavy):
+                return True
+    return False
 
 
 def _fail(error: Exception) -> bool:

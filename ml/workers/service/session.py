@@ -172,7 +172,7 @@ class Session:
         final = self.chain.head().number if is_instant else read(system.FINALIZED)
         return int(max(read(system.CLOCK), min(final, read(system.CLOCK_LIMIT))))
 
-    def may_queue(self, deadline: int, blocks: int) -> bool:
+    def may_queue(self, deadline: float, blocks: int) -> bool:
         """Return whether an accepted job with ``blocks`` until clock height ``deadline`` may still wait for others.
         After a quarter of its time it runs beside them, since a missed deadline is fined."""
         return not self.jobs.heavy or self.chain.read(system.CLOCK) < deadline - blocks * 3 // 4

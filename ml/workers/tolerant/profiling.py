@@ -18,14 +18,6 @@ from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 
 
-def profile_stage(session: Session, task_id: bytes) -> str:
-    """Return the status of this account's profile of a task if something may be due, and otherwise an empty string."""
-    profile: Profile | None = session.chain.read(profiles.PROFILES, ProfileKey(task_id, session.account))
-    if profile is None or profile.status not in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED):
-        return ""
-    return profile.status
-
-
 def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
     """Do a profiling verifier's next duty, unless the previous job just did. Return whether anything was done."""
     session = auditor.session

@@ -1,4 +1,4 @@
-"""Up to 0.6.1, an auditor's methods took the parts of a `ProvedTask` as separate arguments."""
+"""What workers had up to 0.6.1: `profile_stage`, and methods that took the parts of a `ProvedTask` separately."""
 
 from functools import wraps
 from inspect import isfunction, signature
@@ -6,6 +6,17 @@ from types import SimpleNamespace
 from typing import Any
 
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
+from solvent.ml.workers.service.session import Session
+from solvent.runtime.pallets import profiles
+from solvent.runtime.pallets.profiles import Profile, ProfileKey
+
+
+def profile_stage(session: Session, task_id: bytes) -> str:
+    """Return the status of this account's profile of a task if something may be due, and otherwise an empty string."""
+    profile: Profile | None = session.chain.read(profiles.PROFILES, ProfileKey(task_id, session.account))
+    if profile is None or profile.status not in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED):
+        return ""
+    return profile.status
 
 
 def accept_parts(kind: type) -> None:

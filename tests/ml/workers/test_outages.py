@@ -93,6 +93,9 @@ class ProxiedSolver:
         self.until(lambda: self.status(tasks.compute_task_id(spec)) == "assigned")
         return tasks.compute_task_id(spec)
 
+    def accept(self, task: bytes) -> None:
+        self.solver._accept(task, self.direct.read(tasks.TASKS, task))
+
     def status(self, task: bytes) -> str:
         return str(self.direct.read(tasks.TASKS, task).status)
 
@@ -150,7 +153,7 @@ def test_heartbeats_wait_for_a_slow_node_without_delaying_the_training() -> None
 def test_accepted_tasks_are_trained_without_the_node_nearest_deadline_first(proxied: ProxiedSolver) -> None:
     names = [proxied.assign(salt) for salt in (1, 2)]
     for name in reversed(names):
-        proxied.solver._work(name, "assigned")
+        proxied.accept(name)
     proxied.jobs.limit = 0
     proxied.turn()
     proxied.front.is_down, proxied.jobs.limit = True, 1
@@ -169,7 +172,7 @@ def test_a_turn_costs_two_calls_however_many_tasks_wait(
     proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for salt in range(OFFER.capacity):
-        proxied.solver._work(proxied.assign(salt), "assigned")
+        proxied.accept(proxied.assign(salt))
     monkeypatch.setattr(caching, "FRESH_SECONDS", 3600.0)
     proxied.jobs.limit = 0
     for _ in range(2):

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import io
 import threading
+from collections.abc import Iterator
 from unittest.mock import Mock
 
 import pytest
 
 from solvent.client import NodeUnreachable
 from solvent.ml.training.cancellation import stop_if_cancelled
-from solvent.ml.workers.service.agenda import Agenda, Attempts, do_all, do_first, do_unless
+from solvent.ml.workers.duties import Duty
+from solvent.ml.workers.proved_task import TaskEntry
+from solvent.ml.workers.service.agenda import Attempts, do_all, do_first, do_unless, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.telemetry.event_log import EventLog
 
@@ -20,21 +23,32 @@ BROKEN, OTHER = bytes(32), bytes(range(32))
 def test_any_error_in_planning_is_logged_once_and_other_tasks_run() -> None:
     log = EventLog("solver", stream=io.StringIO())
     jobs = ThreadedJobs(1, log)
-    work = Mock(return_value=False)
-    for _ in range(2):
-        agenda = Agenda(jobs)
-        with agenda.planning(BROKEN):
+    perform = Mock(return_value=False)
+
+    def list_duties(entry: TaskEntry) -> Iterator[Duty]:
+        yield Duty("defend")
+        if entry.id == BROKEN:
             raise KeyError("unforeseen")
-        agenda.add(OTHER, work)
-        agenda.start()
+
+    for _ in range(2):
+        start_jobs(jobs, plan_jobs(Mock(), {BROKEN: Mock(), OTHER: Mock()}, list_duties, perform))
         jobs.stop()
-    assert work.call_count == 2
+    assert sorted(call.args[0].id for call in perform.call_args_list) == [BROKEN, BROKEN, OTHER, OTHER]
     assert [(event, fields["task"]) for event, fields in log.recent] == [("refused", BROKEN.hex())]
 
 
 def test_an_outage_is_no_error_of_one_task() -> None:
-    with pytest.raises(NodeUnreachable), Agenda(Mock()).planning(BROKEN):
-        raise NodeUnreachable("down")
+    with pytest.raises(NodeUnreachable):
+        plan_jobs(Mock(), {BROKEN: Mock()}, Mock(side_effect=NodeUnreachable("down")), Mock())
+
+
+def test_jobs_start_by_deadline_and_an_overdue_one_takes_no_slot() -> None:
+    session = Mock(may_queue=lambda deadline, blocks: deadline > blocks)
+    session.jobs.run.return_value = False
+    duties = [Duty("train", deadline, True, 50, job) for deadline, job in ((90, b"late"), (10, b"overdue"))]
+    start_jobs(session.jobs, plan_jobs(session, {OTHER: Mock()}, lambda _: duties, Mock()))
+    started = [(call.args[0], call.args[2]) for call in session.jobs.run.call_args_list]
+    assert started == [(OTHER + b"overdue", False), (OTHER + b"late", True)]
 
 
 def test_a_thread_that_cannot_start_fails_only_its_job(monkeypatch: pytest.MonkeyPatch) -> None:
