@@ -21,7 +21,6 @@ from solvent.caching import CachingClient, last_known
 from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
 from solvent.ml.training.checkpoints.full_checkpoints import list_whole, put_whole
 from solvent.ml.training.checkpoints.loss_log import LOSS_FILE
@@ -60,7 +59,7 @@ from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
 from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant.challenges import answer_reports, find_next_accusation
-from solvent.ml.workers.tolerant.training import SelfCheckingRunner, TooCoarse, explain_risk
+from solvent.ml.workers.tolerant.training import TRAINED_EXACTLY, train_tolerantly
 from solvent.pacing import due_at
 from solvent.proven import read_task
 from solvent.runtime.codec import encode
@@ -84,8 +83,6 @@ REPORTS_SHARE = 10
 """Heartbeats between the first and the last step may cost the solver's fee divided by this."""
 RULES_OF_0_2_0 = 2
 """The newest runtime version that a task of release 0.2.0 can need, as it does for uploaded weights."""
-TRAINED_EXACTLY = "exactly"
-"""The cache entry which records that PyTorch's kernels are too inexact for a tolerant task."""
 
 
 class Solver(HasStrategy):
@@ -311,7 +308,7 @@ class Solver(HasStrategy):
                 runner = task_inputs.allocation.wrap(step_runner, checkpoints)
                 trainer = Trainer(task_inputs, runner, session.log, heartbeat, session.stopped, publisher.add)
                 if step_runner is task_inputs.trainer:
-                    is_trained = task_inputs.allocation.retry(partial(self._train_tolerantly, trainer, task))
+                    is_trained = task_inputs.allocation.retry(partial(self._train_by_mode, trainer, task))
                 else:  # a strategy has replaced the runner
                     is_trained = task_inputs.allocation.retry(trainer.train)
             if is_trained:
@@ -370,33 +367,11 @@ class Solver(HasStrategy):
         """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
         return bool(self.states_url) and find_readers(self.session, task_id) is None
 
-    def _train_tolerantly(self, trainer: Trainer, task: Task) -> bool:
+    def _train_by_mode(self, trainer: Trainer, task: Task) -> bool:
         """Train with PyTorch's kernels while the task allows them and that is safe, and otherwise exactly."""
-        task_inputs = trainer.task_inputs
-        results = self.auditor.result_cache
-        task_id = task_inputs.task
-        spec = task_inputs.spec
-        if spec.mode != tasks.TOLERANT or results.read(task_id, TRAINED_EXACTLY) is not None:
-            return self._train_exactly(trainer)
-        reason = explain_risk(task, self.session.chain.read(system.PARAMETERS).market)
-        if reason:
-            self.session.log.warn("training_exactly", task=task_id.hex(), reason=reason)
-            return trainer.train()
-        meter = self.auditor.reporter.meter(task_id, spec)
-        try:
-            torch_runner = task_inputs.allocation.wrap(task_inputs.tolerant_runner, checkpoint_steps(spec))
-            checking_runner = SelfCheckingRunner(torch_runner, meter, spec, self.session.log, task_inputs.allocation)
-            return replace(trainer, runner=checking_runner).train()
-        except DeviceMissing as error:
-            self.session.log.warn("training_exactly", task=task_id.hex(), reason=str(error))
-            return trainer.train()
-        except TooCoarse as error:
-            self.session.log.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
-            task_inputs.store.forget_after(error.step)
-            results.write(task_id, TRAINED_EXACTLY, b"")
-            return False  # the next turn resumes from that step
-
-    def _train_exactly(self, trainer: Trainer) -> bool:
+        notes = self.auditor.result_cache
+        if task.spec.mode == tasks.TOLERANT and notes.read(trainer.task_inputs.task, TRAINED_EXACTLY) is None:
+            return train_tolerantly(self.auditor, trainer, task)
         if trainer.runner is not trainer.task_inputs.trainer:  # it computes on a cluster
             return trainer.train()
         with keeping_activations(self.session, trainer.task_inputs) as runner:

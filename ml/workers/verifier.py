@@ -15,8 +15,6 @@ from functools import partial
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.admission.dispute_limits import require_playable
-from solvent.ml.workers.audit.commit_reveal import commit_challenge, reveal_challenges
-from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
@@ -29,6 +27,7 @@ from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.tolerant.challenges import challenge_magnitude
 from solvent.ml.workers.tolerant.profiling import continue_profile
 from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
@@ -47,7 +46,6 @@ from solvent.runtime.pallets.proofs.storage import (
     REPLACED,
     REVEALING,
     SEALED,
-    WINDOW,
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
@@ -131,7 +129,7 @@ class Verifier(HasStrategy):
             "open dispute": partial(self._open_dispute, proved, audit),
             "open witness": partial(self._open_witness, proved, audit),
             "expose witness": partial(self._expose, proved, audit),
-            "challenge magnitude": partial(self._object, proved),
+            "challenge magnitude": partial(challenge_magnitude, self.auditor, proved),
             "dispute": partial(self.auditor.play, proved),
             "defend": partial(self._defend, proved),
             "restore states": partial(self._restore, proved, audit),
@@ -345,24 +343,6 @@ class Verifier(HasStrategy):
         self.session.call("proofs", witness.open(shown, self.auditor.list_checked(proved, audit)))
         self.session.log.event("witness_opened", task=proved.id.hex(), witness=shown.hex())
         return True
-
-    def _object(self, proved: ProvedTask) -> bool:
-        """Challenge a segment's magnitude that this verifier has found to be wrong."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, proved.id)
-        if board is None:
-            return False
-        if board.commitments:
-            misstated = self.auditor.recall_misstated(proved)
-        else:
-            misstated = self.auditor.magnitude_checker.find(proved.id, proved.task.attempt)
-        if misstated is None:
-            return False
-        note = proof_note("objected", proved.proof)
-        if board.phase == WINDOW and self.auditor.result_cache.read(proved.id, note) is None:
-            commit_challenge(self.session, proved.id, proved.task.attempt, misstated.segment)
-            self.auditor.result_cache.write(proved.id, note, b"")
-            return True
-        return board.commitments > 0 and reveal_challenges(self.session, proved.id, proved.task, board, misstated)
 
     def _expose(self, proved: ProvedTask, audit: Audit) -> bool:
         """Once the window is over, open the forcing secret and the other witness."""

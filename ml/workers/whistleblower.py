@@ -17,7 +17,6 @@ from functools import partial
 from solvent.ml.workers.admission.declining import downloading_before
 from solvent.ml.workers.audit.commit_reveal import (
     commit_challenge,
-    commit_report_challenge,
     has_challenges,
     list_challenged_segments,
     reveal_challenges,
@@ -35,6 +34,7 @@ from solvent.ml.workers.service.agenda import Attempts, do_unless, plan_jobs, st
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
+from solvent.ml.workers.tolerant.challenges import check_reports
 from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile
 from solvent.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
@@ -233,15 +233,13 @@ class Whistleblower(HasStrategy):
             state = self.auditor.state_before(proved, segment)
             self.auditor.keep_state(proved, segment, state)
 
-        if proved.spec.mode == tasks.TOLERANT:
-            check = self._check_reports
-            segments_to_keep = free_segments
-        else:
-            check = self._check_segments
+        is_tolerant = proved.spec.mode == tasks.TOLERANT
+        segments_to_keep = free_segments
+        if not is_tolerant:
             segments_to_keep = sorted(set(free_segments) & set(self._work_of(proved.id, proved.task, board)))
         missing = _collect_missing(keep, segments_to_keep)
         if not missing:
-            missing = check(proved, board)
+            missing = check_reports(self.auditor, proved, board) if is_tolerant else self._check_segments(proved, board)
 
         has_sent_call = False
         is_waiting = False
@@ -277,26 +275,6 @@ class Whistleblower(HasStrategy):
         if wrong:
             commit_challenge(self.session, proved.id, proved.task.attempt, wrong[0])
             return []
-        return missing
-
-    def _check_reports(self, proved: ProvedTask, board: Board) -> list[StateMissing]:
-        """Replay the verifiers' reports on a tolerant task and its initialisation, which the solver claims exactly, and
-        survey its magnitudes. Challenge the first false claim of each kind, and return the missing states."""
-        if first_segment(proved.spec) == 0 and not self.auditor.holds(proved, 0):
-            commit_challenge(self.session, proved.id, proved.task.attempt, 0)
-            return []
-        missing = []
-        try:
-            false_claim = self.auditor.reporter.find_false_report(proved, board)
-            self.session.log.event("finding", task=proved.id.hex(), confirmed=false_claim is None)
-            if false_claim is not None:
-                commit_report_challenge(self.session, proved.id, proved.task.attempt, *false_claim)
-            self.auditor.magnitude_checker.survey(proved)
-        except StateMissing as error:
-            missing.append(error)
-        misstated = self.auditor.magnitude_checker.find(proved.id, proved.task.attempt)
-        if misstated is not None:
-            commit_challenge(self.session, proved.id, proved.task.attempt, misstated.segment)
         return missing
 
     def _is_worth_it(self, task_id: bytes, task: Task, board: Board) -> bool:

@@ -1,18 +1,20 @@
-"""A tolerant solver's defence: replay a segment that a report accuses, and dispute the false claim."""
+"""Challenging false claims about a tolerant proof: by its accused solver, by a verifier, and by a whistleblower."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
+from solvent.ml.workers.audit.commit_reveal import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.result_cache import proof_note
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.runtime.pallets import proofs, reports
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
-from solvent.runtime.pallets.proofs.storage import ACCUSING
+from solvent.runtime.pallets.proofs.storage import ACCUSING, WINDOW
 from solvent.runtime.pallets.reports import Report, ReportKey
-from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks import Task, first_segment
 
 
 class Accusation(NamedTuple):
@@ -74,3 +76,43 @@ def answer_reports(auditor: Auditor, task_id: bytes, task: Task) -> bool:
         "accused", task=task_id.hex(), segment=segment, verifier=audit.verifier.hex(), found=finding
     )
     return True
+
+
+def challenge_magnitude(auditor: Auditor, proved: ProvedTask) -> bool:
+    """Challenge a segment's magnitude that this verifier has found to be wrong."""
+    board: Board | None = auditor.session.chain.read(proofs.AUDITS, proved.id)
+    if board is None:
+        return False
+    if board.commitments:
+        misstated = auditor.recall_misstated(proved)
+    else:
+        misstated = auditor.magnitude_checker.find(proved.id, proved.task.attempt)
+    if misstated is None:
+        return False
+    note = proof_note("objected", proved.proof)
+    if board.phase == WINDOW and auditor.result_cache.read(proved.id, note) is None:
+        commit_challenge(auditor.session, proved.id, proved.task.attempt, misstated.segment)
+        auditor.result_cache.write(proved.id, note, b"")
+        return True
+    return board.commitments > 0 and reveal_challenges(auditor.session, proved.id, proved.task, board, misstated)
+
+
+def check_reports(auditor: Auditor, proved: ProvedTask, board: Board) -> list[StateMissing]:
+    """Replay the verifiers' reports on a tolerant task and its initialisation, which the solver claims exactly, and
+    survey its magnitudes. Challenge the first false claim of each kind, and return the missing states."""
+    if first_segment(proved.spec) == 0 and not auditor.holds(proved, 0):
+        commit_challenge(auditor.session, proved.id, proved.task.attempt, 0)
+        return []
+    missing = []
+    try:
+        false_claim = auditor.reporter.find_false_report(proved, board)
+        auditor.session.log.event("finding", task=proved.id.hex(), confirmed=false_claim is None)
+        if false_claim is not None:
+            commit_report_challenge(auditor.session, proved.id, proved.task.attempt, *false_claim)
+        auditor.magnitude_checker.survey(proved)
+    except StateMissing as error:
+        missing.append(error)
+    misstated = auditor.magnitude_checker.find(proved.id, proved.task.attempt)
+    if misstated is not None:
+        commit_challenge(auditor.session, proved.id, proved.task.attempt, misstated.segment)
+    return missing

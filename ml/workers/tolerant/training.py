@@ -11,19 +11,24 @@ stake. If the expected loss is too large a part of the fee, the whole task is tr
 
 from __future__ import annotations
 
+import dataclasses
 import secrets
 
 import numpy as np
 
+from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.measuring import Meter
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, State
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.resources.compute import Allocation
+from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters
+from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD
 from solvent.runtime.pallets.tasks import Task, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.pricing import count_audited
@@ -43,6 +48,33 @@ steps and default tolerances. At 30 steps, single models reach 2 % in fp32 and 1
 underestimates longer segments."""
 MAXIMUM_RISK = 0.15
 """The largest expected loss, as a part of the fee."""
+TRAINED_EXACTLY = "exactly"
+"""The cache entry which records that PyTorch's kernels are too inexact for a tolerant task."""
+
+
+def train_tolerantly(auditor: Auditor, trainer: Trainer, task: Task) -> bool:
+    """Train with PyTorch's kernels if that is safe, and return whether the training is complete."""
+    session = auditor.session
+    task_inputs = trainer.task_inputs
+    task_id = task_inputs.task
+    spec = task_inputs.spec
+    reason = explain_risk(task, session.chain.read(system.PARAMETERS).market)
+    if reason:
+        session.log.warn("training_exactly", task=task_id.hex(), reason=reason)
+        return trainer.train()
+    meter = auditor.reporter.meter(task_id, spec)
+    try:
+        torch_runner = task_inputs.allocation.wrap(task_inputs.tolerant_runner, checkpoint_steps(spec))
+        checking_runner = SelfCheckingRunner(torch_runner, meter, spec, session.log, task_inputs.allocation)
+        return dataclasses.replace(trainer, runner=checking_runner).train()
+    except DeviceMissing as error:
+        session.log.warn("training_exactly", task=task_id.hex(), reason=str(error))
+        return trainer.train()
+    except TooCoarse as error:
+        session.log.warn("training_exactly", task=task_id.hex(), step=error.step, reason=str(error))
+        task_inputs.store.forget_after(error.step)
+        auditor.result_cache.write(task_id, TRAINED_EXACTLY, b"")
+        return False  # the next turn resumes from that step
 
 
 def chance_of_failing(task: Task, market: MarketParameters, audits: int) -> float:
