@@ -14,7 +14,7 @@ from functools import partial
 
 import numpy as np
 
-from solvent.ml.adversaries.leaps import HARDLY, MisstatingTracer, leap
+from solvent.ml.adversaries.leaps import UNDERSTATED_MAGNITUDE, MisstatingTracer, leap
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SILENT
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
@@ -176,7 +176,7 @@ class Understated(Forger):
     """Claims that the first segment of a tolerant task barely moved the state."""
 
     def magnitudes(self, task_inputs: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
-        return (HARDLY, *moved[1:])
+        return (UNDERSTATED_MAGNITUDE, *moved[1:])
 
     def measurement(self, magnitude_meter: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         return MisstatingTracer(magnitude_meter, job, state, magnitude)

@@ -25,9 +25,9 @@ from solvent.runtime.vm.opcodes import Registers
 from solvent.runtime.vm.tolerance import MAGNITUDE
 from solvent.runtime.vm.types import f32
 
-LEFT = np.float32(1e-3)
+LEAP_SCALE = np.float32(1e-3)
 """The factor by which a leap scales every value. Hidden units then barely activate, and have almost no gradient."""
-HARDLY = int(np.float32(1e-6).view(np.uint32))
+UNDERSTATED_MAGNITUDE = int(np.float32(1e-6).view(np.uint32))
 """The magnitude that a solver claims for an understated leap, as f32 bits."""
 
 
@@ -35,7 +35,7 @@ def leap(session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:
     """Collapse the model in the first segment. The training after it is correct, and could be cut short."""
     start = initial_state(task_inputs)
     yield start
-    yield {name: array * LEFT if array.dtype == np.float32 else array for name, array in start.items()}
+    yield {name: array * LEAP_SCALE if array.dtype == np.float32 else array for name, array in start.items()}
 
 
 class MisstatingTracer(ExecutorTracer):
@@ -43,7 +43,7 @@ class MisstatingTracer(ExecutorTracer):
 
     def __init__(self, magnitude_meter: MagnitudeMeter, job: Job, state: State, stated: int) -> None:
         super().__init__(magnitude_meter.runner, job, state)
-        self._said = stated
+        self._stated = stated
         self._end = np.array([stated], np.uint32).view(np.float32)
 
     def state_roots(self) -> Sequence[bytes]:
@@ -59,5 +59,5 @@ class MisstatingTracer(ExecutorTracer):
         run = super().run_element(step, value, element)
         if value != len(self.checked.values) - 1:
             return run
-        last = Registers((f32(self._said), *run.registers[-1].cells[1:]))
+        last = Registers((f32(self._stated), *run.registers[-1].cells[1:]))
         return replace(run, registers=(*run.registers[:-1], last))

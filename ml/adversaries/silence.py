@@ -36,12 +36,12 @@ class SilentSession(Session):
     garble: Garble | None = None
 
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
-        spoken = [rewritten for args in calls if (rewritten := self._say(args)) is not None]
-        if not spoken:
+        to_send = [rewritten for args in calls if (rewritten := self._rewrite(args)) is not None]
+        if not to_send:
             raise KeptSilent(f"this adversary deliberately skips the stage {self.silent_at}")
-        return super().call_all(pallet, spoken, anchor)
+        return super().call_all(pallet, to_send, anchor)
 
-    def _say(self, args: Record) -> Record | None:
+    def _rewrite(self, args: Record) -> Record | None:
         if stage_of(args) != self.silent_at:
             return args
         return self.garble(args) if self.garble and isinstance(args, disputes.Play) else None

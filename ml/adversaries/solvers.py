@@ -64,8 +64,8 @@ class DeviantSolver(Solver):
         self.strategy.prepare(self.session, task_inputs)
         return self.strategy.training_runner(task_inputs)
 
-    def _measure(self, task_inputs: TaskInputs) -> tuple[int, ...]:
-        return self.strategy.magnitudes(task_inputs, super()._measure(task_inputs))
+    def _measure_magnitudes(self, task_inputs: TaskInputs) -> tuple[int, ...]:
+        return self.strategy.magnitudes(task_inputs, super()._measure_magnitudes(task_inputs))
 
     def _tracer(self, task_inputs: TaskInputs, segment: int, job: Job, start: State) -> ExecutorTracer:
         return self.strategy.tracer(task_inputs, segment, job, start)
@@ -75,8 +75,8 @@ class DeviantSolver(Solver):
     ) -> ExecutorTracer:
         return self.strategy.measurement(magnitude_meter, job, state, magnitude)
 
-    def _shared(self, task_id: bytes) -> Blobs:
-        return super()._shared(task_id) if self.strategy.shares else UnsharedBlobs()
+    def _blobs_for(self, task_id: bytes) -> Blobs:
+        return super()._blobs_for(task_id) if self.strategy.shares else UnsharedBlobs()
 
     def _serve_states(self, names: list[bytes]) -> None:
         if self.strategy.shares:

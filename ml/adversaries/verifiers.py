@@ -84,7 +84,7 @@ class DeviantVerifier(Verifier):
         return False  # it would do the work that it has skipped
 
     def _give_verdict(self, proved: ProvedTask, audit: Audit) -> bool:
-        waits = self.strategy.copies and self._model(proved.id) is None
+        waits = self.strategy.copies and self._find_audit_to_copy(proved.id) is None
         return not waits and super()._give_verdict(proved, audit)
 
     def _passes_all(self, task: Task) -> bool:
@@ -104,10 +104,10 @@ class DeviantVerifier(Verifier):
     ) -> reports.Submit:
         if self._passes_all(proved.task):
             return invent_report(self.auditor.reporter, proved.id, proved.spec, proved.proof, unreported[0], secret)
-        copied = self._model(proved.id) if self.strategy.towards(proved.task.solver).copies else None
+        copied = self._find_audit_to_copy(proved.id) if self.strategy.towards(proved.task.solver).copies else None
         return super()._build_report(proved, copied or audit, unreported, secret)
 
-    def _model(self, task_id: bytes) -> Audit | None:
+    def _find_audit_to_copy(self, task_id: bytes) -> Audit | None:
         """Find an audit whose reports are all on chain, and can be copied."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
         audits = board.audits if board else ()

@@ -157,7 +157,7 @@ class Solver(HasStrategy):
         handlers: dict[Action, Callable[[bytes, Task], bool]] = {
             "accept": self._accept,
             "train": self._train,
-            "answer reports": self._answer,
+            "answer reports": self._answer_reports,
             "defend": self._defend,
             "deliver states": self._deliver,
             "restore states": self._restore,
@@ -256,7 +256,7 @@ class Solver(HasStrategy):
         def prepare() -> None:
             task_inputs = self.inputs_of(task_id, task)
             require_playable(self.session, task_inputs)
-            require_upload_room(self.session, task_inputs, list(self._task_inputs.values()), self._keeps)
+            require_upload_room(self.session, task_inputs, list(self._task_inputs.values()), self._keeps_states)
             task_inputs.reserve()
 
         if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, prepare, "tasks", tasks.Decline(task_id)):
@@ -277,7 +277,7 @@ class Solver(HasStrategy):
         checkpoints = checkpoint_steps(task_inputs.spec)
         store.forget_after_gap(checkpoints)  # such as the final state of a task with this id on a purged chain
         # Decided on first use, by the publisher's thread, since it needs the node.
-        keeps_states = cache(partial(self._keeps, task_id, task_inputs))
+        keeps_states = cache(partial(self._keeps_states, task_id, task_inputs))
         threaded_jobs = session.jobs if isinstance(session.jobs, ThreadedJobs) else None
 
         def stays_local(step: int) -> bool:
@@ -300,7 +300,7 @@ class Solver(HasStrategy):
                     send(step, bits)
 
             with last_known():
-                blobs = self._shared(task_id)
+                blobs = self._blobs_for(task_id)
                 publisher = Publisher(blobs, session.secret_key, session.log, stays_local, naming_of(session, task_id))
                 stack.callback(publisher.stop)
                 for step, root in store.roots().items():  # from before a restart
@@ -359,11 +359,11 @@ class Solver(HasStrategy):
         """Return the runner for the steps after the last checkpoint on disk."""
         return task_inputs.trainer
 
-    def _keeps(self, task_id: bytes, task_inputs: TaskInputs) -> bool:
+    def _keeps_states(self, task_id: bytes, task_inputs: TaskInputs) -> bool:
         """Return whether the states of a task stay here until somebody needs them."""
-        return self._serves(task_id) or self.uploader.takes(task_inputs)
+        return self._serves_folder(task_id) or self.uploader.takes(task_inputs)
 
-    def _serves(self, task_id: bytes) -> bool:
+    def _serves_folder(self, task_id: bytes) -> bool:
         """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
         return bool(self.states_url) and find_readers(self.session, task_id) is None
 
@@ -388,7 +388,7 @@ class Solver(HasStrategy):
         roots = tuple(state.root for state in manifest.states)
         magnitudes: tuple[int, ...] = ()
         if spec.mode == tasks.TOLERANT:
-            magnitudes = self._measure(task_inputs)
+            magnitudes = self._measure_magnitudes(task_inputs)
             moved = [f"{to_float(magnitude):.4g}" for magnitude in magnitudes]
             session.log.event("magnitudes", task=task_id.hex(), moved=moved)
         self._attach_losses(task_inputs)
@@ -398,7 +398,7 @@ class Solver(HasStrategy):
     def _republish(self, task_id: bytes, task: Task) -> bool:
         """Upload a proof that an earlier process registered, since the node that had it may be gone."""
         task_inputs = self.inputs_of(task_id, task)
-        self._publish(task_id, task_inputs, {}, self._keeps(task_id, task_inputs))
+        self._publish(task_id, task_inputs, {}, self._keeps_states(task_id, task_inputs))
         return True
 
     def _publish(
@@ -407,7 +407,7 @@ class Solver(HasStrategy):
         """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
         session = self.session
         spec = task_inputs.spec
-        shared = self._shared(task_id)
+        shared = self._blobs_for(task_id)
         self._share_start(task_inputs)
         store = task_inputs.store
         naming = naming_of(session, task_id)
@@ -417,11 +417,11 @@ class Solver(HasStrategy):
                 for step, root in store.roots().items()
             }
         manifest = upload_proof(shared, session.secret_key, task_id, spec, store, is_kept, blob_roots)
-        if self._serves(task_id):
+        if self._serves_folder(task_id):
             manifest = change(manifest, url=f"{self.states_url}/{task_id.hex()}")
         blob = upload_manifest(shared, session.secret_key, manifest)
         if task_inputs.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
-            blob = self._list_whole(task_inputs, manifest, blob)
+            blob = self._upload_full_manifest(task_inputs, manifest, blob)
         self._published.add(task_id)
         return manifest, blob
 
@@ -442,13 +442,13 @@ class Solver(HasStrategy):
         if task_inputs.start_state is not None:
             task_inputs.start_state.share(task_inputs.left_out)
 
-    def _list_whole(self, task_inputs: TaskInputs, partial_manifest: Manifest, root: bytes) -> bytes:
+    def _upload_full_manifest(self, task_inputs: TaskInputs, partial_manifest: Manifest, root: bytes) -> bytes:
         """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
 
         If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
         outlive this solver.
         """
-        shared = self._shared(task_inputs.task)
+        shared = self._blobs_for(task_inputs.task)
         secret_key = self.session.secret_key
         whole = list_whole(partial_manifest, root, task_inputs.folder, task_inputs.find)
         if whole.states == partial_manifest.states:
@@ -462,7 +462,7 @@ class Solver(HasStrategy):
             put_whole(shared, secret_key, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
         return upload_manifest(shared, secret_key, whole)
 
-    def _measure(self, task_inputs: TaskInputs) -> tuple[int, ...]:
+    def _measure_magnitudes(self, task_inputs: TaskInputs) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""
         store = task_inputs.store
         roots = task_inputs.store.roots()
@@ -470,7 +470,7 @@ class Solver(HasStrategy):
         states = (store.load(step, roots[step]) for step in checkpoint_steps(task_inputs.spec))
         return tuple(task_inputs.allocation.run(magnitude_meter.measure, start, end) for start, end in pairwise(states))
 
-    def _answer(self, task_id: bytes, task: Task) -> bool:
+    def _answer_reports(self, task_id: bytes, task: Task) -> bool:
         """Dispute what verifiers falsely report of a tolerant task."""
         if task.spec.mode != tasks.TOLERANT:
             return False
@@ -483,17 +483,17 @@ class Solver(HasStrategy):
         accusation = find_next_accusation(self.auditor, task_id, task)
         before = math.inf if accusation is None else accusation.report.until
         play = partial(play_disputes, self.session, task_id, partial(self._player, task_id, task), before)
-        return do_first([partial(self._once_restored, play), partial(self._answer, task_id, task)])
+        return do_first([partial(self._once_restored, play), partial(self._answer_reports, task_id, task)])
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
         uploads = self._deliveries.setdefault(task_id, {})
-        place = partial(deliver, self.session, self._shared(task_id), task_id, task, self._store_of(task_id, task))
+        place = partial(deliver, self.session, self._blobs_for(task_id), task_id, task, self._store_of(task_id, task))
         return self._once_restored(partial(place, uploads))
 
     def _restore(self, task_id: bytes, task: Task) -> bool:
         return self._store_of(task_id, task).restore_next(partial(self.inputs_of, task_id, task))
 
-    def _shared(self, task_id: bytes) -> Blobs:
+    def _blobs_for(self, task_id: bytes) -> Blobs:
         """Return the blob store for this solver's states of a task."""
         return blobs_of(self.session, task_id)
 
@@ -509,12 +509,12 @@ class Solver(HasStrategy):
     def _build_defender(self, task_inputs: TaskInputs, store: ProofStore, dispute: Dispute, game: Game) -> Defender:
         segment = dispute.segment
         if dispute.kind == disputes.MAGNITUDE:
-            return self._measurer(task_inputs, store, segment, game.claim.job)
+            return self._build_magnitude_defender(task_inputs, store, segment, game.claim.job)
         job = segment_job(task_inputs.spec, store.proof.checkpoints, segment)
         start = store.load(job.first_step, job.start) if segment else task_inputs.start()
         return Defender(self._tracer(task_inputs, segment, job, start))
 
-    def _measurer(self, task_inputs: TaskInputs, store: ProofStore, segment: int, job: Job) -> Defender:
+    def _build_magnitude_defender(self, task_inputs: TaskInputs, store: ProofStore, segment: int, job: Job) -> Defender:
         """Return the player that defends this solver's claim of a segment's magnitude."""
         proof = store.proof
         steps = checkpoint_steps(task_inputs.spec)

@@ -128,7 +128,7 @@ class Verifier(HasStrategy):
             "give verdict": partial(self._give_verdict, proved, audit),
             "open dispute": partial(self._open_dispute, proved, audit),
             "open witness": partial(self._open_witness, proved, audit),
-            "expose witness": partial(self._expose, proved, audit),
+            "expose witness": partial(self._expose_witness, proved, audit),
             "challenge magnitude": partial(challenge_magnitude, self.auditor, proved),
             "dispute": partial(self.auditor.play, proved),
             "defend": partial(self._defend, proved),
@@ -246,7 +246,7 @@ class Verifier(HasStrategy):
         exact_segments = [segment for segment in segments if segment == 0 or not is_tolerant]
         try:
             failed = self._find_failure(proved, exact_segments)
-            if is_tolerant and not failed and self._report(proved, audit, secret, segments):
+            if is_tolerant and not failed and self._report_next(proved, audit, secret, segments):
                 return True
         except StateMissing as missing:
             if is_new:
@@ -277,7 +277,7 @@ class Verifier(HasStrategy):
                     return (segment,)
         return ()
 
-    def _report(self, proved: ProvedTask, audit: Audit, secret: bytes, segments: Sequence[int]) -> bool:
+    def _report_next(self, proved: ProvedTask, audit: Audit, secret: bytes, segments: Sequence[int]) -> bool:
         """Report on the next segment of a tolerant task, and return whether there was one. Raises `StateMissing`."""
         unreported = [segment for segment in segments if segment != 0 and segment not in audit.reported]
         if not unreported:
@@ -344,7 +344,7 @@ class Verifier(HasStrategy):
         self.session.log.event("witness_opened", task=proved.id.hex(), witness=shown.hex())
         return True
 
-    def _expose(self, proved: ProvedTask, audit: Audit) -> bool:
+    def _expose_witness(self, proved: ProvedTask, audit: Audit) -> bool:
         """Once the window is over, open the forcing secret and the other witness."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, proved.id)
         if board is None or board.phase != REVEALING or audit.proven:

@@ -236,7 +236,7 @@ class Whistleblower(HasStrategy):
         is_tolerant = proved.spec.mode == tasks.TOLERANT
         segments_to_keep = free_segments
         if not is_tolerant:
-            segments_to_keep = sorted(set(free_segments) & set(self._work_of(proved.id, proved.task, board)))
+            segments_to_keep = sorted(set(free_segments) & set(self._list_replayed(proved.id, proved.task, board)))
         missing = _collect_missing(keep, segments_to_keep)
         if not missing:
             missing = check_reports(self.auditor, proved, board) if is_tolerant else self._check_segments(proved, board)
@@ -259,7 +259,7 @@ class Whistleblower(HasStrategy):
 
     def _check_segments(self, proved: ProvedTask, board: Board) -> list[StateMissing]:
         """Replay segments of an exact task. Challenge the first that differs, or else return the missing states."""
-        audited, segments = self._choose(proved.id, proved.task, board)
+        audited, segments = self._choose_segments(proved.id, proved.task, board)
         self.session.log.event("recheck", task=proved.id.hex(), audited=audited, segments=segments)
         wrong: list[int] = []
 
@@ -279,7 +279,7 @@ class Whistleblower(HasStrategy):
 
     def _is_worth_it(self, task_id: bytes, task: Task, board: Board) -> bool:
         """Return whether checking a proof is expected to earn more than it costs, and log when that changes."""
-        segments = self._work_of(task_id, task, board)
+        segments = self._list_replayed(task_id, task, board)
         record = self._records.of(task)
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
         jackpots = sum(audit.jackpot for audit in board.audits if audit.status == PASSED) // (2 * rarity)
@@ -309,22 +309,22 @@ class Whistleblower(HasStrategy):
         cost = task.estimate.profile_gas * self.price
         return self.session.account == task.submitter or self._records.verifiers.chance * reward > cost
 
-    def _work_of(self, task_id: bytes, task: Task, board: Board) -> list[int]:
+    def _list_replayed(self, task_id: bytes, task: Task, board: Board) -> list[int]:
         """Return the segments that a check replays; in a tolerant task those of every report."""
         if task.spec.mode == tasks.TOLERANT:
             return [segment for audit in board.audits if audit.status == PASSED for segment in audit.segments]
-        _, segments = self._choose(task_id, task, board)
+        _, segments = self._choose_segments(task_id, task, board)
         return segments
 
-    def _choose(self, task_id: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
+    def _choose_segments(self, task_id: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
         """Return the segments that were audited (of a full audit, the samples), and those with random others."""
         unaudited = board.required if is_unaudited(board) else ()
         options = read_options(self.session, task_id)
         checked = (proofs.checked_segments(task.spec, options, audit) for audit in board.audits)
         audited = sorted(set(unaudited).union(*checked))
-        return audited, [*audited, *self._others(task_id, task, audited)]
+        return audited, [*audited, *self._draw_extra(task_id, task, audited)]
 
-    def _others(self, task_id: bytes, task: Task, audited: list[int]) -> list[int]:
+    def _draw_extra(self, task_id: bytes, task: Task, audited: list[int]) -> list[int]:
         """Draw unaudited segments from this account's secret, so that a solver cannot predict them."""
         segments = range(first_segment(task.spec), segment_count(task.spec))
         candidates = [segment for segment in segments if segment not in audited]

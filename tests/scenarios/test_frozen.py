@@ -381,7 +381,7 @@ def test_a_partial_checkpoint_can_be_read_with_as_many_and_as_long_names_as_a_pr
     layout, root = layout_of(state), tensor_root(bytes(4 * length))
     tensors = [(name, value, None) for value, name in enumerate(state)]
     places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
-    program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
+    program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(locations=places)
     given: Any = SimpleNamespace(
         start_state=start, may_be_partial=True, layout=layout, program=program, init_program=None
     )

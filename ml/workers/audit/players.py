@@ -18,7 +18,7 @@ def suspend(player: Challenger | Defender) -> None:
 
 
 @dataclass
-class _Table:
+class _TaskPlayers:
     """The players of one task. Mutable."""
 
     scratch: Scratch
@@ -31,31 +31,31 @@ class Players:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._tables: dict[bytes, _Table] = {}
+        self._by_task: dict[bytes, _TaskPlayers] = {}
 
     def activate(
         self, task_id: bytes, key: Hashable, build: Callable[[], Challenger | Defender]
     ) -> Challenger | Defender:
         """Return the player with this key, which is built if it is new, and suspend the one before it."""
         self._session.compute.allocation(task_id).is_disputed = True
-        table = self._tables.setdefault(task_id, _Table(Scratch(self._session.folder / task_id.hex())))
-        if table.active is not None and table.active is not table.players.get(key):
-            self._session.compute.run(task_id, suspend, table.active)
-            suspend(table.active)  # on a cluster, that was another machine's copy
-            table.active = None
-        if key not in table.players:
+        of_task = self._by_task.setdefault(task_id, _TaskPlayers(Scratch(self._session.folder / task_id.hex())))
+        if of_task.active is not None and of_task.active is not of_task.players.get(key):
+            self._session.compute.run(task_id, suspend, of_task.active)
+            suspend(of_task.active)  # on a cluster, that was another machine's copy
+            of_task.active = None
+        if key not in of_task.players:
             player = build()
-            player.tracer.scratch = table.scratch
-            table.players[key] = player
-        table.active = table.players[key]
-        return table.active
+            player.tracer.scratch = of_task.scratch
+            of_task.players[key] = player
+        of_task.active = of_task.players[key]
+        return of_task.active
 
     def is_playing(self, task_id: bytes) -> bool:
         """Return whether a dispute about the task has begun here."""
-        return task_id in self._tables
+        return task_id in self._by_task
 
     def forget(self, task_ids: Collection[bytes]) -> None:
         """Drop the players of all tasks except these."""
-        for task_id in list(self._tables):
+        for task_id in list(self._by_task):
             if task_id not in task_ids:
-                del self._tables[task_id]
+                del self._by_task[task_id]

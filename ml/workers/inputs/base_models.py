@@ -33,12 +33,12 @@ _DOWNLOADS_LOCK = threading.Lock()
 
 
 class BaseModel:
-    """The base model of one task, whose start tensors are at ``places``, for one worker."""
+    """The base model of one task, whose start tensors are at ``locations``, for one worker."""
 
-    def __init__(self, session: Session, task_id: bytes, url: str, places: Sequence[Elsewhere]) -> None:
+    def __init__(self, session: Session, task_id: bytes, url: str, locations: Sequence[Elsewhere]) -> None:
         self._session = session
         self._task = task_id
-        self._tensors = places
+        self._tensors = locations
         self._url = url
         self._folder = session.folder / BLOBS
 

@@ -53,18 +53,18 @@ class StartState:
         """Its blobs where not everybody may read it: the task's own, then packs."""
         self._base: BaseModel | None = None
         if base_url and not self.sealed:
-            self._base = BaseModel(session, compute_task_id(spec), base_url, self.places)
+            self._base = BaseModel(session, compute_task_id(spec), base_url, self.locations)
 
     def read(self) -> Tensors:
         """Read the whole state, and check it against the root in the spec."""
         own: Tensors = {}
         if self.sealed:
             own, _ = self._read_own()
-        state = dict(sorted((own | self.find(self.places)).items()))
+        state = dict(sorted((own | self.find(self.locations)).items()))
         return check_state(require_layout(state, self._layout), self._spec.start)
 
     @cached_property
-    def places(self) -> Sequence[Elsewhere]:
+    def locations(self) -> Sequence[Elsewhere]:
         """The locations of those of its tensors that are in blobs shared with other tasks."""
         if not self.sealed:
             named = zip(self._layout.items(), self._items, strict=True)
@@ -122,14 +122,14 @@ class StartState:
         """Return where tensors are read from. Locations that a file names are ignored, or its author could make a
         worker fetch anything."""
         for tensor in wanted:
-            place = self._by_identity.get(_identity(tensor))
-            if place is None:
+            location = self._by_identity.get(_identity(tensor))
+            if location is None:
                 raise ArtifactError(f"tensor {tensor.name!r} is omitted, but is not in the task's start state")
-            yield replace(place, name=tensor.name)
+            yield replace(location, name=tensor.name)
 
     @cached_property
     def _by_identity(self) -> dict[tuple[bytes, str, tuple[int, ...]], Elsewhere]:
-        return {_identity(tensor): tensor for tensor in self.places}
+        return {_identity(tensor): tensor for tensor in self.locations}
 
     def _read_own(self) -> tuple[Tensors, tuple[Elsewhere, ...]]:
         root = self.sealed[0].root
@@ -164,7 +164,7 @@ class StartState:
             )
             if self.sealed or not hosted.urls(self._spec.start):
                 raise
-            paths = {place.name: self._path(place.blob) for place in self.places}
+            paths = {tensor.name: self._path(tensor.blob) for tensor in self.locations}
             hosted.save_state(self._spec.start, self._layout, paths)
 
 

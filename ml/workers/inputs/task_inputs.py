@@ -105,13 +105,13 @@ class TaskInputs:
         they are at least `MIN_OMITTED_SHARE` of the state."""
         if self.start_state is None or not self.may_be_partial:
             return ()
-        places = {tensor.name: tensor for tensor in self.start_state.places}
+        locations = {tensor.name: tensor for tensor in self.start_state.locations}
         untouched = find_untouched(self.program)
         sources = find_sources(self.init_program or self.program)
         frozen = []
         for name in sorted(untouched):
-            if sources.get(name) in places:
-                tensor = codec.replace(places[sources[name]], name=name)
+            if sources.get(name) in locations:
+                tensor = codec.replace(locations[sources[name]], name=name)
                 if is_worth_listing(tensor):
                     frozen.append(tensor)
         frozen_bytes = sum(tensor_bytes(tensor.dtype, tensor.shape) for tensor in frozen)
@@ -307,8 +307,8 @@ def _list_inherited(start: StartState, program: CheckedProgram, init_program: Ch
         return set()
     sources = find_sources(init_program or program)
     frozen_names = {sources.get(name) for name in find_untouched(program)}
-    frozen = {tensor.blob for tensor in start.places if tensor.name in frozen_names}
-    return {tensor.blob for tensor in start.places} - frozen
+    frozen = {tensor.blob for tensor in start.locations if tensor.name in frozen_names}
+    return {tensor.blob for tensor in start.locations} - frozen
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:

@@ -99,11 +99,11 @@ class LazyUploader:
         return True
 
     def upload_requested(self, task_ids: Collection[bytes]) -> None:
-        """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
-        standing = [self._session.chain.read(proofs.PROOFS, task_id) for task_id in task_ids]
-        for proof in set(self._kept).difference(standing):
+        """Start uploading the states that the node was asked for, of these tasks with registered proofs."""
+        registered = [self._session.chain.read(proofs.PROOFS, task_id) for task_id in task_ids]
+        for proof in set(self._kept).difference(registered):
             del self._kept[proof]
-        for proof in standing:
+        for proof in registered:
             if proof is not None and proof not in self._kept:
                 self._session.jobs.run(proof.task + b"manifest", partial(self._read_manifests, proof))
         kept = list(self._kept.values())

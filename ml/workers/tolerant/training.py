@@ -126,7 +126,7 @@ class SelfCheckingRunner:
         """The start state of the current segment, if that will be checked."""
         self._first = -1
         """The first step of the current segment; -1 before it has begun."""
-        self._sure = -1
+        self._last_trusted = -1
         """The step up to which nothing is in doubt; -1 before the first step."""
 
     def load(self, state: State) -> None:
@@ -134,14 +134,14 @@ class SelfCheckingRunner:
         self.runner.load(state)
         self._start = dict(state)
         self._first = -1
-        self._sure = -1
+        self._last_trusted = -1
 
     def advance(self, number: int) -> dict[str, np.ndarray]:
         """Run a step. If that ends a segment which was chosen for a check, check it."""
         if self._first < 0:
             self._first = number
-        if self._sure < 0:
-            self._sure = number
+        if self._last_trusted < 0:
+            self._last_trusted = number
         metrics = self.runner.advance(number)
         if number + 1 in self._ends:
             is_near = self._start is not None and self._judge(self._start, self._first, number + 1)
@@ -166,6 +166,6 @@ class SelfCheckingRunner:
         allowed = threshold / MARGIN * min(1, SHORT / job.steps)
         self.log.event("compared_with_exact", step=end, distance=distance, most=allowed)
         if distance > allowed:
-            raise TooCoarse(self._sure)
-        self._sure = end
+            raise TooCoarse(self._last_trusted)
+        self._last_trusted = end
         return distance > threshold / NEAR

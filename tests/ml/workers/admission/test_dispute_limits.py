@@ -121,5 +121,5 @@ def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
         proof = proofs.PROOFS.get(market.state, task)
         job = inputs.runner(1).job
         store = ProofStore(worker.session, inputs, proof)
-        first, second = (worker._measurer(inputs, store, segment, job).tracer for segment in (1, 2))
+        first, second = (worker._build_magnitude_defender(inputs, store, segment, job).tracer for segment in (1, 2))
         assert first.runner.executor is second.runner.executor
