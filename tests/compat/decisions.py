@@ -25,8 +25,8 @@ from solvent.runtime.pallets import tasks
 from tests.support.sealed import unpack_release
 
 RELEASED_MODULES = ("deduplication", "identity", "fingerprint", "reused_task", "seeds")
-TODAYS_MODULES = RELEASED_MODULES
-TODAYS_PACKAGE = "solvent.ml.submitter.train_call"
+TODAYS_MODULES = ("search", "identity", "fingerprint", "reused_task", "seeds")
+TODAYS_PACKAGE = "solvent.ml.submitter.train_call.reuse"
 FINGERPRINT_FILE = "fingerprint.json"
 CHAIN = bytes(32)
 BASE = b"b" * 32

@@ -205,7 +205,7 @@ def test_solvent_train_continues_and_pays_once(files: Path, notebook: Notebook, 
 def test_solvent_train_does_not_pay_again_where_0_4_0_restarted(files: Path, notebook: Notebook, base: bytes) -> None:
     with pytest.MonkeyPatch.context() as patches:
         patches.setattr(
-            "solvent.ml.submitter.train_call.earlier_releases.shuffled_calls.find_released_base", lambda *_: None
+            "solvent.ml.submitter.train_call.reuse.earlier_releases.shuffled_calls.find_released_base", lambda *_: None
         )
         train(notebook, files / "in_order.py", base)
     train(notebook, files / "in_order.py", base)

@@ -23,7 +23,8 @@ from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call import fingerprint, plain_adapter
+from solvent.ml.submitter.train_call import plain_adapter
+from solvent.ml.submitter.train_call.reuse import fingerprint
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs

@@ -19,4 +19,4 @@ class LaterRequest(Request):
 def change_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make other programs that compute the same bits: element-wise operations are no longer fused."""
     monkeypatch.setattr("solvent.ml.capture.graph.builder.fuse", lambda draft: None)
-    monkeypatch.setattr("solvent.ml.submitter.train_call.fingerprint.COMPILER", ("ml/capture/graph/builder.py",))
+    monkeypatch.setattr("solvent.ml.submitter.train_call.reuse.fingerprint.COMPILER", ("ml/capture/graph/builder.py",))

@@ -22,7 +22,6 @@ from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL, take_fingerprint
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed
 from solvent.ml.submitter.train_call.optimizer_state import (
     advance_scheduler,
@@ -31,7 +30,8 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.seeds import TASK_SEEDS, derive_task_seed, find_user_seed
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, take_fingerprint
+from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_task_seed, find_user_seed
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init, digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors

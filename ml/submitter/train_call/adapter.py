@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 
 

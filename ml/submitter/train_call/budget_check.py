@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 from solvent.ml.submitter.engine.early_refusal import estimate_quote
 from solvent.ml.submitter.plan import Plan, Single, Stops
 from solvent.ml.submitter.train_call.call import Payer
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining
 from solvent.ml.submitter.train_call.open_run import require_within_cap
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import BundleRecord
 

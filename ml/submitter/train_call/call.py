@@ -34,7 +34,6 @@ from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, load_weights
 from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
-from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
@@ -51,7 +50,8 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.seeds import find_user_seed, mark_stream
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
+from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 

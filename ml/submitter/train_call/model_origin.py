@@ -21,7 +21,7 @@ from solvent.client import Client
 from solvent.ml.submitter.accounting.journal import Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.fingerprint import FIRST_CALL
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks

@@ -15,8 +15,8 @@ from solvent.ml.submitter.tasks.results import Trained, describe_loss_rows
 from solvent.ml.submitter.train_call.adapter import Adapter
 from solvent.ml.submitter.train_call.call import TrainingCall, follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining
-from solvent.ml.submitter.train_call.earlier_releases.shuffled_calls import find_shuffled_training
+from solvent.ml.submitter.train_call.reuse.earlier_releases.shuffled_calls import find_shuffled_training
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle

@@ -23,11 +23,11 @@ from solvent.ml.submitter.train_call.budget_check import identify_within_budget
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.compilation import compile_training
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training
-from solvent.ml.submitter.train_call.earlier_releases.borrowed_seeds import find_borrowed_seed
-from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import requesting_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
+from solvent.ml.submitter.train_call.reuse.earlier_releases.borrowed_seeds import find_borrowed_seed
+from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import requesting_training
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 

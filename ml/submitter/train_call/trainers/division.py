@@ -32,7 +32,7 @@ from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes

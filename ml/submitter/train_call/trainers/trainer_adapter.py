@@ -32,8 +32,8 @@ from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.call import TrainingCall, await_round, follow_round
 from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining
-from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import continuing_earlier_release
+from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import continuing_earlier_release
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights

@@ -25,14 +25,6 @@ from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_pla
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.deduplication import read_live_task
-from solvent.ml.submitter.train_call.earlier_releases.earlier_calls import REARRANGED, is_arranged_alike, rearrange
-from solvent.ml.submitter.train_call.fingerprint import (
-    Fingerprint,
-    is_from_earlier_release,
-    read_fingerprint,
-    take_fingerprint,
-)
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
 from solvent.ml.submitter.train_call.open_run import reopen
 from solvent.ml.submitter.train_call.optimizer_state import (
@@ -41,6 +33,18 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
+from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import (
+    REARRANGED,
+    is_arranged_alike,
+    rearrange,
+)
+from solvent.ml.submitter.train_call.reuse.fingerprint import (
+    Fingerprint,
+    is_from_earlier_release,
+    read_fingerprint,
+    take_fingerprint,
+)
+from solvent.ml.submitter.train_call.reuse.search import read_live_task
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset, default_collate
 import solvent
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.errors import TrainingDiffers
-from solvent.ml.submitter.train_call.earlier_releases import earlier_calls
+from solvent.ml.submitter.train_call.reuse.earlier_releases import earlier_calls
 from solvent.runtime.errors import SolventError
 from tests.ml.samples.rare_noise import RareNoise
 from tests.support.notebook import Notebook

@@ -24,7 +24,6 @@ from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.fingerprint import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.model_origin import remember_optimizer_state
 from solvent.ml.submitter.train_call.optimizer_state import (
     digest_optimizer_roots,
@@ -33,6 +32,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
+from solvent.ml.submitter.train_call.reuse.fingerprint import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.ml.submitter.train_call.fingerprint import COMPILER, TRACER, digest_sources
+from solvent.ml.submitter.train_call.reuse.fingerprint import COMPILER, TRACER, digest_sources
 
 
 @pytest.mark.parametrize("pattern", [*TRACER, *COMPILER])

@@ -22,7 +22,8 @@ from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weight
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
-from solvent.ml.submitter.train_call import fingerprint, identity, stages, user_objects
+from solvent.ml.submitter.train_call import stages, user_objects
+from solvent.ml.submitter.train_call.reuse import fingerprint, identity
 from solvent.ml.training import atomic_files, hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared

@@ -26,7 +26,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.task_files import ROOT, tasks_folder
-from solvent.ml.submitter.train_call.earlier_releases.request_text import describe_terms
+from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle

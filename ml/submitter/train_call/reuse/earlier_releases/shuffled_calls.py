@@ -17,9 +17,9 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.inputs.shuffled_loaders import find_released_base, resumes_released
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import compile_training
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining, identify_training, read_live_task
-from solvent.ml.submitter.train_call.fingerprint import read_fingerprint
-from solvent.ml.submitter.train_call.identity import decode_spec
+from solvent.ml.submitter.train_call.reuse.fingerprint import read_fingerprint
+from solvent.ml.submitter.train_call.reuse.identity import decode_spec
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training, read_live_task
 from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.terminal import print_line

@@ -14,7 +14,8 @@ from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.fingerprint import (
+from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
+from solvent.ml.submitter.train_call.reuse.fingerprint import (
     FIRST_CALL,
     SINGLE_TASK,
     UNKNOWN_WEIGHTS,
@@ -22,8 +23,7 @@ from solvent.ml.submitter.train_call.fingerprint import (
     digest_compiled,
     read_fingerprint,
 )
-from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
-from solvent.ml.submitter.train_call.seeds import NOTHING_DRAWN
+from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.codec import decode

@@ -12,7 +12,7 @@ import torch
 
 from solvent.ml.capture.frontends.trainers.random_streams import draw_words
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.train_call.fingerprint import Fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import Fingerprint
 
 CHOSEN_SEEDS = 2**32
 """A seed below this is the user's. PyTorch starts each process with a random one of 64 bits."""

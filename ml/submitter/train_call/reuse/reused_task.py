@@ -6,14 +6,14 @@ from dataclasses import replace
 
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.deduplication import EarlierTask, RequestedTraining, is_first_part
-from solvent.ml.submitter.train_call.fingerprint import (
+from solvent.ml.submitter.train_call.reuse.fingerprint import (
     FIRST_CALL,
     UNKNOWN_WEIGHTS,
     Fingerprint,
     read_fingerprint,
     write_fingerprint,
 )
+from solvent.ml.submitter.train_call.reuse.search import EarlierTask, RequestedTraining, is_first_part
 from solvent.ml.submitter.train_call.user_objects import warn_of_difference
 from solvent.terminal import print_line
 

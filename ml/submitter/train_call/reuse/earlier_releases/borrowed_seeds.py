@@ -11,9 +11,9 @@ from typing import Any
 
 from solvent.keys import account_of
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.deduplication import read_live_task
-from solvent.ml.submitter.train_call.fingerprint import UNKNOWN_WEIGHTS, digest_start, read_fingerprint
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed, list_recorded_runs
+from solvent.ml.submitter.train_call.reuse.fingerprint import UNKNOWN_WEIGHTS, digest_start, read_fingerprint
+from solvent.ml.submitter.train_call.reuse.search import read_live_task
 
 
 def find_borrowed_seed(call: TrainingCall, initial: Any) -> RecordingSeed | None:

@@ -18,10 +18,10 @@ from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.samples.loaders import find_loader
 from solvent.ml.submitter.accounting.task_names import Note, read_notes
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.deduplication import RequestedTraining, read_live_task
-from solvent.ml.submitter.train_call.fingerprint import is_from_earlier_release, read_fingerprint
-from solvent.ml.submitter.train_call.identity import decode_spec
 from solvent.ml.submitter.train_call.optimizer_state import without_state
+from solvent.ml.submitter.train_call.reuse.fingerprint import is_from_earlier_release, read_fingerprint
+from solvent.ml.submitter.train_call.reuse.identity import decode_spec
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, read_live_task
 from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects, warn_of_difference
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line

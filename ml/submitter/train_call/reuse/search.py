@@ -21,13 +21,13 @@ from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.call import TrainingCall, is_in_series
 from solvent.ml.submitter.train_call.compilation import CompiledTraining
-from solvent.ml.submitter.train_call.fingerprint import (
+from solvent.ml.submitter.train_call.reuse.fingerprint import (
     SINGLE_TASK,
     digest_start_bytes,
     read_fingerprint,
     take_fingerprint,
 )
-from solvent.ml.submitter.train_call.identity import TrainingIdentity, decode_spec
+from solvent.ml.submitter.train_call.reuse.identity import TrainingIdentity, decode_spec
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task
