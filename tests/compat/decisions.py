@@ -25,7 +25,7 @@ from solvent.runtime.pallets import tasks
 from tests.support.sealed import unpack_release
 
 RELEASED_MODULES = ("deduplication", "identity", "fingerprint", "reused_task", "seeds")
-TODAYS_MODULES = ("search", "identity", "fingerprint", "reused_task", "seeds")
+TODAYS_MODULES = ("decision", "search", "identity", "stored_tasks", "fingerprint", "reused_task")
 TODAYS_PACKAGE = "solvent.ml.submitter.train_call.reuse"
 FINGERPRINT_FILE = "fingerprint.json"
 CHAIN = bytes(32)

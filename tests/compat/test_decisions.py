@@ -14,7 +14,7 @@ import pytest
 
 from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.train_call import open_run, stages
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
+from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec
 from tests.compat.decisions import FINGERPRINT_FILE, Answer, Code, Machines, load_released, load_today
 from tests.compat.surface import DATA
 from tests.support.archives import extract_tar

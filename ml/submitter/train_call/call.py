@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
@@ -52,6 +51,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 )
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
+from solvent.ml.submitter.train_call.reuse.stored_tasks import is_in_series
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 
@@ -184,11 +184,6 @@ class TrainingCall:
     def certify(self) -> None:
         """Write the certified folder of the model or, if the user named none, print how to get one."""
         self.certified.finish(self.payer.client, self.model, self.origin)
-
-
-def is_in_series(task_name: str, name: str) -> bool:
-    """Return whether a task is from a loop of calls with one ``name``, as ``mnist-2.1`` is for ``mnist``."""
-    return re.fullmatch(rf"{re.escape(name)}(-\d+)?(\.\d+)?", task_name) is not None
 
 
 def await_round(run: Run, number: int, display: TrainingBar, validate: Callable[[], None] = lambda: None) -> None:

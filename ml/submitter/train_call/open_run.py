@@ -32,12 +32,12 @@ from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.certified_folder import require_certifiable
 from solvent.ml.submitter.train_call.confirmation import choose_limit, confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
+from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
 from solvent.ml.submitter.train_call.reuse.earlier_releases.interrupted_calls import keep_first_format
-from solvent.ml.submitter.train_call.reuse.fingerprint import write_fingerprint
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
-from solvent.ml.submitter.train_call.reuse.search import LOST, EarlierTask, RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.seeds import derive_task_seed
+from solvent.ml.submitter.train_call.reuse.stored_tasks import LOST, decode_spec, read_live_task, write_fingerprint
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks

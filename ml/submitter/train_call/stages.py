@@ -7,7 +7,6 @@ continues where the first call stopped.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,9 +14,6 @@ from typing import Any
 
 from solvent.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
-from solvent.ml.patching import assigning
-from solvent.ml.samples.global_generators import GeneratorStates
-from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
@@ -25,8 +21,7 @@ from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
-from solvent.ml.submitter.train_call.reuse.earlier_releases.borrowed_seeds import find_borrowed_seed
-from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import requesting_training
+from solvent.ml.submitter.train_call.reuse.readings import read_call
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 from solvent.ml.submitter.train_call.user_objects import UserObjects
@@ -49,8 +44,8 @@ def run_stages(adapter: Adapter) -> Any:
             else:
                 with adapter.reading_data():
                     # 2. Describe. A repeated call records the same batches, because it has the first call's seed.
-                    # 3. Compile and identify. Both stages may be repeated, to find an earlier release's payment.
-                    requested = _request_under_borrowed_seed(adapter) or _request(adapter, adapter.contexts)
+                    # 3. Compile and identify. Both stages may be repeated, to read the call as it was paid for.
+                    requested = read_call(adapter, partial(_identify, adapter))
                     adapter.adopt(requested)
                     objects = requested.objects
 
@@ -93,36 +88,11 @@ def build_adapter(
     return TrainerAdapter(call, loop, {**arguments.settings, "metrics": metrics})
 
 
-def _request(adapter: Adapter, contexts: ExitStack) -> RequestedTraining:
-    """Describe and identify the call's training. The later stages must run within the ``contexts``."""
-    return contexts.enter_context(requesting_training(adapter.call, adapter.describe, partial(_identify, adapter)))
-
-
-def _request_under_borrowed_seed(adapter: Adapter) -> RequestedTraining | None:
-    """Return the training on the batches of another seed than the script's, if an earlier release has paid for that."""
-    call = adapter.call
-    borrowed = find_borrowed_seed(call, adapter.initial)
-    if borrowed is None:
-        return None
-    generators = GeneratorStates.read()
-    with ExitStack() as contexts, suppress(BudgetExceeded):  # which only an unpaid training raises
-        contexts.enter_context(assigning(call, seed=borrowed, folder=call.folder / "borrowed"))
-        requested = _request(adapter, contexts)
-        if requested.is_paid:
-            adapter.contexts.enter_context(contexts.pop_all())
-            return requested
-    generators.restore()
-    return None
-
-
 def _identify(adapter: Adapter, described: UserObjects) -> RequestedTraining:
     """Compile a training, compare a few steps with PyTorch, and take the fingerprint that a repeated call shares.
 
     A refusal costs nothing, and leaves at most weights in the cache.
     """
-    shuffled = adapter.find_shuffled(described)
-    if shuffled is not None:
-        return shuffled
     call = adapter.call
     may_intervene = adapter.may_intervene()
     keep_policy = adapter.read_keep_policy()

@@ -1,1 +1,5 @@
-"""Is this training already paid? What identifies a training, and the search for an earlier call's task."""
+"""Is this training already paid? A wrong answer pays twice, or returns another model.
+
+`readings` compiles a call, and `fingerprint` takes its digests. `stored_tasks` loads what earlier calls left,
+`identity` compares one of them with the call, and `search` hands all findings to `decision`, which has the rules.
+"""

@@ -9,9 +9,8 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from functools import cache
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -23,18 +22,14 @@ from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.operation_digest import digest_operations
 from solvent.ml.progress import stage
-from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.tasks.task_files import ROOT, tasks_folder
+from solvent.ml.submitter.tasks.task_files import ROOT
 from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
-FINGERPRINT_FILE = "fingerprint.json"
-"""A file of its own next to the task's note, since 0.2.0 ignores a note with more fields."""
 DIRECT = ("clip_norm", "features", "mapped", "quick_gelu", "int8")
 """Settings that a fingerprint holds by name. The others count by their effect on steps, weights, rates or samples."""
 COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
@@ -53,23 +48,20 @@ FIRST_CALL = ""
 """The `Fingerprint.origin` of a training that continues no other."""
 SINGLE_TASK = ""
 """The `Fingerprint.stops` of a training whose weights are read only at its end."""
-UNKNOWN_WEIGHTS = ""
-"""The `Fingerprint.weights` of a task whose initial weights no call with a fingerprint has seen."""
+UNKNOWN = ""
+"""A digest that was not stored, such as the `Fingerprint.weights` of a task that no later call has identified."""
 
 
 @dataclass(frozen=True)
 class Fingerprint:
-    """Digests of one call of `solvent.train`. The fields' names are stored."""
+    """Digests of one call of `solvent.train`. `stored_tasks` reads and writes them."""
 
     settings: str
     """Account, terms, samples, the model's shapes, optimizer, schedule, and keywords that are not at their default."""
     operations: str
     """What model and loss compute (`digest_operations`); empty if one batch does not show it."""
     weights: str
-    """The initial weights. They are kept apart: a model that is built again after a restart has others.
-
-    It is a digest of their roots, or `digest_start_bytes` if a release up to 0.4.0 stored it.
-    """
+    """The initial weights. They are kept apart: a model that is built again after a restart has others."""
     tracer: str
     """What observed the operations: PyTorch's version, and the sources that hand a batch to the model."""
     compiler: str
@@ -82,35 +74,24 @@ class Fingerprint:
     """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`locate_fresh`)."""
-    is_released: bool = False
-    """Whether the call's loader was read as 0.2.0 did (`earlier_releases.shuffled_calls`)."""
-    is_after_0_5: bool = False
-    """Whether the call was not compiled as releases up to 0.5.0 did (`earlier_releases.earlier_calls`)."""
+    is_shuffled: bool = False
+    """Whether the samples of the call's loader were shuffled, and its batches not recorded (`shuffled_calls`)."""
+    is_compiled_as_today: bool = False
+    """Whether the call was compiled outside of `compiling_as_0_5`."""
     is_loop: bool = False
-    """Whether it is a trainer's loop, which may have more parts than `stops`. Releases up to 0.6.0 did not store it."""
-    is_after_0_6: bool = False
-    """Whether the task's seed follows from `seed`, if there is one. Releases up to 0.6.0 drew it at random."""
+    """Whether it is known to be a trainer's loop, which may have more parts than `stops`."""
+    has_derived_seed: bool = False
+    """Whether the task's seed follows from `seed`, if there is one. Otherwise it was random."""
     seed: int | None = None
-    """`TrainingCall.script_seed`. A task of those releases gets that of the first seeded call that finds it."""
+    """`TrainingCall.script_seed`. A task without a derived seed gets that of the first seeded call that finds it."""
     draws: str = ""
     """What tells apart two models whose weights a task would draw again (`_digest_draws`); empty for other models."""
     stream: str = ""
     """Where PyTorch's generator was when the call began (`mark_stream`)."""
 
 
-def read_fingerprint(task_id: bytes) -> Fingerprint | None:
-    """Return the fingerprint of a task that `solvent.train` submitted from this machine. 0.2.0 wrote none."""
-    return read_record(tasks_folder() / task_id.hex() / FINGERPRINT_FILE, Fingerprint)
-
-
-def is_from_earlier_release(task_id: bytes) -> bool:
-    """Return whether release 0.5.0, or an earlier one, compiled a task that `solvent.train` submitted."""
-    fingerprint = read_fingerprint(task_id)
-    return fingerprint is None or not fingerprint.is_after_0_5
-
-
-def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
-    write_atomically(folder / FINGERPRINT_FILE, json.dumps(asdict(fingerprint)).encode())
+NO_FINGERPRINT = Fingerprint(UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, is_shuffled=True)
+"""What is known of a task without a stored fingerprint."""
 
 
 def take_fingerprint(
@@ -141,8 +122,8 @@ def take_fingerprint(
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
             fresh=" ".join(sorted(fresh)) if has_frozen else "",
-            is_after_0_5=not is_compiling_as_0_5(),
-            is_after_0_6=not is_compiling_as_0_5(),
+            is_compiled_as_today=not is_compiling_as_0_5(),
+            has_derived_seed=not is_compiling_as_0_5(),
             draws=draws,
         )
 

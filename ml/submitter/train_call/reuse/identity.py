@@ -1,7 +1,7 @@
-"""Deciding whether one earlier task is the training that a call of `solvent.train` asks for.
+"""Comparing one earlier task with the training that a call of `solvent.train` asks for.
 
-Digests decide where they can. If another release of Solvent or PyTorch compiled the task and they cannot, both programs
-are run. Tasks of 0.2.0 have no fingerprint, only the `digest_compiled` in their note.
+Digests tell where they can. If another release of Solvent or PyTorch compiled the task and they cannot, both programs
+are run.
 """
 
 from __future__ import annotations
@@ -14,27 +14,17 @@ from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
 from solvent.ml.submitter.train_call.reuse.fingerprint import (
-    FIRST_CALL,
-    SINGLE_TASK,
-    UNKNOWN_WEIGHTS,
+    NO_FINGERPRINT,
+    UNKNOWN,
     Fingerprint,
     digest_compiled,
-    read_fingerprint,
 )
-from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
+from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec, read_fingerprint
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights
-from solvent.runtime.codec import decode
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-
-
-def decode_spec(note: Note) -> TaskSpec:
-    """Return the spec that `solvent.train` submitted, from the task's note."""
-    spec: TaskSpec = decode(bytes.fromhex(note.spec), TaskSpec)
-    return spec
 
 
 @dataclass(frozen=True)
@@ -54,14 +44,14 @@ class TrainingIdentity:
             return Verdict.DIFFERENT
         ours = self.fingerprint
         theirs = read_fingerprint(task_id)
-        if theirs is None:
-            return self._compare_without_fingerprint(note)
         if ours.origin != theirs.origin or ours.stops != theirs.stops:
             return Verdict.DIFFERENT
         if ours.compiled in (note.training, theirs.compiled):
             return Verdict.SAME
 
         # The programs differ. Either the user has changed something, or the compiler has changed.
+        if theirs is NO_FINGERPRINT:
+            return Verdict.UNKNOWN
         if ours.settings != theirs.settings:
             return Verdict.DIFFERENT
         are_both_observed = bool(ours.operations and theirs.operations)
@@ -72,12 +62,6 @@ class TrainingIdentity:
         if are_both_observed and ours.tracer == theirs.tracer:
             return Verdict.DIFFERENT
         return Verdict.UNKNOWN
-
-    def _compare_without_fingerprint(self, note: Note) -> Verdict:
-        """Compare with a task of 0.2.0, which had neither ``advance`` nor parts."""
-        if self.fingerprint.origin != FIRST_CALL or self.fingerprint.stops != SINGLE_TASK:
-            return Verdict.DIFFERENT
-        return Verdict.SAME if self.fingerprint.compiled == note.training else Verdict.UNKNOWN
 
     def _has_same_steps(self, spec: TaskSpec) -> bool:
         """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
@@ -114,37 +98,12 @@ class TrainingIdentity:
             return Verdict.UNKNOWN
         return verdict
 
-    def has_other_seed(self, task_id: bytes) -> bool:
-        """Return whether the script is seeded, and that of an earlier task is known not to have had this seed."""
-        theirs = read_fingerprint(task_id)
-        if self.fingerprint.seed is None or theirs is None or not theirs.is_after_0_6:
-            return False
-        return theirs.seed != self.fingerprint.seed
-
     def draws_as(self, task_id: bytes) -> bool:
         """Return whether the model also has the random weights of a task that it `begins_as`, or those are unknown."""
         theirs = read_fingerprint(task_id)
-        if theirs is None or theirs.weights in (UNKNOWN_WEIGHTS, self.fingerprint.weights):
+        if theirs.weights in (UNKNOWN, self.fingerprint.weights):
             return True
         return theirs.draws == self.fingerprint.draws and kept_bundle(task_id) is not None
-
-    def may_be_restart_of(self, task_id: bytes, note: Note) -> bool:
-        """Return whether other weights than an earlier task's may come from the same script, run again.
-
-        A script may build its model before it sets the seed, or initialize it from another generator.
-        """
-        ours = self.fingerprint
-        theirs = read_fingerprint(task_id)
-        if theirs is None or theirs.weights == UNKNOWN_WEIGHTS:
-            return True
-        if ours.draws:
-            return False
-        if ours.stream == NOTHING_DRAWN:
-            return True
-        if not theirs.is_after_0_6:  # its position is unknown, so only an interrupted call is resumed
-            return not note.model
-        # The models of an ensemble have one position too, if the script builds them all before it trains any.
-        return theirs.stream == ours.stream and not was_loaded_by_this_process(task_id)
 
     def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
         """Return whether the model has the initial or final weights of an earlier task of this training.
@@ -156,7 +115,7 @@ class TrainingIdentity:
         spec = decode_spec(note)
         if base == task_id:  # the model holds that task's result
             return True
-        if theirs is not None and theirs.weights == self.fingerprint.weights:
+        if theirs.weights == self.fingerprint.weights:
             return True
         if base != spec.base:
             return False
@@ -165,7 +124,6 @@ class TrainingIdentity:
 
         # Tensors that are initialized at random both times differ after the restart of an unseeded script.
         random_before = set(describe_weights(check_bytes(earlier_bundle.record.init)).drawn)
-        if theirs is not None:
-            random_before.update(theirs.fresh.split())
+        random_before.update(theirs.fresh.split())
         random_in_both = random_before.intersection(self.fingerprint.fresh.split())
         return starts_alike(earlier_bundle, self.bundle, spec, random_in_both)

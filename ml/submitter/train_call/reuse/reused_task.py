@@ -4,16 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.reuse.fingerprint import (
-    FIRST_CALL,
-    UNKNOWN_WEIGHTS,
-    Fingerprint,
-    read_fingerprint,
-    write_fingerprint,
-)
-from solvent.ml.submitter.train_call.reuse.search import EarlierTask, RequestedTraining, is_first_part
+from solvent.ml.submitter.train_call.reuse.decision import EarlierTask, decide
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, Fingerprint
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
+from solvent.ml.submitter.train_call.reuse.stored_tasks import is_first_part, read_fingerprint, write_fingerprint
 from solvent.ml.submitter.train_call.user_objects import warn_of_difference
 from solvent.terminal import print_line
 
@@ -39,14 +34,10 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
 
     :raises InvalidRequest: if its result was loaded before, and the model now has weights unrelated to it.
     """
-    name = earlier.note.name
-    was_loaded = bool(earlier.note.model)
-    if was_loaded and not earlier.begins_alike and not requested.is_named:
-        raise InvalidRequest(
-            f"the earlier run {name!r} was this training, from other initial weights: pass name={name!r} to load its "
-            "result, or a new `name` to train again from the current weights"
-        )
     ours = requested.identity.fingerprint
+    # An interrupted call's task may have arrived only after the search.
+    requested.raise_question(decide(ours, requested.is_named, [earlier._replace(is_alive=True)]))
+    name = earlier.note.name
     has_parts = ours.is_loop and is_first_part(earlier.note)
     subject = "its first part " if has_parts else ""
     print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
@@ -62,9 +53,9 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
         warn_of_difference(OTHER_START.format(name=name))
     elif theirs.seed not in (None, ours.seed):
         warn_of_difference(OTHER_SEED.format(name=name, ours=ours.seed, theirs=theirs.seed))
-    elif not theirs.is_after_0_6:
+    elif not theirs.has_derived_seed:
         print_line(EARLIER_RELEASE)
-    elif was_loaded and not ours.is_loop and ours.origin == FIRST_CALL:
+    elif earlier.note.model and not ours.is_loop and ours.origin == FIRST_CALL:
         # PyTorch would train a second copy of loaded weights with other random numbers.
         print_line(SAME_SEED)
 
@@ -72,12 +63,13 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
 def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> Fingerprint:
     """Store and return a task's fingerprint with today's digests, by which the next call needs to run no programs."""
     ours = requested.identity.fingerprint
-    unknown = replace(ours, weights=UNKNOWN_WEIGHTS, draws="", seed=None, is_after_0_6=False)
-    stored = read_fingerprint(earlier.task_id) or unknown
+    stored = read_fingerprint(earlier.task_id)
+    if stored is NO_FINGERPRINT:
+        stored = replace(stored, fresh=ours.fresh, stream=ours.stream)
 
     # What the task started from stays. Only a seeded call can supply what an earlier release did not store.
     has_initial_weights = earlier.has_same_start and earlier.task_id not in requested.held_results
-    is_incomplete = not stored.is_after_0_6 and stored.seed is None
+    is_incomplete = not stored.has_derived_seed and stored.seed is None
     start = ours if is_incomplete and has_initial_weights and ours.seed is not None else stored
     updated = replace(
         ours,
@@ -86,7 +78,7 @@ def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> F
         draws=start.draws,
         seed=start.seed,
         stream=start.stream,
-        is_after_0_6=stored.is_after_0_6,
+        has_derived_seed=stored.has_derived_seed,
     )
     write_fingerprint(tasks_folder() / earlier.task_id.hex(), updated)
     return updated

@@ -38,13 +38,8 @@ from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import
     is_arranged_alike,
     rearrange,
 )
-from solvent.ml.submitter.train_call.reuse.fingerprint import (
-    Fingerprint,
-    is_from_earlier_release,
-    read_fingerprint,
-    take_fingerprint,
-)
-from solvent.ml.submitter.train_call.reuse.search import read_live_task
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint, take_fingerprint
+from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, read_live_task
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -101,7 +96,7 @@ class _Candidate:
 
     @property
     def is_from_earlier_release(self) -> bool:
-        return is_from_earlier_release(self.journal.rounds[0].ranking[0].task)
+        return not read_fingerprint(self.journal.rounds[0].ranking[0].task).is_compiled_as_today
 
     def read_script(self) -> set[str]:
         """Return the digests of the run's script. A run that began without a checkpoint has its own fingerprint."""
@@ -109,7 +104,7 @@ class _Candidate:
             return set(self.journal.extras[SCRIPT].split())
         first_task = self.journal.rounds[0].ranking[0].task
         fingerprint = read_fingerprint(first_task)
-        return _digest_script(fingerprint) if fingerprint else set()
+        return set() if fingerprint is NO_FINGERPRINT else _digest_script(fingerprint)
 
 
 class InterruptedRuns:

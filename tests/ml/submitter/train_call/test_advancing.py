@@ -32,7 +32,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.reuse.fingerprint import FINGERPRINT_FILE
+from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally

@@ -23,8 +23,7 @@ from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
 from solvent.ml.submitter.train_call import plain_adapter, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint
 from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
-from solvent.ml.submitter.train_call.reuse.fingerprint import FINGERPRINT_FILE, read_fingerprint
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
+from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE, decode_spec, read_fingerprint
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
 from tests.support.seeds import start_unseeded

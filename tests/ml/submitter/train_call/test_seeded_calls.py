@@ -20,7 +20,7 @@ from solvent.ml.samples.global_generators import list_generator_texts
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call import call, model_origin
-from solvent.ml.submitter.train_call.reuse.fingerprint import FINGERPRINT_FILE
+from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
 from tests.support.seeds import start_unseeded

@@ -24,6 +24,7 @@ from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
 from solvent.ml.submitter.train_call import stages, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint, identity
+from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, write_fingerprint
 from solvent.ml.training import atomic_files, hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
@@ -85,8 +86,8 @@ def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, m
     train(notebook, build())
     (task_id,) = notebook.tasks
     as_released = fingerprint._digest([user_objects.digest_weights(build()), "[]"])
-    stored = replace(fingerprint.read_fingerprint(task_id), weights=as_released)
-    fingerprint.write_fingerprint(tasks_folder() / task_id.hex(), stored)
+    stored = replace(read_fingerprint(task_id), weights=as_released)
+    write_fingerprint(tasks_folder() / task_id.hex(), stored)
     monkeypatch.setattr(identity, "starts_alike", lambda *_: False)  # as when the uploaded weights are pruned
 
     other = build()

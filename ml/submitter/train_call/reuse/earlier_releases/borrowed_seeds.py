@@ -12,8 +12,8 @@ from typing import Any
 from solvent.keys import account_of
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed, list_recorded_runs
-from solvent.ml.submitter.train_call.reuse.fingerprint import UNKNOWN_WEIGHTS, digest_start, read_fingerprint
-from solvent.ml.submitter.train_call.reuse.search import read_live_task
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, UNKNOWN, digest_start
+from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, read_live_task
 
 
 def find_borrowed_seed(call: TrainingCall, initial: Any) -> RecordingSeed | None:
@@ -33,10 +33,10 @@ def find_borrowed_seed(call: TrainingCall, initial: Any) -> RecordingSeed | None
 def _may_be_call(task_id: bytes, call: TrainingCall, initial: Any) -> bool:
     """Return whether such a release paid for a task that may have the call's start. Most calls read their data once."""
     theirs = read_fingerprint(task_id)
-    if theirs is None or theirs.is_after_0_6 or read_live_task(call.payer.client, task_id) is None:
+    if theirs is NO_FINGERPRINT or theirs.has_derived_seed or read_live_task(call.payer.client, task_id) is None:
         return False
     if call.is_trainer or call.own_name is not None or task_id in call.origin.tasks:
         return True
-    if not theirs.is_after_0_5:  # its digest of the weights may be of another kind
+    if not theirs.is_compiled_as_today:  # its digest of the weights may be of another kind
         return True
-    return theirs.weights in (UNKNOWN_WEIGHTS, digest_start(call.origin.weights, initial))
+    return theirs.weights in (UNKNOWN, digest_start(call.origin.weights, initial))

@@ -16,12 +16,16 @@ import numpy as np
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.samples.loaders import find_loader
-from solvent.ml.submitter.accounting.task_names import Note, read_notes
+from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.optimizer_state import without_state
-from solvent.ml.submitter.train_call.reuse.fingerprint import is_from_earlier_release, read_fingerprint
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
-from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, read_live_task
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    decode_spec,
+    read_chain_notes,
+    read_fingerprint,
+    read_live_task,
+)
 from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects, warn_of_difference
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
@@ -37,41 +41,6 @@ REARRANGED = "It packed, padded or filled the batches in a way that can change t
 READ_ONCE = "It read each sample once and alone, although some are random, or depend on their batch."
 REFUSED = "Today it would be refused: {}."
 UNCHECKED = "Checking it again failed with {!r}."
-
-
-@contextmanager
-def requesting_training(
-    call: TrainingCall, describe: Callable[[], UserObjects], identify: Identify
-) -> Iterator[RequestedTraining]:
-    """Yield a call's training: as an earlier release compiled it if that has paid for it, or else as it compiles today.
-
-    The rest of the call belongs in this block, so that no new refusal can come between the user and a paid result.
-    """
-    notes = _read_earlier_notes(call)
-    if not notes:
-        yield identify(describe())
-        return
-
-    # The data is read only once if possible: a stream, or a loader with a state, would give other batches again.
-    with compiling_as_0_5() as faults:
-        try:
-            objects = describe()
-        except SolventError:
-            if not faults:
-                raise
-            is_misread = True  # the error may follow from a fault, as when a table's header is dropped
-            paid = None
-        else:
-            is_misread = bool(faults)
-            paid = _find_paid(call, objects, notes, identify)
-    if paid is None:
-        yield identify(describe() if is_misread or _is_recorded_only_today(objects.config) else rearrange(objects))
-        return
-
-    if not paid.identity.fingerprint.is_released:  # 0.2.0 did not train on the loader's batches, and the call says so
-        faults += _find_further_faults(call, objects, may_compare=not faults)
-    with continuing_earlier_release(faults):
-        yield paid
 
 
 @contextmanager
@@ -94,7 +63,7 @@ def rearrange(objects: UserObjects) -> UserObjects:
         return UserObjects(objects.config.rearrange())
 
 
-def _is_recorded_only_today(earlier: TrainingConfig) -> bool:
+def is_recorded_only_today(earlier: TrainingConfig) -> bool:
     """Return whether an earlier release took data for fixed samples that are not.
 
     This reads the data, which may advance a generator of its own. So it must follow that release's reading.
@@ -112,19 +81,18 @@ def is_arranged_alike(earlier: TrainingConfig, today: TrainingConfig) -> bool:
     return has_same_weights and earlier.train.root == today.train.root
 
 
-def _read_earlier_notes(call: TrainingCall) -> dict[bytes, Note]:
+def read_earlier_notes(call: TrainingCall) -> dict[bytes, Note]:
     """Return the notes of the tasks that an earlier release's `solvent.train` sent, under the call's name if any."""
-    chain = call.payer.client.genesis_hash().hex()
     notes = {}
-    for task_id, note in read_notes():
+    for task_id, note in read_chain_notes(call.payer.client).items():
         names = (None, note.name, note.name.removesuffix(".1"), f"0x{task_id.hex()}")  # "mnist.1" is a first part
         is_from_train_call = note.training and note.spec
-        if note.chain == chain and is_from_train_call and call.own_name in names and is_from_earlier_release(task_id):
+        if is_from_train_call and call.own_name in names and not read_fingerprint(task_id).is_compiled_as_today:
             notes[task_id] = note
     return notes
 
 
-def _find_paid(
+def find_paid(
     call: TrainingCall, objects: UserObjects, notes: dict[bytes, Note], identify: Identify
 ) -> RequestedTraining | None:
     """Return the training of the ``objects`` if it is one of the tasks with these ``notes``, and that is alive."""
@@ -145,16 +113,15 @@ def _find_paid(
 
 def _may_have_trained(task_id: bytes, note: Note, config: TrainingConfig) -> bool:
     """Return whether a task has as many samples as a training, which spares compiling most calls twice."""
-    fingerprint = read_fingerprint(task_id)
-    if fingerprint is None or fingerprint.is_released:  # 0.2.0 read loaders differently
+    if read_fingerprint(task_id).is_shuffled:  # 0.2.0 read loaders differently
         return True
     return decode_spec(note).data.sample_count == len(config.train)
 
 
-def _find_further_faults(call: TrainingCall, earlier: UserObjects, may_compare: bool) -> list[str]:
+def find_further_faults(call: TrainingCall, earlier: UserObjects, may_compare: bool) -> list[str]:
     """Return what today's probes and comparison find wrong with a training, as sentences."""
     try:
-        if _is_recorded_only_today(earlier.config):
+        if is_recorded_only_today(earlier.config):
             return [READ_ONCE]
         today = rearrange(earlier)
         if not is_arranged_alike(earlier.config, today.config):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from solvent.formats.model_format import read_format, with_format
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
+from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 

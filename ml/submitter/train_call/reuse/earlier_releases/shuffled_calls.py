@@ -17,9 +17,13 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.inputs.shuffled_loaders import find_released_base, resumes_released
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.compilation import compile_training
-from solvent.ml.submitter.train_call.reuse.fingerprint import read_fingerprint
-from solvent.ml.submitter.train_call.reuse.identity import decode_spec
-from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training, read_live_task
+from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    decode_spec,
+    read_chain_notes,
+    read_fingerprint,
+    read_live_task,
+)
 from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.terminal import print_line
@@ -73,7 +77,7 @@ def _identify_shuffled(call: TrainingCall, arguments: Sequence[Any], settings: M
         objects = QuietObjects.of(*arguments, is_released=True, **settings)
     requested = _identify(call, objects)
     # This fingerprint will be stored with the task. The mark keeps the task in `list_released`.
-    fingerprint = replace(requested.identity.fingerprint, is_released=True)
+    fingerprint = replace(requested.identity.fingerprint, is_shuffled=True)
     return replace(requested, identity=replace(requested.identity, fingerprint=fingerprint))
 
 
@@ -84,14 +88,11 @@ def _identify(call: TrainingCall, objects: UserObjects) -> RequestedTraining:
 
 def list_released(client: Client, samples: int, name: str | None) -> set[bytes]:
     """Return the tasks of ``samples`` samples that 0.2.0's `solvent.train` paid for, optionally by ``name``."""
-    chain = client.genesis_hash().hex()
     task_ids = set()
-    for task_id, note in read_notes():
+    for task_id, note in read_chain_notes(client).items():
         is_from_train_call = note.training and note.spec
-        if note.chain != chain or not is_from_train_call or name not in (None, note.name, f"0x{task_id.hex()}"):
-            continue
-        fingerprint = read_fingerprint(task_id)
-        if fingerprint is not None and not fingerprint.is_released:
+        has_name = name in (None, note.name, f"0x{task_id.hex()}")
+        if not is_from_train_call or not has_name or not read_fingerprint(task_id).is_shuffled:
             continue
         task = read_live_task(client, task_id)
         if task is not None and task.spec.data.sample_count == samples:

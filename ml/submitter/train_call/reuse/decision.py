@@ -1,0 +1,134 @@
+"""`decide`: whether a call of `solvent.train` is paid for. It reads neither the disk nor the chain."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum
+from typing import Literal, NamedTuple
+
+from solvent.ml.submitter.accounting.task_names import Note
+from solvent.ml.submitter.inputs.equivalence import Verdict
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, UNKNOWN, Fingerprint
+from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
+
+
+class Rule(Enum):
+    """A row of the manual's table of repeated calls: what a call gets, and on which condition."""
+
+    REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
+    NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
+    RESTARTED = "reuse", "may be a restart of a training whose result was never loaded, or with other random layers"
+    OTHER_WEIGHTS = "ask", "may be a restart of a training whose result was loaded, but uploads other weights"
+    RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
+    OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
+    UNDECIDED = "ask", "may still repeat it after the replay, and lacks that task's id as its `name`"
+    NAME_TAKEN = "ask", "has the `name` of another training"
+    UNPAID = "new", "is any other, as with another seed, a new `name`, or the next model of a seeded ensemble"
+
+    def __init__(self, action: Literal["reuse", "new", "ask", "replay"], condition: str) -> None:
+        self.action = action
+        self.condition = condition
+
+
+class EarlierTask(NamedTuple):
+    """The task of an earlier call, and what is known of how it relates to this call."""
+
+    task_id: bytes
+    note: Note
+    begins_alike: bool = False
+    """Whether the model has its initial or its final weights, apart from those that are random in both."""
+    has_same_start: bool = False
+    """Whether those are the same too, as far as they are known. Both are found out only if it `is_same_training`."""
+    fingerprint: Fingerprint = NO_FINGERPRINT
+    verdict: Verdict = Verdict.UNKNOWN
+    """Whether it has the call's programs, data and terms."""
+    was_replayed: bool = False
+    is_alive: bool = False
+    """Whether it is on chain, and has a result or may still get one."""
+    is_confirmed: bool = False
+    """Whether the call has its id as ``name``."""
+    was_loaded_by_this_process: bool = False
+
+
+class Decision(NamedTuple):
+    """The rule that applies to a call, and the ``tasks`` that it is about: several only for a replay."""
+
+    rule: Rule
+    tasks: Sequence[EarlierTask] = ()
+
+
+def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask]) -> Decision:
+    """Decide on a call with the fingerprint ``ours``. If it ``is_named``, the ``candidates`` have that name."""
+    same = [task for task in candidates if is_same_training(ours, task)]
+    matches = [task for task in same if is_named or not _is_other_model(ours, task)]
+    with_our_seed = [task for task in candidates if not _has_other_seed(ours, task)]
+    undecided = [task for task in with_our_seed if task.is_alive and task.verdict is Verdict.UNKNOWN]
+
+    unreplayed = [task for task in undecided if not task.was_replayed]
+    if unreplayed and not any(task.is_alive for task in matches):
+        return Decision(Rule.OTHER_COMPILER, unreplayed)
+    if matches:
+        best = max(matches, key=lambda task: _rank(ours, task))
+        return Decision(_choose_for_match(best, is_named), [best])
+
+    # A new task must neither risk a second payment nor take another training's name.
+    for task in with_our_seed:
+        if task in undecided and task not in same:
+            return Decision(Rule.UNDECIDED, [task])
+        if is_named and task.verdict is Verdict.DIFFERENT:
+            return Decision(Rule.NAME_TAKEN, [task])
+    for task in candidates:
+        if is_named and task.is_alive and _has_other_seed(ours, task):
+            return Decision(Rule.NAME_TAKEN, [task])
+    return Decision(Rule.UNPAID)
+
+
+def is_same_training(ours: Fingerprint, task: EarlierTask) -> bool:
+    """Return whether a task is the call's training, whatever weights it started from."""
+    if _has_other_seed(ours, task):
+        return False
+    if task.verdict is Verdict.UNKNOWN:
+        return task.was_replayed and task.is_confirmed
+    return task.verdict is Verdict.SAME
+
+
+def _has_other_seed(ours: Fingerprint, task: EarlierTask) -> bool:
+    """Return whether the script is seeded, and that of a task is known not to have had this seed."""
+    theirs = task.fingerprint
+    return ours.seed is not None and theirs.has_derived_seed and theirs.seed != ours.seed and not task.is_confirmed
+
+
+def _is_other_model(ours: Fingerprint, task: EarlierTask) -> bool:
+    """Return whether a task trained another model of a seeded ensemble, and not this one before a restart.
+
+    A restart has other weights if the script builds its model before it sets the seed, or with another generator.
+    """
+    theirs = task.fingerprint
+    if task.has_same_start or ours.seed is None or theirs.weights == UNKNOWN:
+        return False
+    if ours.is_loop:  # a ``Trainer`` sets its seed only after the script has drawn a new head
+        return False
+    if ours.draws:
+        return True
+    if ours.stream == NOTHING_DRAWN:
+        return False
+    if not theirs.has_derived_seed:  # its position in the stream is unknown, so only an interrupted call is resumed
+        return bool(task.note.model)
+    # The models of an ensemble have one position too, if the script builds them all before it trains any.
+    return theirs.stream != ours.stream or task.was_loaded_by_this_process
+
+
+def _rank(ours: Fingerprint, task: EarlierTask) -> tuple[bool, ...]:
+    """Prefer a task that began with the model's weights, then one that is alive, then one with the same draws."""
+    return task.begins_alike, task.is_alive, task.has_same_start, task.fingerprint.seed == ours.seed
+
+
+def _choose_for_match(task: EarlierTask, is_named: bool) -> Rule:
+    if not task.is_alive:
+        return Rule.RESUBMITTED
+    if task.has_same_start:
+        return Rule.REPEATED
+    if is_named:
+        return Rule.NAMED
+    was_loaded = bool(task.note.model)
+    return Rule.OTHER_WEIGHTS if was_loaded and not task.begins_alike else Rule.RESTARTED
