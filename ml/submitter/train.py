@@ -126,7 +126,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     of updates, and compares only that step with PyTorch. Check that these are what your loop has.
 
     In exact mode, the same seed and inputs give the same weights, and another seed is another training. The seed is
-    the ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds).
+    the ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds). Under a
+    ``name`` that is paid for, the earlier seed replaces the last two, with a warning.
 
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
     returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import lightning
 import pytest
 import torch
+from datasets import Dataset
+from sentence_transformers import SentenceTransformer, SentenceTransformerTrainer, SentenceTransformerTrainingArguments
+from sentence_transformers.sentence_transformer.losses import MultipleNegativesRankingLoss
 from torch import Tensor, nn
 from torch.utils.data import DataLoader
-from transformers import Trainer, TrainingArguments
+from transformers import EarlyStoppingCallback, Trainer, TrainingArguments
 
 import solvent
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
+from solvent.ml.submitter.train_call.reuse import named_seeds
 from solvent.ml.submitter.train_call.user_objects import digest_weights
+from tests.finetuning import tiny
+from tests.finetuning.trainers_in_parts import EVERY_TWO, Data, Lit, make
 from tests.support.notebook import Notebook
 from tests.support.seeds import start_unseeded
 
@@ -81,3 +88,68 @@ def test_lightning_without_a_seed_of_its_own_takes_pytorchs(notebook: Notebook) 
     assert fit(1) == fit(1, "again") == first
     assert fit(2)[0] != first[0]
     assert len(notebook.tasks) == 3
+
+
+def build_transformers(folder: Path, seed: int) -> Any:
+    return make(folder, seed=seed, **EVERY_TWO)
+
+
+def build_embedder(folder: Path, seed: int) -> Any:
+    """Its sampler reads the seed from the arguments."""
+    torch.manual_seed(0)
+    tiny.build_bert("BertModel").save_pretrained("base")
+    tiny.build_tokenizer().save_pretrained("base")
+    model = SentenceTransformer("base")
+    arguments = SentenceTransformerTrainingArguments(
+        str(folder), max_steps=2, per_device_train_batch_size=4, save_strategy="no", use_cpu=True, seed=seed
+    )
+    pairs = Dataset.from_list(tiny.list_rows("pairs", 12))
+    return SentenceTransformerTrainer(model, arguments, pairs, loss=MultipleNegativesRankingLoss(model))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("build", [build_transformers, build_embedder])
+def test_a_named_trainer_resumes_with_a_fresh_seed(notebook: Notebook, tmp_path: Path, build: Any) -> None:
+    solvent.train(first := build(tmp_path / "first", 1), name="mine", **notebook.terms)
+    second = build(tmp_path / "second", 2)
+    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
+        solvent.train(second, name="mine", **notebook.terms)
+    assert digest_weights(second.model) == digest_weights(first.model)
+    assert (second.args.seed, len(notebook.tasks)) == (2, 1)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("task_count", [1, 3])
+def test_a_named_trainer_resumes_its_checkpoint_with_a_fresh_seed(
+    notebook: Notebook, tmp_path: Path, task_count: int
+) -> None:
+    def build(folder: str, seed: int) -> Any:
+        stopping = [EarlyStoppingCallback(9)] if task_count > 1 else []
+        best = {"load_best_model_at_end": True} if stopping else {}
+        return make(tmp_path / folder, *stopping, seed=seed, **EVERY_TWO | best)
+
+    solvent.train(first := build("first", 1), name="mine", **notebook.terms)
+    resumed = build("resumed", 2)
+    named_seeds._HELD.clear()  # as in a new process
+    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
+        solvent.train(resumed, resume_from_checkpoint=tmp_path / "first/checkpoint-2", name="mine", **notebook.terms)
+    assert digest_weights(resumed.model) == digest_weights(first.model)
+    assert len(notebook.tasks) == task_count
+
+
+@pytest.mark.thorough
+def test_a_named_lightning_module_resumes_after_seed_everything(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fit(seed: int) -> str:
+        lightning.seed_everything(seed)
+        module = Lit()
+        solvent.train(module, Data(shuffle=True).train_dataloader(), epochs=2, name="mine", **notebook.terms)
+        return digest_weights(module)
+
+    for variable in ("PL_GLOBAL_SEED", "PL_SEED_WORKERS"):
+        monkeypatch.setenv(variable, "0")  # so that it is removed afterwards
+    first = fit(1)
+    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
+        assert fit(2) == first
+    assert len(notebook.tasks) == 1

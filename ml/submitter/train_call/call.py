@@ -50,10 +50,22 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     without_state,
 )
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
+from solvent.ml.submitter.train_call.reuse.named_seeds import choose_first_seed, choose_later_seed
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
 from solvent.ml.submitter.train_call.reuse.stored_tasks import is_in_series
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
+from solvent.ml.submitter.train_call.user_objects import (
+    UserObjects,
+    digest_weight_roots,
+    digest_weights,
+    warn_of_difference,
+)
+from solvent.runtime.crypto import public_key
+
+SEED_HOLDS = (
+    "The training {name!r} was begun with {earlier}, and that holds: this call's seed {ours} is not used. A new `name` "
+    "trains with it."
+)
 
 
 @dataclass(frozen=True)
@@ -89,6 +101,8 @@ class TrainingCall:
     """Whether a library's loop trains the model."""
     script_seed: int | None = field(init=False)
     """The seed from which that of the task is derived; None if the script has set none, or the request has one."""
+    replaced_seed: int | None = field(init=False, default=None)
+    """The seed that the script has set, if `script_seed` is an earlier call's instead."""
     stream: str = field(init=False, default_factory=mark_stream)
     """Where PyTorch's generator was when the call began."""
     origin: Origin = field(init=False)
@@ -113,8 +127,27 @@ class TrainingCall:
         self.own_name = None if self._shares_name_with_previous_call() else self.payer.name
         start_weights = self.start_digest if self.trains_further else FIRST_CALL
         user_seed = find_user_seed(request, self.own_seed)
+        if user_seed is not None and request.seed is None and self.payer.name:
+            user_seed = self._adopt_seed(self.payer.name, user_seed)
         self.script_seed = user_seed if request.seed is None else None
         self.seed = RecordingSeed.choose(self.model, start_weights, self.own_name, user_seed)
+
+    def _adopt_seed(self, name: str, seed: int) -> int | None:
+        """Return the seed that holds under the call's ``name``, and note if that replaces the script's."""
+        client = self.payer.client
+        signer = public_key(self.payer.secret_key)
+        if self.own_name is not None:
+            held = choose_first_seed(client, signer, name, seed)
+        else:
+            checkpoint_tasks = self.origin.tasks if self.has_checkpoint else ()
+            held = choose_later_seed(client, signer, name, seed, self.start_digest, checkpoint_tasks)
+        self.replaced_seed = None if held == seed else seed
+        return held
+
+    def warn_of_replaced_seed(self) -> None:
+        if self.replaced_seed is not None:
+            earlier = "a random seed" if self.script_seed is None else f"the seed {self.script_seed}"
+            warn_of_difference(SEED_HOLDS.format(name=self.payer.name, earlier=earlier, ours=self.replaced_seed))
 
     def _shares_name_with_previous_call(self) -> bool:
         """Return whether the weights come from a task of a call with this call's name."""

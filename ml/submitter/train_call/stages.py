@@ -52,6 +52,7 @@ def run_stages(adapter: Adapter) -> Any:
                     # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run
                     # writes its journal once the price is accepted, and has paid nothing yet.
                     run = open_run(adapter.call, requested, **adapter.journal_extras)
+            adapter.call.warn_of_replaced_seed()
 
             # 5. Run and load: once, or for each part that a trainer asks for. Only this stage pays. A task's id and
             # fingerprint are on disk before it is sent, so after a crash stage 4 finds it and submits no other.

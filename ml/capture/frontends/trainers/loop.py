@@ -289,6 +289,10 @@ class LibraryLoop(Library):
 
     # -- The dry run --------------------------------------------------------------------------------------------------
 
+    def replacing_seed(self, seed: int) -> AbstractContextManager[object]:
+        """Return a context in which the library's samplers take this seed for their `own_seed`."""
+        return nullcontext()
+
     @collecting_only_new_objects()
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         """Observe the loop in a dry run, and return the training that it does. The trainer is left as it was.

@@ -23,7 +23,10 @@ class Rule(Enum):
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = "ask", "may still repeat it after the replay, and lacks that task's id as its `name`"
     NAME_TAKEN = "ask", "has the `name` of another training"
-    UNPAID = "new", "is any other, as with another seed, a new `name`, or the next model of a seeded ensemble"
+    UNPAID = (
+        "new",
+        "is any other: it has a new `name`, another seed, or is the next model of a seeded ensemble",
+    )
 
     def __init__(self, action: Literal["reuse", "new", "ask", "replay"], condition: str) -> None:
         self.action = action

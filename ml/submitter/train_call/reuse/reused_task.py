@@ -44,7 +44,10 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
     print_line("What it has paid for is not paid again. The cost at the end includes that of the earlier calls.")
 
     theirs = _update_fingerprint(requested, earlier)
-    if ours.seed is None:
+    if requested.has_adopted_seed:  # of which the call warns
+        if not earlier.begins_alike:
+            print_line(OTHER_WEIGHTS)
+    elif ours.seed is None:
         if not earlier.begins_alike:
             print_line(OTHER_WEIGHTS)
         if requested.request.seed is None and earlier.task_id not in requested.held_results:

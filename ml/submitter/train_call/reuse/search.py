@@ -74,6 +74,7 @@ def identify_training(
         is_named=call.own_name is not None,
         is_series=payer.name != call.own_name,
         held_results=call.origin.tasks,
+        has_adopted_seed=call.replaced_seed is not None,
     )
 
 
@@ -98,6 +99,8 @@ class RequestedTraining:
     """Whether the user gave the name to this call and to the one before it."""
     held_results: Sequence[bytes] = ()
     """The tasks whose final weights the model has."""
+    has_adopted_seed: bool = False
+    """Whether an earlier call's seed replaces the script's."""
 
     @cached_property
     def earlier_task(self) -> EarlierTask | None:

@@ -99,6 +99,7 @@ class TrainerAdapter(Adapter):
         loop = self._loop
         checkpoint = loop.find_checkpoint()
         if checkpoint is None:
+            self._adopt_seed()
             return None
         _require_settled(self.call.payer.client, loop, checkpoint)
 
@@ -110,12 +111,17 @@ class TrainerAdapter(Adapter):
             self._keep_result()
             return Completed(result)
         self.call = replace(self.call, has_checkpoint=True)  # this finds the origin of the loaded weights
+        self._adopt_seed()
 
         self.contexts.enter_context(resetting_optimizer_on_error(loop.optimizer))
         interrupted = InterruptedRuns(self.call, loop, self._settings)
         loop.optimizer.load_state_dict(dict(optimizer_state))
         self.journal_extras = interrupted.extras
         return self._resume(interrupted)
+
+    def _adopt_seed(self) -> None:
+        if self.call.replaced_seed is not None and self.call.script_seed is not None:
+            self.contexts.enter_context(self._loop.replacing_seed(self.call.script_seed))
 
     def _resume(self, interrupted: InterruptedRuns) -> Resumed | None:
         """Reopen the run that wrote the loaded checkpoint, if there is one."""

@@ -156,11 +156,11 @@ class InterruptedRuns:
 
 def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
     """Yield the runs that have further parts after one that produced the model's weights, the latest first."""
-    if call.seed.is_named:  # a name other than that of the weights' run asks for a new training
-        return
     account = account_of(call.payer.secret_key)
     for folder, journal in list_runs().items():
         if journal.account != account or "seed" not in journal.extras:
+            continue
+        if call.own_name not in (None, journal.name):  # another name asks for a new training
             continue
         for part_count, finished_round in enumerate(journal.rounds, 1):
             finished = finished_round.ranking[0]

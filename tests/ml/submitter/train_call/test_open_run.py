@@ -61,14 +61,16 @@ def test_a_task_that_arrives_while_the_repeated_call_is_priced_is_not_paid_again
 
 @pytest.mark.extended
 @pytest.mark.parametrize("fate", ["arrives while pricing", "waits in the mempool", "is dropped"])
+@pytest.mark.parametrize("is_seeded", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.filterwarnings("ignore:The training 'late' was begun with the seed 0")
 def test_a_restart_with_other_start_weights_pays_for_one_task(
-    fate: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    is_seeded: bool, fate: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mempool: list[tuple[Any, ...]] = []
     confirm_price = open_run.confirm_price
 
     def train(weight_seed: int) -> None:
-        start_unseeded(weight_seed)
+        (torch.manual_seed if is_seeded else start_unseeded)(weight_seed)
         model = nn.Linear(3, 2)
         nn.init.orthogonal_(model.weight)  # no task can draw these, so they are uploaded and change the spec
         optimizer = optim.SGD(model.parameters(), lr=0.1)

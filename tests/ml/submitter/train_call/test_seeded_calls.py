@@ -20,6 +20,7 @@ from solvent.ml.samples.global_generators import list_generator_texts
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call import call, model_origin
+from solvent.ml.submitter.train_call.reuse import named_seeds
 from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
@@ -86,8 +87,72 @@ def test_a_seed_decides_the_bits_whatever_the_name_and_the_earlier_runs(notebook
 
     notebook.move_to("colleague")
     assert train(notebook, build(2), data, name="theirs") == second
-    with pytest.raises(InvalidRequest, match="seed or terms differ"):
-        train(notebook, build(1), data, name="theirs")
+    with pytest.warns(TrainingDiffers, match="begun with the seed 2, and that holds: this call's seed 1 is not used"):
+        assert train(notebook, build(1), data, name="theirs") == second
+    with pytest.raises(InvalidRequest, match="belongs to another training"):
+        train(notebook, build(1), data, name="theirs", steps=4)
+    assert len(notebook.tasks) == 3
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seeds", [(1, 2), (None, 2)], ids=["seeded", "unseeded at first"])
+def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_trains_again(
+    notebook: Notebook, seeds: tuple[int | None, int], capsys: pytest.CaptureFixture[str]
+) -> None:
+    def script(seed: int | None, name: str) -> str:
+        build(seed)
+        return train(notebook, build_uploaded(), RECORDED, name=name)
+
+    first = script(seeds[0], "mine")
+    with pytest.warns(TrainingDiffers, match="that holds"):
+        assert script(seeds[1], "mine") == first
+    printed = capsys.readouterr().out
+    assert "other initial weights" in printed
+    assert "sets no seed" not in printed
+    assert script(seeds[1], "new") != first
+    assert len(notebook.tasks) == 2
+
+
+def train_loop(notebook: Notebook, seeds: list[int], name: str = "mine") -> list[str]:
+    """Run a script that sets one of the ``seeds`` before each call."""
+    named_seeds._HELD.clear()  # as in a new process
+    model = build(seeds[0])
+    results = []
+    for seed in seeds:
+        torch.manual_seed(seed)
+        results.append(train(notebook, model, RECORDED, name=name, advance=True))
+    return results
+
+
+@pytest.mark.thorough
+def test_a_named_loop_keeps_its_first_seed_for_paid_and_unpaid_calls(notebook: Notebook) -> None:
+    train_loop(notebook, [1, 1])
+    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
+        resumed = train_loop(notebook, [2, 2, 2])
+    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
+        assert train_loop(notebook, [3, 3, 3]) == resumed
+    assert len(notebook.tasks) == 3
+    assert train_loop(notebook, [1, 1, 1], "uninterrupted") == resumed
+
+
+@pytest.mark.thorough
+def test_a_named_loop_that_seeds_each_call_keeps_each_seed(notebook: Notebook) -> None:
+    first = train_loop(notebook, [1, 2])
+    assert train_loop(notebook, [1, 2]) == first
+    with pytest.warns(TrainingDiffers, match="that holds"):
+        assert train_loop(notebook, [7, 8]) == first
+    assert len(notebook.tasks) == 2
+    assert train_loop(notebook, [1, 1], "one seed")[1] != first[1]
+
+
+@pytest.mark.thorough
+def test_a_named_loop_of_0_6_resumes_under_fresh_seeds(notebook: Notebook) -> None:
+    with paying_as_0_6():
+        paid = train_loop(notebook, [1, 1])
+    with pytest.warns(TrainingDiffers):
+        resumed = [train_loop(notebook, [seed] * 3) for seed in (2, 3)]
+    assert resumed[0] == resumed[1]
+    assert resumed[0][:2] == paid
     assert len(notebook.tasks) == 3
 
 

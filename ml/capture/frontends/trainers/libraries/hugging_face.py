@@ -126,6 +126,9 @@ class TransformersLoop(LibraryLoop):
         self._records_accumulation = False
         """Whether each batch has the number of batches in its update as a field."""
 
+    def replacing_seed(self, seed: int) -> AbstractContextManager[object]:
+        return assigning(self.trainer.args, seed=seed)
+
     def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         processor = self.trainer.processing_class
         # `Trainer.train` begins with this, and a dry run would undo it. The loss may read these token ids, and the

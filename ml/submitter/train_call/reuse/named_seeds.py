@@ -1,0 +1,69 @@
+"""The seed that holds under a ``name``, so that a script resumes although it draws a new seed at each start.
+
+It must be known before the batches are recorded: under another seed they would be other data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from solvent.client import Client
+from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
+from solvent.ml.submitter.accounting.task_names import Note
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    is_in_series,
+    name_after_run,
+    read_chain_notes,
+    read_fingerprint,
+    read_live_task,
+)
+from solvent.runtime.pallets import tasks
+
+_HELD: dict[tuple[str, int], int | None] = {}
+"""By name and the script's seed, the seed of this process's latest call. A loop's unpaid calls continue with it."""
+
+
+def choose_first_seed(client: Client, signer: bytes, name: str, seed: int) -> int | None:
+    """Return the seed of the training that is paid for under a ``name``, or else the script's own ``seed``."""
+    named = {
+        task_id: note
+        for task_id, note in read_chain_notes(client).items()
+        if name in (name_after_run(task_id, note).name, f"0x{task_id.hex()}")
+    }
+    _HELD[name, seed] = _choose(_list_paid_seeds(client, signer, named), seed, default=seed)
+    return _HELD[name, seed]
+
+
+def choose_later_seed(
+    client: Client, signer: bytes, name: str, seed: int, start_digest: str, checkpoint_tasks: Sequence[bytes]
+) -> int | None:
+    """Do as `choose_first_seed` for a loop's later call, which starts from the weights with this digest.
+
+    :param checkpoint_tasks: the tasks that produced those weights, if the call resumes a trainer's checkpoint.
+    """
+    series = {task_id: note for task_id, note in read_chain_notes(client).items() if is_in_series(note.name, name)}
+    same_start = {
+        task_id: note for task_id, note in series.items() if read_fingerprint(task_id).origin.startswith(start_digest)
+    }
+    interrupted = {task_id: note for task_id, note in series.items() if task_id in checkpoint_tasks}
+    paid_seeds = _list_paid_seeds(client, signer, same_start) or _list_paid_seeds(client, signer, interrupted)
+    _HELD[name, seed] = _choose(paid_seeds, seed, default=_HELD.get((name, seed), seed))
+    return _HELD[name, seed]
+
+
+def _choose(paid_seeds: Sequence[int | None], seed: int, default: int | None) -> int | None:
+    return seed if seed in paid_seeds else next(iter(paid_seeds), default)
+
+
+def _list_paid_seeds(client: Client, signer: bytes, notes: dict[bytes, Note]) -> list[int | None]:
+    """Return the script's seed for each task that is alive or may still arrive; None if its script had none."""
+    seeds = []
+    for task_id, note in notes.items():
+        fingerprint = read_fingerprint(task_id)
+        if not fingerprint.has_derived_seed:  # such a task matches any seed
+            continue
+        is_missing = client.read(tasks.TASKS, task_id) is None
+        may_arrive = is_missing and not note.model and has_calls_in_mempool(client, signer)
+        if may_arrive or read_live_task(client, task_id):
+            seeds.append(fingerprint.seed)
+    return seeds
