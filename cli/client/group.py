@@ -89,7 +89,7 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
     If a task's rotation fails for good, rotate the others and then exit with 1.
     """
     from solvent.ml.submitter.retry import is_transient
-    from solvent.ml.submitter.tasks.key_rotation import change_keys, find_deserted, find_exposed, is_audited_by
+    from solvent.ml.submitter.tasks.key_rotation import change_keys, find_exposed, find_without_workers, is_audited_by
 
     failures: list[str] = []
     with Client(url, patience=2.0) as client:
@@ -108,7 +108,7 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
                 told = "has a new key for the remaining members"
             if not is_quiet:
                 say(f"Task 0x{task.hex()} {told}.")
-        deserted = list(find_deserted(client, group, account_of(secret_key)))
+        deserted = list(find_without_workers(client, group, account_of(secret_key)))
     if not is_quiet:
         for task in deserted:
             say(

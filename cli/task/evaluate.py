@@ -83,7 +83,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
     from solvent.ml.submitter.evaluate_call.runs import Payment
     from solvent.ml.submitter.evaluate_call.stages import (
-        describe_once,
+        describe_as_paid,
         open_folder,
         run_evaluations,
         with_requested_weights,
@@ -103,7 +103,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         model = with_requested_weights(client, built.model, request)
         describe = partial(built.describe, model, options["data"], batch_size=options["batch_size"])
         payment = Payment(secret_key, client, options["budget"], confirm_price)
-        config = describe_once(payment, describe, request, lambda doubt: print_line(f"Warning: {doubt}."))
+        config = describe_as_paid(payment, describe, request, lambda doubt: print_line(f"Warning: {doubt}."))
         (evaluation,) = run_evaluations(payment, [config], request, folder)
     if as_json:
         print_json(

@@ -39,7 +39,7 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
     enough. If this command is interrupted, repeat it: it resumes, also in a dispute.
     """
     from solvent.ml.submitter.outputs.task_verify import verify_task
-    from solvent.ml.submitter.outputs.verification import Outcome
+    from solvent.ml.submitter.outputs.verification import VerificationStatus
 
     report = partial(say, err=as_json)
     with Client(url) as client:
@@ -58,4 +58,4 @@ def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url
         print_json({"task": "0x" + name.hex(), **asdict(result), **amounts})
     else:
         say(result.summary)
-    sys.exit(0 if result.outcome == Outcome.CONFIRMED else 1)
+    sys.exit(0 if result.outcome == VerificationStatus.CONFIRMED else 1)

@@ -18,7 +18,7 @@ from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import (
     Verdict,
     compare_programs,
-    differ_on_sight,
+    differ_statically,
     scalars_differ,
     uses_randomness,
 )
@@ -120,7 +120,7 @@ def _trains_differently(comparison: Comparison, certified: Certified, spec: Task
         own = bundle.padded.record
         if is_comparable(train, own.train) and is_comparable(init, own.init):
             return compare_programs(theirs, bundle, spec) is Verdict.DIFFERENT
-        return differ_on_sight(theirs, bundle.with_halves(theirs.halves))
+        return differ_statically(theirs, bundle.with_halves(theirs.halves))
     is_recorded = WEIGHT in spec.scalar_names  # other batches then have other scalars
     return bool(table) and (comparison.samples is not None or not is_recorded) and scalars_differ(theirs, bundle)
 

@@ -54,7 +54,7 @@ from solvent.ml.submitter.engine.compilation import make_compiler
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.dev_admission import wait_for_own_workers
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
-from solvent.ml.submitter.engine.node_space import RoundSizes, has_room_for_round, measure_run, require_node_space
+from solvent.ml.submitter.engine.node_space import RoundSizes, has_space_for_round, measure_run, require_node_space
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
@@ -333,7 +333,7 @@ class Run:
             # 3. Ask the plan for the current round. It is a pure function of the journaled rounds, so after a crash
             # it asks for the same jobs.
             jobs = context.list_jobs()
-            if jobs and self._has_room(interim):
+            if jobs and self._has_node_space(interim):
                 # 4. Submit the jobs that the journal does not have as submitted. Each task is journaled first.
                 yield from self._submit_jobs(context, jobs)
 
@@ -376,12 +376,12 @@ class Run:
             yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
         return interim
 
-    def _has_room(self, interim: InterimProofs) -> bool:
+    def _has_node_space(self, interim: InterimProofs) -> bool:
         """Return whether the current round need not wait for earlier ones to free their space on the node."""
         if not interim.unsettled or self.journal.current_entries:
             return True
         unsettled = [entry.task for entry in interim.unsettled]
-        return has_room_for_round(self.client, self._secret_key, self._round_sizes, unsettled)
+        return has_space_for_round(self.client, self._secret_key, self._round_sizes, unsettled)
 
     @cached_property
     def _round_sizes(self) -> RoundSizes:

@@ -13,7 +13,7 @@ from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.client import Client
-from solvent.ml.submitter.outputs.verification import Outcome
+from solvent.ml.submitter.outputs.verification import VerificationStatus
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
@@ -152,7 +152,7 @@ def test_a_cheat_that_voids_its_own_proof_while_it_is_challenged_still_loses_its
         escape_by_a_failed_demand(market, task)
         result = Check(market, task).finish()
         market.run(lambda: phase(market, task) == "void")
-        assert result.outcome == Outcome.REFUTED
+        assert result.outcome == VerificationStatus.REFUTED
         assert market.slashes(task)[account(CHEAT)] == market.task(task).estimate.solver_lock
 
 

@@ -49,7 +49,7 @@ class TaskSender:
     def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
         outcome = self.budget.wait(submitted, timeout)
         if not outcome.ok:
-            forget_failed_payment(self.client, self.entry)
+            clear_failed_payment(self.client, self.entry)
             self.save()
         return outcome
 
@@ -69,7 +69,7 @@ def may_be_pruned(client: Client, journal: Journal, entry: Entry) -> bool:
     return clock >= tasks.kept_until(sent_at)
 
 
-def forget_failed_payment(client: Client, entry: Entry) -> None:
+def clear_failed_payment(client: Client, entry: Entry) -> None:
     """Mark a task as never sent if its paying call has failed. The call must have left the mempool within the week.
 
     The record of a call that was dropped stays: another node may still have it, as long as its nonce is unused.

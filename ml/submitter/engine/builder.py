@@ -120,7 +120,7 @@ class Builder:
         while jobs := plan.next(self.schedules, dry_run):
             prices = [Price(job, *self.price(job, dry_run)) for job in jobs]
             priced_rounds.append(prices)
-            dry_run.append(_imagine_round(prices))
+            dry_run.append(_build_placeholder_round(prices))
         return Quote(priced_rounds)
 
     def price(self, job: Job, done: Sequence[Round]) -> tuple[Offer, int]:
@@ -263,7 +263,7 @@ def _find_predecessor(job: Job, done: Sequence[Round]) -> Finished | None:
     return done[-1].tasks.get(job.key)
 
 
-def _imagine_round(prices: Sequence[Price]) -> Round:
+def _build_placeholder_round(prices: Sequence[Price]) -> Round:
     """Return how a round ends in the dry run for a quote."""
     finished = {}
     for price in prices:

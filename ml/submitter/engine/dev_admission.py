@@ -16,7 +16,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.matching.market import find_obstacle, find_speed_obstacle, measure_footprint, reserves_for
 from solvent.ml.submitter.pricing.costs import price
 from solvent.ml.submitter.retry import log, patiently, wait_until
-from solvent.ml.submitter.tasks.dev_failures import WorkerWatch, is_alone, require_running
+from solvent.ml.submitter.tasks.dev_failures import WorkerWatch, is_only_worker_of_role, require_running
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
@@ -82,7 +82,7 @@ def wait_for_admission(
 
     footprint = measure_footprint(client, bundle, spec, options)
     for worker in own_workers:
-        if worker.role == workers.SOLVER and is_alone(client, worker):
+        if worker.role == workers.SOLVER and is_only_worker_of_role(client, worker):
             _wait_for_room(client, worker, footprint)
 
 

@@ -98,7 +98,7 @@ def require_node_space(client: Client, secret_key: bytes, quote: Quote, request:
         require("its samples, start state and result", uploads + result, quota.capacity, taken)
 
 
-def has_room_for_round(client: Client, secret_key: bytes, sizes: RoundSizes, unsettled: Sequence[bytes]) -> bool:
+def has_space_for_round(client: Client, secret_key: bytes, sizes: RoundSizes, unsettled: Sequence[bytes]) -> bool:
     """Return whether another round fits beside a run's ``unsettled`` tasks. If not, it should wait for their end."""
     quota = read_quota(client.call, public_key(secret_key))
     if quota is None:
@@ -122,10 +122,10 @@ def _measure_rounds(quote: Quote) -> list[RoundSizes]:
 
 
 def _measure_round(prices: Sequence[Price], is_first: bool) -> RoundSizes:
-    each = [_measure_task(price.offer, is_first) for price in prices]
-    inputs = {price.offer.spec.data.root: sizes.inputs for price, sizes in zip(prices, each, strict=True)}
-    largest = max(each, key=lambda sizes: sizes.working_bytes)
-    return largest._replace(inputs=sum(inputs.values()), proofs=sum(sizes.proofs for sizes in each))
+    task_sizes = [_measure_task(price.offer, is_first) for price in prices]
+    inputs = {price.offer.spec.data.root: sizes.inputs for price, sizes in zip(prices, task_sizes, strict=True)}
+    largest = max(task_sizes, key=lambda sizes: sizes.working_bytes)
+    return largest._replace(inputs=sum(inputs.values()), proofs=sum(sizes.proofs for sizes in task_sizes))
 
 
 def _measure_task(offer: Offer, is_first: bool) -> RoundSizes:

@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING
 from solvent.amounts import show_amount
 from solvent.extrinsics.sending import send_all, send_and_wait
 from solvent.ml.submitter.accounting.journal import Entry, EntryState
-from solvent.ml.submitter.accounting.payment_record import TaskSender, forget_failed_payment, may_be_pruned
+from solvent.ml.submitter.accounting.payment_record import TaskSender, clear_failed_payment, may_be_pruned
 from solvent.ml.submitter.accounting.task_names import Note, write_note
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.quote import Quote
@@ -184,7 +184,7 @@ def _prepare_interrupted_task(context: RunContext, job: Job, entry: Entry) -> _P
             f"chain; that cost at most {show_amount(entry.escrow, 'up')} plus fees",
             spec,
         )
-    forget_failed_payment(client, entry)  # the process that sent the call may not have seen its outcome
+    clear_failed_payment(client, entry)  # the process that sent the call may not have seen its outcome
 
     bundle, submission, _ = builder.prepare(job, journal.rounds, journal.seed)
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)

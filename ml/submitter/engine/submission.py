@@ -310,8 +310,8 @@ def _upload_public(
             client.put_blob(bundle.data_file, secret_key, spec.data_blob)
         _upload_scalars(client, secret_key, bundle, spec, hosted_roots)
         start_task = spec.base or bundle.start_task
-        places = locate_end(client, start_task) if start_task else {}
-        training.transfers.put_tensors(client, secret_key, tensors_to_upload, tensor_roots, places)
+        locations = locate_end(client, start_task) if start_task else {}
+        training.transfers.put_tensors(client, secret_key, tensors_to_upload, tensor_roots, locations)
         model_format = read_format(bundle.record.init)
         if model_format:
             upload_companions(client, secret_key, model_format, bundle.folder / training.bundle.COMPANIONS)

@@ -47,5 +47,5 @@ def read_evaluation(task: bytes, scorer: str, tables: Mapping[str, bytes], data:
 
 def order_rows(tables: Mapping[str, bytes], data: DataSource) -> dict[str, np.ndarray]:
     """Return a task's tables in the order of its data, as float32 of shape (rows, width)."""
-    places = np.argsort(epoch_order(data, 0))
-    return {name: np.frombuffer(table, "<f4").reshape(len(places), -1)[places] for name, table in tables.items()}
+    positions = np.argsort(epoch_order(data, 0))
+    return {name: np.frombuffer(table, "<f4").reshape(len(positions), -1)[positions] for name, table in tables.items()}

@@ -79,7 +79,7 @@ def describe_requested(
     """Describe the evaluation of the weights that a request names, on the columns that they were trained on."""
     evaluated = with_requested_weights(payment.client, model, request)
     columns = None if has_trainer else find_training_columns(payment.client, model, request)
-    return describe_once(payment, partial(describe, evaluated, training=columns), request, warn_user)
+    return describe_as_paid(payment, partial(describe, evaluated, training=columns), request, warn_user)
 
 
 def with_requested_weights(client: Client, model: Any, request: Request) -> Any:
@@ -107,7 +107,7 @@ def find_training_columns(client: Client, model: Any, request: Request) -> Colum
     return None if bundle is None else read_column_names(bundle.folder)
 
 
-def describe_once(
+def describe_as_paid(
     payment: Payment, describe: Callable[[], EvaluationConfig], request: Request, warn: Callable[[str], None]
 ) -> EvaluationConfig:
     """Describe an evaluation, or the one that release 0.5.0 has paid for instead. Warn of doubts about its score."""

@@ -59,7 +59,7 @@ def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[
 
     # The files describe this training as well as they did the base's, so only the user's own changes count, such as
     # other names of the labels. Another version of a library writes other files for the same model.
-    if _read_stamps(kept) != _read_stamps(own):
+    if _read_library_versions(kept) != _read_library_versions(own):
         return []
     return compare_formats(kept, dataclasses.replace(own, unfixed=[]))
 
@@ -78,7 +78,7 @@ def compare_formats(kept: ModelFormat, own: ModelFormat) -> list[str]:
     return sorted(outdated)
 
 
-def _read_stamps(model_format: ModelFormat) -> dict[str, object]:
+def _read_library_versions(model_format: ModelFormat) -> dict[str, object]:
     """Return the versions of the libraries that wrote a format's files."""
     stamps = {}
     for name in model_format.files.keys() & STAMP_OF_FILE.keys():

@@ -84,10 +84,10 @@ def trace_part(task_id: bytes, predecessor: bytes, layout: Layout, roots: dict[s
     names = sorted(layout)
     tree = Tree([state_leaf(name, *layout[name], roots[name]) for name in names])
     tensors = []
-    for place, name in enumerate(names):
+    for index, name in enumerate(names):
         dtype, shape = layout[name]
-        path = tree.path(place)
-        tensors.append(proofs.Shared(name, dtype, shape, roots[name], place, path, place, path))
+        path = tree.path(index)
+        tensors.append(proofs.Shared(name, dtype, shape, roots[name], index, path, index, path))
     width = len(names)
     return [
         proofs.TraceStart(task_id, predecessor, "", width, width, tuple(tensors[first : first + TRACED_AT_ONCE]))

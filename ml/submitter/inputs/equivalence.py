@@ -66,13 +66,13 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
         return Verdict.UNKNOWN
 
 
-def differ_on_sight(old: Bundle, new: Bundle) -> bool:
+def differ_statically(old: Bundle, new: Bundle) -> bool:
     """Return whether two bundles have other tensors or learning rates. It runs neither."""
     return _read_model_types(old) != _read_model_types(new) or scalars_differ(old, new)
 
 
 def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
-    if differ_on_sight(old, new):
+    if differ_statically(old, new):
         return Verdict.DIFFERENT
 
     # A few steps can show that the trainings differ.

@@ -259,7 +259,7 @@ class TaskCheckpoints:
         return JobInputs(job, inputs.arrays, inputs.table)
 
 
-def forget_checkpoint(task_id: bytes, step: int) -> None:
+def delete_checkpoint(task_id: bytes, step: int) -> None:
     """Delete what is kept of the state after one of a task's steps, from whichever attempt."""
     for folder in (kept_folder() / task_id.hex()).glob("attempt-*"):
         store = CheckpointStore(folder, layout={})

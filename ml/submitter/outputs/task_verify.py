@@ -13,7 +13,7 @@ from typing import ClassVar
 
 from solvent.client import Client
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.outputs.verification import Outcome, Verification, Verified
+from solvent.ml.submitter.outputs.verification import Verification, VerificationStatus, Verified
 from solvent.ml.submitter.retry import repeat
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.workers.service.jobs import ThreadedJobs
@@ -36,7 +36,7 @@ def verify_task(
     """
     take_snapshot(client, name)  # raises for an unknown task, before a folder is made for it
     folder = data_path("verify") / name.hex()
-    event_log = _DisputeNarrator(say)
+    event_log = _DisputeReporter(say)
     with claim_folder(folder):
         folder.chmod(0o700)  # a private task's data is decrypted here
         session = Session(client, secret_key, folder, event_log, ThreadedJobs(1, event_log), threads)
@@ -47,13 +47,13 @@ def verify_task(
     result = verification.result
     assert result is not None
     # The replays stay on disk for as long as a repeated call could still challenge the proof.
-    is_unresolved = result.outcome in (Outcome.UNDISPUTED, Outcome.INCOMPLETE)
+    is_unresolved = result.outcome in (VerificationStatus.UNDISPUTED, VerificationStatus.INCOMPLETE)
     if not is_unresolved or verification.is_closed:
         shutil.rmtree(folder)
     return result
 
 
-class _DisputeNarrator(EventLog):
+class _DisputeReporter(EventLog):
     """An event log that reports the events of a dispute in sentences, and drops the others."""
 
     SENTENCES: ClassVar[dict[str, str]] = {

@@ -46,7 +46,7 @@ NO_ATTEMPT = 0
 Step = Generator[Waiting, None, None]
 
 
-class Outcome(StrEnum):
+class VerificationStatus(StrEnum):
     """How a check ended."""
 
     CONFIRMED = "confirmed"
@@ -69,7 +69,7 @@ class Verified:
     the solver lost and ``reward`` what this account won, in nano-SOLV.
     """
 
-    outcome: Outcome
+    outcome: VerificationStatus
     summary: str
     attempt: int
     segments: int
@@ -244,7 +244,7 @@ class Verification(Whistleblower):
         elif self._missing:
             yield from self._demand_states(task, board)
         else:
-            self._end(task, Outcome.CONFIRMED, self._describe_confirmed(task))
+            self._end(task, VerificationStatus.CONFIRMED, self._describe_confirmed(task))
 
     def _replay_segments(self, task: Task, proof: Proof) -> Step:
         """Replay the chosen segments that are left, up to the first false one, or until the proof is refuted."""
@@ -274,7 +274,7 @@ class Verification(Whistleblower):
         finding = f"Segment {segment} is false: its replay ends in another root than the solver registered."
         obstacle = self._find_obstacle(task, board)
         if obstacle:
-            self._end(task, Outcome.UNDISPUTED, f"{finding} Do not use the model. {obstacle}")
+            self._end(task, VerificationStatus.UNDISPUTED, f"{finding} Do not use the model. {obstacle}")
             return
         yield from self._notify_once(finding)
         if board.phase != WINDOW:
@@ -284,7 +284,7 @@ class Verification(Whistleblower):
             commit_challenge(self.session, self.task_id, self._attempt, segment)
         except CallFailed as error:
             if not self._has_solver_lost():
-                self._end(task, Outcome.UNDISPUTED, f"{finding} The chain refused the challenge: {error}")
+                self._end(task, VerificationStatus.UNDISPUTED, f"{finding} The chain refused the challenge: {error}")
             return
         self._record_challenge()
 
@@ -295,7 +295,7 @@ class Verification(Whistleblower):
         if self._may_states_arrive(task, board) or self._has_solver_lost():
             return
         summary = f"The states before segments {segments} are withheld, and cannot be demanded."
-        self._end(task, Outcome.INCOMPLETE, f"{summary} `--segments all` needs none.")
+        self._end(task, VerificationStatus.INCOMPLETE, f"{summary} `--segments all` needs none.")
 
     def _may_states_arrive(self, task: Task, board: Board) -> bool:
         """Demand the missing states if this account can, and return whether they are worth waiting for."""
@@ -324,7 +324,7 @@ class Verification(Whistleblower):
         scope = "The task is tolerant, so only its initialization and its verifiers' reports can be checked."
         obstacle = self._find_obstacle(task, board)
         if obstacle:
-            self._end(task, Outcome.INCOMPLETE, f"{scope} {obstacle}")
+            self._end(task, VerificationStatus.INCOMPLETE, f"{scope} {obstacle}")
             return
         yield from self._notify_once(scope)
         if board.phase == SEARCHING and proofs.is_unaudited(board) and find_readers(self.session, self.task_id):
@@ -337,9 +337,9 @@ class Verification(Whistleblower):
         elif self._has_checked(self.task_id, task):
             reported = sorted({segment for audit in board.audits for segment in audit.reported})
             if reported:
-                self._end(task, Outcome.CONFIRMED, f"The reports on segments {reported} are true.")
+                self._end(task, VerificationStatus.CONFIRMED, f"The reports on segments {reported} are true.")
             else:
-                self._end(task, Outcome.INCOMPLETE, "No verifier has reported on this proof.")
+                self._end(task, VerificationStatus.INCOMPLETE, "No verifier has reported on this proof.")
 
     # --- endings
 
@@ -355,22 +355,23 @@ class Verification(Whistleblower):
         if task.status not in tasks.OVER:
             sentences.append("Another solver trains the task; verify its proof, too.")
         self.is_closed = True
-        self._end(task, Outcome.REFUTED, " ".join(sentences), slashed, reward)
+        self._end(task, VerificationStatus.REFUTED, " ".join(sentences), slashed, reward)
 
     def _end_challenge(self, task: Task, board: Board) -> None:
         """End a check whose challenge is over, and has not voided the proof."""
         losses = [self._read_loss(audit.verifier) for audit in board.audits]
         has_beaten_verifier = any(loss and self.session.account in loss.winners for loss in losses)
         if task.spec.mode == tasks.TOLERANT and has_beaten_verifier:
-            self._end(task, Outcome.REFUTED, "A verifier's report was false. Another verifier audits the proof.")
+            summary = "A verifier's report was false. Another verifier audits the proof."
+            self._end(task, VerificationStatus.REFUTED, summary)
             return
         summary = (
             "The challenge failed, and its bond is lost: a deadline was missed, or this machine computes wrongly. "
             "`solvent task disputes` shows the moves."
         )
-        self._end(task, Outcome.LOST, summary)
+        self._end(task, VerificationStatus.LOST, summary)
 
-    def _end(self, task: Task, outcome: Outcome, summary: str, slashed: int = 0, reward: int = 0) -> None:
+    def _end(self, task: Task, outcome: VerificationStatus, summary: str, slashed: int = 0, reward: int = 0) -> None:
         false_segment = self._replays.false_segment
         self.result = Verified(
             outcome=outcome,

@@ -169,18 +169,18 @@ def _list_choices(
     client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools, value: int
 ) -> list[Choice]:
     """Price the alternatives whose pool can deter anything. Raises `InvalidRequest` if every pool is too narrow."""
-    staffed = []
+    feasible = []
     pool_shares = []
     for spec, options in alternatives:
         drawn = pools.estimate(spec, options)
         if drawn is not None and drawn.pool.verifiers >= spec.verifiers:
-            staffed.append((spec, options))
+            feasible.append((spec, options))
             pool_shares.append(drawn.pool.share)
-    if not staffed:  # the estimate says that the task would wait, and promises only what holds without those verifiers
+    if not feasible:  # the estimate says that the task would wait, and promises only what holds without those verifiers
         return [_price(client, bundle, spec, options, pools.market.catch_chance) for spec, options in alternatives]
 
     choices = []
-    for spec, options in staffed:
+    for spec, options in feasible:
         # The budget of an earlier release's run covers the audits that deter its value if all can be drawn.
         catch_chance = pools.catch_chance(spec, options, chosen=True) if pools.may_split else pools.market.catch_chance
         if catch_chance:

@@ -25,13 +25,13 @@ class _CachedReads(Client):
         self._read_maps: dict[tuple[object, ...], list[tuple[Any, Any]]] = {}
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
-        place = (descriptor, storage_key(descriptor, key), at)  # two descriptors may decode one item differently
-        if place not in self._read_values:
-            self._read_values[place] = self._source.read(descriptor, key, at)
-        return self._read_values[place]
+        cache_key = (descriptor, storage_key(descriptor, key), at)  # two descriptors may decode one item differently
+        if cache_key not in self._read_values:
+            self._read_values[cache_key] = self._source.read(descriptor, key, at)
+        return self._read_values[cache_key]
 
     def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
-        place = (descriptor, at)
-        if place not in self._read_maps:
-            self._read_maps[place] = list(self._source.items(descriptor, at))
-        return iter(self._read_maps[place])
+        cache_key = (descriptor, at)
+        if cache_key not in self._read_maps:
+            self._read_maps[cache_key] = list(self._source.items(descriptor, at))
+        return iter(self._read_maps[cache_key])

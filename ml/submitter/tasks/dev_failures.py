@@ -63,7 +63,7 @@ class WorkerWatch:
             if reason:
                 raise DevChainFailed(f"{subject} keeps failing at task {name}: {reason}. Mend that, and resume")
             return
-        if not _has_dropped(client, worker, task_id, task) or not is_alone(client, worker):
+        if not _has_dropped(client, worker, task_id, task) or not is_only_worker_of_role(client, worker):
             return
         if not reason and task_id not in self._unexplained:
             self._unexplained.add(task_id)  # the worker's status follows its call by a moment
@@ -96,7 +96,7 @@ def _has_dropped(client: Client, worker: OwnWorker, task_id: bytes, task: tasks.
 def require_running(client: Client, own_workers: Iterable[OwnWorker]) -> None:
     """Raise `DevChainFailed` if a worker has failed that no other replaces."""
     for worker in own_workers:
-        if worker.failure and is_alone(client, worker):
+        if worker.failure and is_only_worker_of_role(client, worker):
             raise _build_failure(client, worker)
 
 
@@ -104,7 +104,7 @@ def _build_failure(client: Client, worker: OwnWorker) -> DevChainFailed:
     return DevChainFailed(f"the development chain's {worker.role} {worker.failure}. {advise_restart(client.url)}")
 
 
-def is_alone(client: Client, worker: OwnWorker) -> bool:
+def is_only_worker_of_role(client: Client, worker: OwnWorker) -> bool:
     """Return whether the user has started no other worker of this role."""
     return not any(
         other.role == worker.role and other.account != worker.account and other.bond and other.capacity

@@ -164,7 +164,7 @@ def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple
             yield task_id, leavers
 
 
-def find_deserted(client: Client, group: str, submitter: bytes) -> Iterator[bytes]:
+def find_without_workers(client: Client, group: str, submitter: bytes) -> Iterator[bytes]:
     """Yield a submitter's open tasks for a group that all their workers have left. These keep their keys."""
     record: groups.Group | None = client.read(groups.GROUPS, group)
     members = record.members if record else ()

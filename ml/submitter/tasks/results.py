@@ -287,7 +287,7 @@ class WrittenFolder(NamedTuple):
     """What `write_folder` wrote."""
 
     tensor_count: int
-    replays_alone: bool
+    is_self_contained: bool
     """Whether its training can be replayed with nothing but the folder."""
 
 
@@ -305,8 +305,8 @@ def write_folder(
     tensor_count = training.saved_models.model_folder.write_model_folder(
         client, trained.name, trained.state, trained.bundle, folder, discards_earlier, warn
     )
-    replays_alone = add_training_inputs(folder, trained.state, trained.bundle, include_data, warn)
-    return WrittenFolder(tensor_count, replays_alone)
+    is_self_contained = add_training_inputs(folder, trained.state, trained.bundle, include_data, warn)
+    return WrittenFolder(tensor_count, is_self_contained)
 
 
 def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = None) -> Tensors:
@@ -325,8 +325,8 @@ def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = Non
 def _require_settled_origins(client: Client, task_id: bytes) -> None:
     """Raise `NoResult` unless the proofs that a task started from have settled too, and so on back."""
     lineage = [task_id]
-    for heir_id in lineage:  # the list grows as origins are found
-        for origin in client.read(proofs.ORIGINS, heir_id) or ():
+    for descendant_id in lineage:  # the list grows as origins are found
+        for origin in client.read(proofs.ORIGINS, descendant_id) or ():
             base: Task | None = client.read(tasks.TASKS, origin.base)
             subject = f"task {task_id.hex()} is settled, but rests on a proof of task {origin.base.hex()}"
             if base is not None and base.status not in tasks.OVER:

@@ -353,7 +353,7 @@ class Watcher:
             self._diagnoses.pop(task_id, None)
             return snapshot
         if snapshot.rules > system.FIRST_RULES:
-            snapshot = replace(snapshot, is_version_common=self._is_version_common(snapshot.rules))
+            snapshot = replace(snapshot, is_version_common=self._check_version_support(snapshot.rules))
         block_number = self._reader.read(system.NUMBER)
         task, declines = snapshot.task, snapshot.declines
         if declines is None and block_number < task.pooled + FIRST_DIAGNOSIS:
@@ -376,12 +376,12 @@ class Watcher:
         declines = snapshot.declines
         if declines is None or snapshot.over:
             return
-        occasion = (task_id, declines.others == 0)
-        if occasion not in self._advised:
-            self._advised.add(occasion)
+        advice_key = (task_id, declines.others == 0)
+        if advice_key not in self._advised:
+            self._advised.add(advice_key)
             yield Waiting(declines.advise(task_id))
 
-    def _is_version_common(self, version: int) -> bool:
+    def _check_version_support(self, version: int) -> bool:
         """Return whether all workers support a runtime version. The answer is kept, since it reads every worker."""
         block_number = self._reader.read(system.NUMBER)
         checked_at, is_common = self._versions.get(version, (-DIAGNOSIS_BLOCKS, False))

@@ -166,7 +166,7 @@ class CertifiedFolder:
             print_line(explanation)
         verify = f"solvent verify {quote(str(path))} --genesis 0x{client.genesis_hash().hex()}"
         has_scores = (path / scores.FOLDER).exists()  # a replay needs their rows too, which another call decides on
-        if written.replays_alone and not has_scores:
+        if written.is_self_contained and not has_scores:
             verify += " --replay all"
         print_line(f"Wrote the model and its certificate. Anybody can check them: {verify}")
 

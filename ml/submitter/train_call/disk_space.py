@@ -14,7 +14,7 @@ from solvent.ml.training.proof import checkpoint_steps
 
 MENTIONED_BYTES = 10**9
 """The need above which it is shown."""
-STATES_BESIDE_CHECKPOINTS = 2
+EXTRA_STATES = 2
 """Besides what the trainer keeps, `kept_states` has the first state and the one that has just arrived."""
 STATES_OF_AUDITOR = 2
 """A task's start, and that of the segment which is replayed."""
@@ -47,7 +47,7 @@ def _estimate_needs(run: Run, policy: KeepPolicy) -> dict[str, int]:
     elif policy.needs_every_state:
         downloaded = stops
     else:
-        downloaded = min(max(kept, 1) + STATES_BESIDE_CHECKPOINTS, stops)
+        downloaded = min(max(kept, 1) + EXTRA_STATES, stops)
     cut_batches = run.builder.bundle.data_file.stat().st_size if _has_cut_parts(run) else 0
     return {
         "Solvent's files": downloaded * sizes.result + cut_batches,

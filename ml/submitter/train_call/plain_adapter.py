@@ -26,7 +26,7 @@ from solvent.user_warnings import warn_user
 Metrics = Mapping[str, Callable[..., Any]]
 
 UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
-AFRESH = (
+OPTIMIZER_RESET = (
     "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
     "advance=True continues them too."
 )
@@ -124,4 +124,4 @@ def _report_repetition(call: TrainingCall, run: Run, trained: Trained) -> None:
         message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
         warn_user(message, NothingTrained)
     elif call.origin.tasks:
-        print_line(AFRESH)
+        print_line(OPTIMIZER_RESET)

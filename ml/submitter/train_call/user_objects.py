@@ -38,7 +38,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
-SCORED_AT_ONCE = 250
+METRICS_BATCH_SIZE = 250
 """The batch size with which metrics are evaluated."""
 NO_TARGET = "`metrics` were not evaluated, because the held-out samples have no target: name that field `labels`"
 ROOTS_PREFIX = "roots:"
@@ -140,7 +140,7 @@ class UserObjects:
             if target is None:
                 warn_user(NO_TARGET)
                 return {}
-            for batch in self._split(test.select(objective.evidence), SCORED_AT_ONCE):
+            for batch in self._split(test.select(objective.evidence), METRICS_BATCH_SIZE):
                 output = objective.output(self.trainer.model, batch)
                 logits = find_logits(output)
                 outputs.append((output if logits is None else logits).cpu())
@@ -197,9 +197,9 @@ class QuietObjects(UserObjects):
 
 def _find_target(objective: Objective, data: Dataset) -> str | None:
     """Return the field that predictions are compared with. A model with its own loss may take it as an input."""
-    beside_inputs = [name for name in data.fields if name in objective.fields - objective.evidence]
+    non_inputs = [name for name in data.fields if name in objective.fields - objective.evidence]
     named_as_target = [name for name in data.fields if name in TARGETS]
-    return next(iter(beside_inputs + named_as_target), None)
+    return next(iter(non_inputs + named_as_target), None)
 
 
 def warn_of_difference(message: str) -> None:

@@ -19,9 +19,9 @@ from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
 
 GONE = "the weights after part {part:,} of {name!r}, which an earlier call did not keep and no node serves"
-AVOID = "repeat the script as it was"
-COMPUTING = f"This call needs {GONE}, so {{steps:,}} steps are computed on this machine. To avoid that, {AVOID}."
-NOT_EXACT = f"this call needs {GONE}, and those of a tolerant task cannot be computed again: {AVOID}"
+REMEDY = "repeat the script as it was"
+COMPUTING = f"This call needs {GONE}, so {{steps:,}} steps are computed on this machine. To avoid that, {REMEDY}."
+NOT_EXACT = f"this call needs {GONE}, and those of a tolerant task cannot be computed again: {REMEDY}"
 
 
 def restore_state(run: Run, round_number: int) -> None:

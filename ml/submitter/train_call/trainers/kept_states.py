@@ -29,7 +29,7 @@ import msgspec
 from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, StopHistory
 from solvent.ml.submitter.engine.collector import UNREAD_CHECKPOINTS
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.outputs.checkpoints import forget_checkpoint
+from solvent.ml.submitter.outputs.checkpoints import delete_checkpoint
 from solvent.ml.submitter.plan import CheckpointStops, Finished
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import forget_end
@@ -221,7 +221,7 @@ class KeptStates(StopHistory):
     def _delete(self, index: int) -> None:
         finished = self._find_task(index)
         if finished.job.checkpoints:
-            forget_checkpoint(finished.task, finished.job.checkpoints[index])
+            delete_checkpoint(finished.task, finished.job.checkpoints[index])
         else:
             remember_deleted(finished.task)
             forget_end(finished.task)

@@ -19,7 +19,7 @@ from solvent.client import Client
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.outputs import segment_replays
-from solvent.ml.submitter.outputs.verification import Outcome, Verified
+from solvent.ml.submitter.outputs.verification import VerificationStatus, Verified
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
@@ -184,7 +184,7 @@ def withhold_checkpoints(market: PalletMarket, task: bytes) -> None:
 
 def require_refuted(market: PalletMarket, task: bytes, result: Verified, segment: int) -> None:
     stake = market.task(task).estimate.solver_lock
-    assert (result.outcome, result.false_segment) == (Outcome.REFUTED, segment)
+    assert (result.outcome, result.false_segment) == (VerificationStatus.REFUTED, segment)
     assert (result.slashed, result.reward, market.slashes(task)[account(SOLVER)]) == (stake, stake // 2, stake)
     loss = proofs.LOSSES.get(market.state, proofs.LossKey(task, 1, account(SOLVER)))
     assert loss is not None
@@ -244,7 +244,7 @@ def test_a_true_proof_is_confirmed_at_no_cost(segments: int | None, count: int) 
         task = market.submit(SUBMITTER, TaskTerms())
         market.step()
         result = Check(market, task, segments).finish()
-        assert (result.outcome, len(result.replayed), result.replayed[-1]) == (Outcome.CONFIRMED, count, 10)
+        assert (result.outcome, len(result.replayed), result.replayed[-1]) == (VerificationStatus.CONFIRMED, count, 10)
         assert result.segments == 11, "a certificate counts the initialization too"
         assert result.summary.startswith("5 of 11 segments" if segments else "All 11 segments")
         require_paid(market, task)
@@ -256,7 +256,7 @@ def test_after_the_window_a_false_segment_is_still_found_and_the_user_is_told_wh
         task = plant(market, 4)
         market.run_until(task, "settled")
         result = Check(market, task).finish()
-        assert (result.outcome, result.false_segment) == (Outcome.UNDISPUTED, 4)
+        assert (result.outcome, result.false_segment) == (VerificationStatus.UNDISPUTED, 4)
         assert "Do not use the model. The challenge window has closed" in result.summary
 
 
@@ -264,7 +264,7 @@ def test_under_version_2_the_submitter_is_sent_to_another_account_which_wins() -
     with playing("testnet", version=2) as market:
         task = plant(market, 4)
         result = Check(market, task).finish()
-        assert (result.outcome, "Another account can" in result.summary) == (Outcome.UNDISPUTED, True)
+        assert (result.outcome, "Another account can" in result.summary) == (VerificationStatus.UNDISPUTED, True)
         require_refuted(market, task, Check(market, task, who=STRANGER).finish(), 4)
 
 
@@ -276,5 +276,6 @@ def test_of_a_tolerant_task_the_reports_are_checked() -> None:
         market.step()
         check = Check(market, task)
         result = check.finish()
-        assert (result.outcome, result.summary.startswith("The reports on segments")) == (Outcome.CONFIRMED, True)
+        assert result.outcome == VerificationStatus.CONFIRMED
+        assert result.summary.startswith("The reports on segments")
         assert any("is tolerant" in text for text in check.messages)
