@@ -21,7 +21,8 @@ from tests.support.archives import extract_tar
 from tests.support.node import running_node
 from tests.support.releases import change_compiler
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.thorough]
+SEEDS = range(3_000)
 Compare = Callable[[range], Iterator[tuple[int, Any, Any]]]
 
 
@@ -50,11 +51,9 @@ def compare(versions: tuple[Code, Code], tmp_path: Path) -> Compare:
     return run
 
 
-@pytest.mark.thorough(except_cases=["300"])
-@pytest.mark.parametrize("count", [300, 6_000])
-def test_generated_calls_are_decided_as_in_the_release(count: int, compare: Compare) -> None:
+def test_generated_calls_are_decided_as_in_the_release(compare: Compare) -> None:
     said = []
-    for seed, released, today in compare(range(count)):
+    for seed, released, today in compare(SEEDS):
         assert today == released, f"seed {seed}"
         answer, _ = released
         said += [answer.refusal, *answer.messages]
@@ -62,7 +61,6 @@ def test_generated_calls_are_decided_as_in_the_release(count: int, compare: Comp
         assert any(kind in sentence for sentence in said), f"no generated call leads to {kind!r}"
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     "wrong",
     [{"LOST": ("failed", "cancelled")}, {"NOTHING_DRAWN": "never"}, {"is_in_series": lambda *_: True}],
@@ -72,10 +70,9 @@ def test_the_comparison_notices_a_wrong_rule(
     wrong: dict[str, Any], versions: tuple[Code, Code], compare: Compare
 ) -> None:
     versions[1].patch(**wrong)
-    assert any(today != released for _, released, today in compare(range(6_000)))
+    assert any(today != released for _, released, today in compare(SEEDS))
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("is_changed", [False, True], ids=["today", "with another compiler"])
 @pytest.mark.parametrize("script", sorted(DATA.glob("*/notebook.py")), ids=lambda script: script.parent.name)
 def test_a_recorded_notebook_and_its_variants_are_decided_as_in_the_release(

@@ -17,11 +17,11 @@ class Rule(Enum):
 
     REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
-    RESTARTED = "reuse", "may be a restart of a training whose result was never loaded, or with other random layers"
-    OTHER_WEIGHTS = "ask", "may be a restart of a training whose result was loaded, but uploads other weights"
+    RESTARTED = "reuse", "may be a restart, and either only random layers differ or the result was never loaded"
+    OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
-    UNDECIDED = "ask", "may still repeat it after the replay, and lacks that task's id as its `name`"
+    UNDECIDED = "ask", "is still in doubt after the replay, and its `name` is not that task's id"
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
         "new",
