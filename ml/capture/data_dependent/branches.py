@@ -23,7 +23,7 @@ from solvent.ml.patching import assigning
 def without_branches() -> Iterator[None]:
     """Patch in the branch-free replacements while tracing."""
     original = _BatchNorm.forward
-    own_check = torch._check_with
+    original_check = torch._check_with
 
     def normalise(layer: _BatchNorm, source: Tensor) -> Tensor:
         if layer.momentum is None and layer.training and layer.track_running_stats:
@@ -33,7 +33,7 @@ def without_branches() -> Iterator[None]:
     def check(error_type: type[Exception], condition: Any, message: Any) -> None:
         """Skip an assertion about traced values, as vision-language models make about their image tokens."""
         if not isinstance(condition, UnreadItem):
-            own_check(error_type, condition, message)
+            original_check(error_type, condition, message)
 
     with ExitStack() as stack:
         stack.enter_context(assigning(torch, _check_with=check))
@@ -60,8 +60,8 @@ def _normalise_and_average(layer: _BatchNorm, source: Tensor) -> Tensor:
     result = functional.batch_norm(source, *batch, layer.weight, layer.bias, True, 1.0, layer.eps)
     with torch.no_grad():
         count.add_(1)
-        for kept, latest in zip((mean, variance), batch, strict=True):
-            kept.add_((latest - kept) / count)
+        for running, latest in zip((mean, variance), batch, strict=True):
+            running.add_((latest - running) / count)
     return result
 
 
@@ -70,10 +70,10 @@ def _average(averaged: AveragedModel, model: nn.Module) -> None:
     is_first = averaged.n_averaged == 0
     count = averaged.n_averaged
     pairs = [(averaged.module.parameters(), model.parameters()), (averaged.module.buffers(), model.buffers())]
-    for place, (ours, theirs) in enumerate(pairs):
-        for old, now in zip(ours, theirs, strict=True):
+    for index, (averages, sources) in enumerate(pairs):
+        for old, now in zip(averages, sources, strict=True):
             new = now.detach()
-            if place == 0 or averaged.use_buffers:
+            if index == 0 or averaged.use_buffers:
                 new = torch.where(is_first, new, _mix(averaged, old.detach().clone(), new, count))
             old.detach().copy_(new)
     averaged.n_averaged += 1

@@ -23,7 +23,7 @@ MAX_FLIPS = 4
 """The most random branches of one layer. Each doubles its runs."""
 DRAWS = ("rand", "randn", "randint", "uniform", "bernoulli", "rand_like", "randn_like", "normal", "randperm")
 COMPARISONS = ("lt", "le", "gt", "ge", "eq", "ne")
-UNLIKE = (
+SIDES_DIFFER = (
     "the two sides of a random branch differ in their shapes or in the random numbers that they draw; compute both "
     "and pick one, as in torch.where(torch.rand(len(x), 1, 1, 1) < 0.5, x.flip(-1), x)"
 )
@@ -54,7 +54,7 @@ class _Flipping(TorchFunctionMode):
         self.answers = answers
         self.known = known
         self.drawn: list[Tensor] = []
-        self.asked: list[Tensor] = []
+        self.conditions: list[Tensor] = []
         self._coins: dict[int, Tensor] = {}
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
@@ -62,9 +62,9 @@ class _Flipping(TorchFunctionMode):
         is_coin = bool(args) and id(args[0]) in self._coins
         if is_coin and name == "item":
             return UnreadItem(args[0])
-        if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.asked) < MAX_FLIPS:
-            self.asked.append(args[0])
-            return (*self.answers, *[True] * MAX_FLIPS)[len(self.asked) - 1]
+        if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.conditions) < MAX_FLIPS:
+            self.conditions.append(args[0])
+            return (*self.answers, *[True] * MAX_FLIPS)[len(self.conditions) - 1]
         result = func(*args, **(kwargs or {}))
         if name in DRAWS:
             result = self._draw(result)
@@ -73,12 +73,12 @@ class _Flipping(TorchFunctionMode):
         return result
 
     def _draw(self, new: Tensor) -> Tensor:
-        """Return the draw of the first run in this place, if there was one."""
+        """Return the draw of the first run at this position, if there was one."""
         if self.known is None:
             self.drawn.append(new.clone())
             return new
         if [flip.shape for flip in self.known[len(self.drawn) :][:1]] != [new.shape]:
-            raise Refused(UNLIKE)
+            raise Refused(SIDES_DIFFER)
         self.drawn.append(self.known[len(self.drawn)])
         return new.copy_(self.drawn[-1])
 
@@ -88,20 +88,20 @@ def _run_all_sides(run: Callable[[], Any], answers: Sequence[bool] = (), known: 
     with _Flipping(answers, known) as flipping:
         result = run()
     if known is not None and len(flipping.drawn) != len(known):
-        raise Refused(UNLIKE)
-    for place in reversed(range(len(answers), len(flipping.asked))):
-        other = _run_all_sides(run, (*answers, *[True] * (place - len(answers)), False), flipping.drawn)
-        result = _pick(flipping.asked[place].reshape(()) != 0, result, other)
+        raise Refused(SIDES_DIFFER)
+    for index in reversed(range(len(answers), len(flipping.conditions))):
+        other = _run_all_sides(run, (*answers, *[True] * (index - len(answers)), False), flipping.drawn)
+        result = _pick(flipping.conditions[index].reshape(()) != 0, result, other)
     return result
 
 
 def _pick(condition: Tensor, first: Any, other: Any) -> Any:
-    (ours, form), (theirs, other_form) = tree_flatten(first), tree_flatten(other)
-    kinds = [[(x.shape, x.dtype) if isinstance(x, Tensor) else x for x in side] for side in (ours, theirs)]
-    if form != other_form or kinds[0] != kinds[1]:
-        raise Refused(UNLIKE)
-    pairs = zip(ours, theirs, strict=True)
-    return tree_unflatten([torch.where(condition, x, y) if isinstance(x, Tensor) else x for x, y in pairs], form)
+    (leaves, structure), (other_leaves, other_structure) = tree_flatten(first), tree_flatten(other)
+    kinds = [[(x.shape, x.dtype) if isinstance(x, Tensor) else x for x in side] for side in (leaves, other_leaves)]
+    if structure != other_structure or kinds[0] != kinds[1]:
+        raise Refused(SIDES_DIFFER)
+    pairs = zip(leaves, other_leaves, strict=True)
+    return tree_unflatten([torch.where(condition, x, y) if isinstance(x, Tensor) else x for x, y in pairs], structure)
 
 
 @contextmanager
@@ -109,13 +109,13 @@ def flipping_coins() -> Iterator[None]:
     """Let layers without weights or buffers branch on their own random numbers in this block."""
     original = nn.Module._call_impl
 
-    def call(layer: nn.Module, *places: Any, **named: Any) -> Any:
-        is_torchs = type(layer).__module__.startswith("torch.")
-        if is_torchs or any(True for _ in (*layer.parameters(), *layer.buffers())):
-            return original(layer, *places, **named)  # type: ignore[no-untyped-call]
+    def call(layer: nn.Module, *args: Any, **kwargs: Any) -> Any:
+        is_builtin = type(layer).__module__.startswith("torch.")
+        if is_builtin or any(True for _ in (*layer.parameters(), *layer.buffers())):
+            return original(layer, *args, **kwargs)  # type: ignore[no-untyped-call]
 
         def run() -> Any:
-            copies = tree_map_only(Tensor, Tensor.clone, (places, named))  # one side may write into them
+            copies = tree_map_only(Tensor, Tensor.clone, (args, kwargs))  # one side may write into them
             return original(layer, *copies[0], **copies[1])  # type: ignore[no-untyped-call]
 
         return _run_all_sides(run)

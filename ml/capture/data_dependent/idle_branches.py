@@ -1,7 +1,7 @@
 """Tracing of branches that change nothing in a step, as ``if torch.isnan(loss): print("NaN")``.
 
-The step is traced once for each way through its branches. If all ways compute the same and leave the same Python state,
-any of them is the step. A way that the user's code ends with an error is an assertion, and does not count.
+The step is traced once for each path through its branches. If all paths compute the same and leave the same Python
+state, any of them is the step. A path that the user's code ends with an error is an assertion, and is ignored.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from solvent.ml.capture.host.user_code import is_script
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.patching import assigning, do_nothing
 
-OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
+DATA_DEPENDENT_ERRORS = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
 """The exceptions that PyTorch raises for data-dependent control flow or shapes."""
 MAX_BRANCHES = 4
-"""The most branches on one way through a step. Each may double the traces."""
+"""The most branches on one path through a step. Each may double the traces."""
 SHOWN_AS = "nan"
 """How a traced number is formatted."""
 
 Step = Callable[..., Any]
 
 
-class _Way(TorchFunctionMode):
-    """Mutable: one way through a step. Branches on traced values get the ``answers``, and then False."""
+class _Path(TorchFunctionMode):
+    """Mutable: one path through a step. Branches on traced values get the ``answers``, and then False."""
 
     def __init__(self, answers: Sequence[bool]) -> None:
         super().__init__()
@@ -63,7 +63,7 @@ class _Way(TorchFunctionMode):
     def _decide(self, read: Callable[[Any], bool], condition: Any) -> bool:
         try:
             return read(condition)
-        except OPEN:
+        except DATA_DEPENDENT_ERRORS:
             position = len(self.taken)
             if position == MAX_BRANCHES:
                 raise
@@ -93,7 +93,7 @@ class _Way(TorchFunctionMode):
 
 
 def trace_idle_branches(trace: Callable[[Step], GraphModule], step: Step, objects: Sequence[Any]) -> GraphModule | None:
-    """Return the graph that all ways through a step share; None if they differ, or one cannot be traced.
+    """Return the graph that all paths through a step share; None if they differ, or one is untraceable.
 
     :param objects: the user's objects, from which the step's Python state can be reached.
     """
@@ -101,12 +101,12 @@ def trace_idle_branches(trace: Callable[[Step], GraphModule], step: Step, object
     before = state.read()
     shared_graph = None
     shared_effects = None
-    waiting: list[list[bool]] = [[]]
-    while waiting:
-        way = _Way(waiting.pop())
+    pending: list[list[bool]] = [[]]
+    while pending:
+        path = _Path(pending.pop())
         try:
             with state.restoring(), _without_output():
-                graph = trace(partial(way.run, step))
+                graph = trace(partial(path.run, step))
                 effects = _describe_graph(graph), _describe_changes(before, state.read())
         except (UnsupportedOperator, ObjectiveError) as error:
             if not _is_assertion(error.__cause__):
@@ -119,7 +119,7 @@ def trace_idle_branches(trace: Callable[[Step], GraphModule], step: Step, object
                 shared_effects = effects
             elif effects != shared_effects:
                 return None
-        waiting += [[*way.taken[:position], True] for position in range(len(way.answers), len(way.taken))]
+        pending += [[*path.taken[:position], True] for position in range(len(path.answers), len(path.taken))]
     return shared_graph
 
 
@@ -137,13 +137,13 @@ def _find_state(objects: Sequence[Any]) -> PythonState:
 def refuse_idle_branches() -> None:
     """Make `trace_idle_branches` fail, if it runs the caller. Any other trace continues."""
     modes = _get_current_function_mode_stack()  # type: ignore[no-untyped-call]
-    if any(isinstance(mode, _Way) for mode in modes):
+    if any(isinstance(mode, _Path) for mode in modes):
         raise Refused("a branch on a tensor sets a variable")
 
 
 @contextmanager
 def _without_output() -> Iterator[None]:
-    """Hide the warnings of the ways, since nothing that they report has happened."""
+    """Hide the warnings of the paths, since nothing that they report has happened."""
     with redirect_stdout(StringIO()), redirect_stderr(StringIO()), assigning(logging.Logger, handle=do_nothing):
         yield
 

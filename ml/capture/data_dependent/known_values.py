@@ -106,9 +106,9 @@ class KnownValues(TorchFunctionMode):
         if name in ("arange", "linspace") and not any(isinstance(argument, Tensor) for argument in args):
             with computing_really():
                 values = func(*args, **kwargs)
-                has_fractions = bool((values % 1).any())
+                has_non_integers = bool((values % 1).any())
             # A program may round a range otherwise, and a position that is found in it would be off by one.
-            if has_fractions:
+            if has_non_integers:
                 return _as_constant(values)
         return func(*args, **kwargs)
 

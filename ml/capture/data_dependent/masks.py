@@ -10,8 +10,8 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
 
 from solvent.ml.capture.data_dependent.selections import (
+    ELEMENTWISE,
     INSTEAD,
-    ONE_BY_ONE,
     Selection,
     apply_to_rows,
     broadcast_mask,
@@ -48,9 +48,9 @@ class Selecting(TorchFunctionMode):
             if isinstance(args[0], Selection) or any(isinstance(item, Selection) or is_mask(item) for item in index):
                 return (self._read if name == "getitem" else self._write)(args[0], index, *args[2:])
         if name in ("where", "nonzero", "argwhere") and len(args) == 1 and isinstance(args[0], Tensor):
-            places = self._places(args[0])
+            indices = self._nonzero(args[0])
             is_tuple = name == "where" or kwargs.get("as_tuple", False)
-            return places if is_tuple else places[0].like(torch.stack([selection.rows for selection in places], 1))
+            return indices if is_tuple else indices[0].like(torch.stack([selection.rows for selection in indices], 1))
         if name == "masked_select":
             return self._read(*_both_expanded(*args[:2]))
         operands = [argument for argument in _flat((*args, *kwargs.values())) if isinstance(argument, Tensor)]
@@ -65,10 +65,10 @@ class Selecting(TorchFunctionMode):
         result = func(*args, **kwargs)
         if torch.is_grad_enabled() and isinstance(result, Tensor) and result.grad_fn is not None:
             self._note_use(operands, None)
-        if name in ONE_BY_ONE or name in ("getitem", "sort"):
-            made = (name, *map(self.key_of, args), *map(self.key_of, kwargs.values()))
-            for place, output in enumerate(result if isinstance(result, tuple) else (result,)):
-                self.origins[id(output)] = output, (place, *made)
+        if name in ELEMENTWISE or name in ("getitem", "sort"):
+            origin = (name, *map(self.key_of, args), *map(self.key_of, kwargs.values()))
+            for position, output in enumerate(result if isinstance(result, tuple) else (result,)):
+                self.origins[id(output)] = output, (position, *origin)
         return result
 
     def key_of(self, value: Any) -> Any:
@@ -101,7 +101,7 @@ class Selecting(TorchFunctionMode):
         return torch.stack(masks).any() if masks and len(masks) == len(uses) else None
 
     def _read(self, source: Tensor, index: Index) -> Any:
-        """x[mask], x[mask, 0], x[places], x[places, :, 3]."""
+        """x[mask], x[mask, 0], x[indices], x[indices, :, 3]."""
         first, *rest = index
         if isinstance(source, Selection):
             if first is not Ellipsis and not (isinstance(first, slice) and first == slice(None)):
@@ -110,21 +110,21 @@ class Selecting(TorchFunctionMode):
         if is_mask(first) and not any(isinstance(item, Tensor) for item in rest):
             rows = source.flatten(0, first.dim() - 1)
             return self._select(first, rows[(slice(None), *rest)] if rest else rows)
-        if first is None and len(rest) == 1:  # x[None, places], of which reshape makes rows again
+        if first is None and len(rest) == 1:  # x[None, indices], of which reshape makes rows again
             return self._read(source, tuple(rest))
-        places = self._as_places(index)
-        selection = next(item for item in places if isinstance(item, Selection))
-        if places[0] is not selection:
+        indices = self._masks_to_indices(index)
+        selection = next(item for item in indices if isinstance(item, Selection))
+        if indices[0] is not selection:
             raise refuse("indexing a later dimension with the indices")
-        return selection.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in places)])
+        return selection.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in indices)])
 
     def _select(self, mask: Tensor, rows: Tensor) -> Selection:
-        """Those of the rows, one for each place of the mask, that it selects."""
+        """Those of the rows, one for each element of the mask, that it selects."""
         key = self.key_of(mask)
-        flat = (self._settled(mask) != 0).flatten()
+        flat = (self._effective(mask) != 0).flatten()
         return Selection.of(first_for_others(rows, flat), flat, key, key in self.asked)
 
-    def _settled(self, mask: Tensor) -> Tensor:
+    def _effective(self, mask: Tensor) -> Tensor:
         return torch.zeros_like(mask) if self.key_of(mask) in self.emptied else mask
 
     def _write(self, target: Tensor, index: Index, value: Any) -> None:
@@ -135,12 +135,12 @@ class Selecting(TorchFunctionMode):
         if is_mask(first) and not any(isinstance(item, Tensor) for item in rest):
             region = target[(*(slice(None),) * first.dim(), *rest)]
             region.copy_(
-                torch.where(broadcast_mask(self._settled(first), region), self._rows(value, first, region), region)
+                torch.where(broadcast_mask(self._effective(first), region), self._rows(value, first, region), region)
             )
             return
-        places = self._as_places(index)
-        selection = next(item for item in places if isinstance(item, Selection))
-        plain = tuple(other.rows if isinstance(other, Selection) else other for other in places)
+        indices = self._masks_to_indices(index)
+        selection = next(item for item in indices if isinstance(item, Selection))
+        plain = tuple(other.rows if isinstance(other, Selection) else other for other in indices)
         new = value.rows if isinstance(value, Selection) else torch.as_tensor(value, dtype=target.dtype)
         new = new.expand_as(target[plain])
         count = broadcast_mask(selection.mask, new)
@@ -160,17 +160,17 @@ class Selecting(TorchFunctionMode):
             raise Refused(f"cannot assign a fixed number of rows to a masked selection; {INSTEAD}")
         return value
 
-    def _as_places(self, index: Index) -> Index:
+    def _masks_to_indices(self, index: Index) -> Index:
         """Replace the masks in an index by their coordinates."""
-        return tuple(place for item in index for place in (self._places(item) if is_mask(item) else (item,)))
+        return tuple(position for item in index for position in (self._nonzero(item) if is_mask(item) else (item,)))
 
-    def _places(self, mask: Tensor) -> tuple[Selection, ...]:
+    def _nonzero(self, mask: Tensor) -> tuple[Selection, ...]:
         """Return the coordinates of what a mask selects."""
-        places = torch.arange(mask.numel(), device=mask.device)
+        indices = torch.arange(mask.numel(), device=mask.device)
         axis_indices = []
         for size in reversed(mask.shape):
-            axis_indices.append(self._select(mask, places % size))
-            places = places // size
+            axis_indices.append(self._select(mask, indices % size))
+            indices = indices // size
         return tuple(reversed(axis_indices))
 
 

@@ -18,17 +18,17 @@ from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.user_step.side_effects import UnreadItem
 
 INSTEAD = "use torch.where, or multiply by the mask"
-Given = tuple[Any, ...]
-Named = Mapping[str, Any]
+Args = tuple[Any, ...]
+Kwargs = Mapping[str, Any]
 
-_ELEMENTWISE = """
+_ELEMENTWISE_NAMES = """
     add radd sub rsub mul rmul truediv rtruediv div neg abs pow rpow square sqrt rsqrt reciprocal exp expm1 log log1p
     sin cos tanh sigmoid logsigmoid softplus relu relu6 leaky_relu elu selu celu gelu silu mish hardtanh hardswish
     hardsigmoid softsign clamp clamp_min clamp_max minimum maximum floor ceil round sign eq ne lt le gt ge logical_and
     logical_or logical_not and or invert isnan isfinite nan_to_num where masked_fill lerp addcmul float double long int
     bool to type type_as detach clone contiguous zeros_like ones_like full_like
 """
-ONE_BY_ONE = frozenset(_ELEMENTWISE.split())
+ELEMENTWISE = frozenset(_ELEMENTWISE_NAMES.split())
 """Element-wise functions by PyTorch's names, without leading or trailing underscores."""
 LOSSES = frozenset(
     (
@@ -44,7 +44,7 @@ LOSSES = frozenset(
     )
 )
 """Element-wise losses."""
-OF_ROWS = {
+ROW_WISE = {
     "linear": 2,
     "matmul": 2,
     "conv1d": 3,
@@ -155,18 +155,18 @@ def _plain(value: Any) -> Any:
     return value.rows if isinstance(value, Selection) else value
 
 
-def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
+def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, args: Args, named: Kwargs) -> Any:
     """Apply a function to the rows that one mask selects. Raises `Refused`."""
     if name == "get":
         return _attribute(selection, func)
     if name in ("size", "numel", "len", "dim"):
         return _size(selection, name, *args[1:], **named)
     if name in ("index_add", "index_select") or (name == "gather" and not named):
-        return _by_place(selection, func, name, args, named)
+        return _apply_by_index(selection, func, name, args, named)
     if name in LOSSES or name in ("cross_entropy", "nll_loss"):
         named = _with_reduction(named)
     if name in ("cross_entropy", "nll_loss"):
-        return _classify(selection, func, args, named)
+        return _cross_entropy(selection, func, args, named)
     if name in ("view", "reshape", "expand"):
         return selection.like(_in_shape(selection, name, args[1:] or tuple(named.values())))
     if name in ("dropout", "dropout1d", "dropout2d", "alpha_dropout"):
@@ -184,9 +184,9 @@ def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, arg
             total = _reduce(selection.like(others["weight"]), "sum")
             return _reduce(row_losses, "sum") / (torch.where(total != 0, total, 1) if selection.is_asked else total)
         return _reduce(row_losses, reduction)
-    if name in ("sum", "mean") and _meets_rows(selection, name, args, named):
+    if name in ("sum", "mean") and _is_along_rows(selection, name, args, named):
         return _reduce_rows(selection, name, args, named)
-    if not _goes_by_row(selection, name, args, named):
+    if not _is_row_wise(selection, name, args, named):
         raise refuse(name or str(func))
     result = func(*plain, **others)
     if name not in IN_PLACE and f"{name}_" != getattr(func, "__name__", ""):
@@ -200,25 +200,25 @@ def apply_to_rows(selection: Selection, func: Callable[..., Any], name: str, arg
 IN_PLACE = frozenset(("iadd", "isub", "imul", "itruediv"))
 
 
-def _goes_by_row(selection: Selection, name: str, args: Given, named: Named) -> bool:
+def _is_row_wise(selection: Selection, name: str, args: Args, named: Kwargs) -> bool:
     """Return whether a function treats each row by itself."""
     rank = selection.rows.dim()
-    if name in ONE_BY_ONE or name in IN_PLACE:
-        return all(_goes_beside(other, rank) for other in args if isinstance(other, Tensor))
+    if name in ELEMENTWISE or name in IN_PLACE:
+        return all(_broadcasts_by_row(other, rank) for other in args if isinstance(other, Tensor))
     if name == "matmul" and not (isinstance(args[0], Selection) and args[1].dim() <= 2):
         return rank >= 3 and _are_selected(args)
     if name == "scaled_dot_product_attention" and not _are_selected(args[:3]):
         return False
-    if name in OF_ROWS:
-        return isinstance(args[0], Selection) and args[0].rows.dim() >= OF_ROWS[name]
+    if name in ROW_WISE:
+        return isinstance(args[0], Selection) and args[0].rows.dim() >= ROW_WISE[name]
     if name in ("layer_norm", "rms_norm"):
         return len(args[1]) < rank
     if name in ("cat", "stack") and not _are_selected(args[0]):
         return False
-    return name in ALONG and not _meets_rows(selection, name, args, named)
+    return name in ALONG and not _is_along_rows(selection, name, args, named)
 
 
-def _goes_beside(other: Tensor, rank: int) -> bool:
+def _broadcasts_by_row(other: Tensor, rank: int) -> bool:
     """Return whether an operand is one for each row, or the same for all."""
     if isinstance(other, Selection):
         return other.rows.dim() == rank
@@ -229,10 +229,10 @@ def _are_selected(arguments: Iterable[Any]) -> bool:
     return all(isinstance(argument, Selection) for argument in arguments)
 
 
-def _meets_rows(selection: Selection, name: str, args: Given, named: Named) -> bool:
+def _is_along_rows(selection: Selection, name: str, args: Args, named: Kwargs) -> bool:
     """Return whether a function along dimensions goes along that of the rows."""
-    at, without = ALONG[name]
-    requested = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else without)))
+    at, default = ALONG[name]
+    requested = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else default)))
     rank = selection.rows.dim() + (name in ("unsqueeze", "stack"))
     dims = requested if isinstance(requested, tuple | list) else (requested,)
     return any(dim is None or dim % rank == 0 for dim in dims)
@@ -259,24 +259,24 @@ def _size(selection: Selection, name: str, dim: int | None = None) -> Any:
     return shape if dim is None else shape[dim]
 
 
-def _by_place(selection: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
-    """x.index_select(0, places), x.gather(0, places) and x.index_add(0, places, rows)."""
+def _apply_by_index(selection: Selection, func: Callable[..., Any], name: str, args: Args, named: Kwargs) -> Any:
+    """x.index_select(0, indices), x.gather(0, indices) and x.index_add(0, indices, rows)."""
     operands = ("input", "dim", "index", "source")
     if unknown := {key for key, value in named.items() if value is not None} - {*operands, "alpha"}:
         raise refuse(f"{name} with `{min(unknown)}`")
-    source, dim, places, *others = *args, *(named[key] for key in operands if key in named)
-    if isinstance(source, Selection) or dim % source.dim() != 0 or not isinstance(places, Selection):
+    source, dim, indices, *others = *args, *(named[key] for key in operands if key in named)
+    if isinstance(source, Selection) or dim % source.dim() != 0 or not isinstance(indices, Selection):
         raise refuse(name)
     if name != "index_add":
-        return selection.like(func(source, dim, places.rows))
+        return selection.like(func(source, dim, indices.rows))
     rows = others[0].counting() if isinstance(others[0], Selection) else others[0]
     alpha = named.get("alpha", 1)
     if isinstance(alpha, Tensor) or alpha != 1:
         rows = rows * alpha
-    return func(source, dim, places.rows, rows)
+    return func(source, dim, indices.rows, rows)
 
 
-def _with_reduction(named: Named) -> Named:
+def _with_reduction(named: Kwargs) -> Kwargs:
     """Replace a loss's deprecated ``size_average`` and ``reduce``, which would override any ``reduction``."""
     size_average = named.get("size_average")
     reduce = named.get("reduce")
@@ -285,7 +285,7 @@ def _with_reduction(named: Named) -> Named:
     return {**named, "size_average": None, "reduce": None, "reduction": legacy_get_string(size_average, reduce)}
 
 
-def _in_shape(selection: Selection, name: str, sizes: Given) -> Any:
+def _in_shape(selection: Selection, name: str, sizes: Args) -> Any:
     """Reshape a selection, keeping its number of rows."""
     first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
     is_same = name == "expand" or math.prod(rest) == math.prod(selection.rows.shape[1:])
@@ -294,7 +294,7 @@ def _in_shape(selection: Selection, name: str, sizes: Given) -> Any:
     return getattr(selection.rows, name)(selection.rows.shape[0], *rest)
 
 
-def _classify(selection: Selection, func: Callable[..., Any], args: Given, named: Named) -> Any:
+def _cross_entropy(selection: Selection, func: Callable[..., Any], args: Args, named: Kwargs) -> Any:
     """Cross-entropy, in which classes of rows that do not count are ignored."""
     logits, target, *others = args
     if not (isinstance(target, Selection) and isinstance(logits, Selection)) or others:
@@ -305,8 +305,8 @@ def _classify(selection: Selection, func: Callable[..., Any], args: Given, named
     ignored = named.get("ignore_index", -100)
     classes = torch.where(broadcast_mask(selection.mask, target.rows), target.rows, ignored)
     if selection.is_asked and named.get("reduction", "mean") == "mean":
-        shares = torch.ones(logits.rows.shape[1]) if named.get("weight") is None else named["weight"]
-        total = torch.where(classes != ignored, shares[classes.clamp(min=0)], 0).sum()
+        class_weights = torch.ones(logits.rows.shape[1]) if named.get("weight") is None else named["weight"]
+        total = torch.where(classes != ignored, class_weights[classes.clamp(min=0)], 0).sum()
         return func(logits.rows, classes, **{**named, "reduction": "sum"}) / torch.where(total > 0, total, 1)
     result = func(logits.rows, classes, **named)
     return selection.like(result) if named.get("reduction") == "none" else result
@@ -322,7 +322,7 @@ def _reduce(selection: Selection, reduction: str) -> Any:
     return summed / (selection.divisor * (1 if reduction == "batchmean" else math.prod(selection.rows.shape[1:])))
 
 
-def _reduce_rows(selection: Selection, name: str, args: Given, named: Named) -> Any:
+def _reduce_rows(selection: Selection, name: str, args: Args, named: Kwargs) -> Any:
     """A sum or a mean of all elements, or of all rows."""
     dims = named.get("dim", named.get("axis", args[1] if len(args) > 1 else None))
     keepdim = named.get("keepdim", named.get("keepdims", args[2] if len(args) > 2 else False))

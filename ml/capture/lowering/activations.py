@@ -60,11 +60,11 @@ def silu_backward(builder: Builder, node: Application) -> Ref:
     """g s (1 + x (1 - s)), s being sigmoid(x)."""
     gradient, source = node.args
     one, gate = builder.constant(1.0), builder.step(Opcode.SIGMOID_F32, source)
-    slope = builder.emit("add", [one, builder.emit("mul", [source, builder.emit("sub", [one, gate])])])
-    return product(builder, gradient, gate, slope)
+    derivative = builder.emit("add", [one, builder.emit("mul", [source, builder.emit("sub", [one, gate])])])
+    return product(builder, gradient, gate, derivative)
 
 
-_CUBE, _ROOT = 0.044715, math.sqrt(2 / math.pi)
+_CUBIC_COEFFICIENT, _SQRT_2_OVER_PI = 0.044715, math.sqrt(2 / math.pi)
 
 
 @lowers("aten.gelu.default")
@@ -79,8 +79,8 @@ def gelu(builder: Builder, node: Application) -> Ref:
 
 def _gelu_tanh(builder: Builder, source: Ref) -> Ref:
     """tanh(sqrt(2 / pi) (x + 0.044715 x^3))."""
-    cube = product(builder, builder.constant(_CUBE), source, source, source)
-    inner = builder.emit("mul", [builder.constant(_ROOT), builder.emit("add", [source, cube])])
+    cube = product(builder, builder.constant(_CUBIC_COEFFICIENT), source, source, source)
+    inner = builder.emit("mul", [builder.constant(_SQRT_2_OVER_PI), builder.emit("add", [source, cube])])
     return builder.step(Opcode.TANH_F32, inner)
 
 
@@ -90,12 +90,12 @@ def gelu_backward(builder: Builder, node: Application) -> Ref:
     if node.kwargs.get("approximate", "none") == "none":
         return builder.emit("mul", [gradient, builder.step(Opcode.GELU_SLOPE_F32, source)])
     one, half = builder.constant(1.0), builder.constant(0.5)
-    bent = _gelu_tanh(builder, source)
-    square = product(builder, builder.constant(3 * _CUBE), source, source)
-    inner = builder.emit("mul", [builder.constant(_ROOT), builder.emit("add", [one, square])])
-    steep = builder.emit("sub", [one, builder.emit("mul", [bent, bent])])
-    right = product(builder, half, source, steep, inner)
-    left = builder.emit("mul", [half, builder.emit("add", [one, bent])])
+    tanh = _gelu_tanh(builder, source)
+    square = product(builder, builder.constant(3 * _CUBIC_COEFFICIENT), source, source)
+    inner = builder.emit("mul", [builder.constant(_SQRT_2_OVER_PI), builder.emit("add", [one, square])])
+    tanh_derivative = builder.emit("sub", [one, builder.emit("mul", [tanh, tanh])])
+    right = product(builder, half, source, tanh_derivative, inner)
+    left = builder.emit("mul", [half, builder.emit("add", [one, tanh])])
     return builder.emit("mul", [gradient, builder.emit("add", [left, right])])
 
 
@@ -158,13 +158,13 @@ def elu_backward(builder: Builder, node: Application) -> Ref:
     """If the output y was saved, the derivative below 0 is inner (y + scale alpha)."""
     gradient, alpha, scale, inner, from_result, source = node.args
     if from_result:
-        slope = builder.emit("add", [source, builder.constant(float(alpha) * float(scale))])
-        slope = builder.emit("mul", [slope, builder.constant(float(inner))])
+        derivative = builder.emit("add", [source, builder.constant(float(alpha) * float(scale))])
+        derivative = builder.emit("mul", [derivative, builder.constant(float(inner))])
     else:
-        slope = builder.emit("exp", [builder.emit("mul", [source, builder.constant(float(inner))])])
-        slope = builder.emit("mul", [slope, builder.constant(float(alpha) * float(scale) * float(inner))])
+        derivative = builder.emit("exp", [builder.emit("mul", [source, builder.constant(float(inner))])])
+        derivative = builder.emit("mul", [derivative, builder.constant(float(alpha) * float(scale) * float(inner))])
     above = builder.emit("less", [builder.constant(0.0), source])
-    return builder.emit("mul", [gradient, choose(builder, above, float(scale), slope)])
+    return builder.emit("mul", [gradient, choose(builder, above, float(scale), derivative)])
 
 
 @lowers("aten.mish.default")
@@ -176,12 +176,12 @@ def mish(builder: Builder, node: Application) -> Ref:
 def mish_backward(builder: Builder, node: Application) -> Ref:
     """g (t + x s (1 - t^2)), t being tanh(softplus(x)) and s sigmoid(x)."""
     gradient, source = node.args
-    bent, gate = (
+    tanh, gate = (
         builder.step(Opcode.TANH_F32, log_one_plus_exp(builder, source)),
         builder.step(Opcode.SIGMOID_F32, source),
     )
-    steep = builder.emit("sub", [builder.constant(1.0), builder.emit("mul", [bent, bent])])
-    return builder.emit("mul", [gradient, builder.emit("add", [bent, product(builder, source, gate, steep)])])
+    tanh_derivative = builder.emit("sub", [builder.constant(1.0), builder.emit("mul", [tanh, tanh])])
+    return builder.emit("mul", [gradient, builder.emit("add", [tanh, product(builder, source, gate, tanh_derivative)])])
 
 
 @lowers("aten.hardsigmoid.default", "aten.hardswish.default")
@@ -202,11 +202,11 @@ def hard_sigmoid_backward(builder: Builder, node: Application) -> Ref:
     low, high = (
         builder.emit("less", pair) for pair in ([builder.constant(-3.0), source], [source, builder.constant(3.0)])
     )
-    slope: Ref = builder.constant(1 / 6)
+    derivative: Ref = builder.constant(1 / 6)
     if swish:
-        slope = builder.emit("add", [builder.emit("div", [source, builder.constant(3.0)]), builder.constant(0.5)])
+        derivative = builder.emit("add", [builder.emit("div", [source, builder.constant(3.0)]), builder.constant(0.5)])
     above = gradient if swish else zero
-    inside = choose(builder, high, builder.emit("mul", [gradient, slope]), above)
+    inside = choose(builder, high, builder.emit("mul", [gradient, derivative]), above)
     return choose(builder, low, inside, zero)
 
 
@@ -235,5 +235,5 @@ def prelu_backward(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     """(the input's gradient, the weight's for every element)."""
     gradient, source, weight = node.args
     above = builder.emit("less", [builder.constant(0.0), source])
-    slope = choose(builder, above, gradient, builder.emit("mul", [weight, gradient]))
-    return slope, choose(builder, above, 0.0, builder.emit("mul", [source, gradient]))
+    grad_input = choose(builder, above, gradient, builder.emit("mul", [weight, gradient]))
+    return grad_input, choose(builder, above, 0.0, builder.emit("mul", [source, gradient]))

@@ -9,24 +9,24 @@ from solvent.ml.capture.lowering.base import Application, first, lowers
 from solvent.ml.capture.lowering.elementwise import choose, operands
 from solvent.ml.capture.lowering.powers import log_of_one_plus
 
-FACTORS = (8.05374449538e-2, -1.38776856032e-1, 1.99777106478e-1, -3.33329491539e-1)
+COEFFICIENTS = (8.05374449538e-2, -1.38776856032e-1, 1.99777106478e-1, -3.33329491539e-1)
 """Coefficients of z^4 to z in (atan(x) / x - 1) with z = x^2, up to tan(pi / 8) (Moshier's Cephes)."""
 
 
 def arc_tangent(builder: Builder, source: Ref) -> Ref:
     """atan(x) of x or, for larger ones, pi / 4 + atan((x - 1) / (x + 1)) or pi / 2 - atan(1 / x)."""
-    size, one, none = builder.emit("abs", [source]), builder.constant(1.0), builder.constant(0.0)
-    is_large = builder.emit("less", [builder.constant(math.tan(3 * math.pi / 8)), size])
-    is_middle = builder.emit("less", [builder.constant(math.tan(math.pi / 8)), size])
-    middle = builder.emit("div", [builder.emit("sub", [size, one]), builder.emit("add", [size, one])])
-    near = choose(builder, is_large, builder.emit("div", [builder.constant(-1.0), size]), size)
-    near = choose(builder, builder.emit("less", [is_large, is_middle]), middle, near)
-    start = choose(builder, is_large, math.pi / 2, choose(builder, is_middle, math.pi / 4, none))
-    square, sum_ = builder.emit("mul", [near, near]), builder.constant(FACTORS[0])
-    for factor in FACTORS[1:]:
-        sum_ = builder.emit("add", [builder.emit("mul", [sum_, square]), builder.constant(factor)])
-    bent = builder.emit("mul", [builder.emit("mul", [sum_, square]), near])
-    return _with_sign(builder, builder.emit("add", [start, builder.emit("add", [bent, near])]), source)
+    magnitude, one, zero = builder.emit("abs", [source]), builder.constant(1.0), builder.constant(0.0)
+    is_large = builder.emit("less", [builder.constant(math.tan(3 * math.pi / 8)), magnitude])
+    is_middle = builder.emit("less", [builder.constant(math.tan(math.pi / 8)), magnitude])
+    middle = builder.emit("div", [builder.emit("sub", [magnitude, one]), builder.emit("add", [magnitude, one])])
+    reduced = choose(builder, is_large, builder.emit("div", [builder.constant(-1.0), magnitude]), magnitude)
+    reduced = choose(builder, builder.emit("less", [is_large, is_middle]), middle, reduced)
+    offset = choose(builder, is_large, math.pi / 2, choose(builder, is_middle, math.pi / 4, zero))
+    square, polynomial = builder.emit("mul", [reduced, reduced]), builder.constant(COEFFICIENTS[0])
+    for coefficient in COEFFICIENTS[1:]:
+        polynomial = builder.emit("add", [builder.emit("mul", [polynomial, square]), builder.constant(coefficient)])
+    correction = builder.emit("mul", [builder.emit("mul", [polynomial, square]), reduced])
+    return _with_sign(builder, builder.emit("add", [offset, builder.emit("add", [correction, reduced])]), source)
 
 
 def _with_sign(builder: Builder, size: Ref, source: Ref) -> Ref:
@@ -46,19 +46,19 @@ def arc_sine(builder: Builder, node: Application) -> Ref:
     if node.name == "aten.acos.default":
         half = arc_tangent(builder, builder.emit("sqrt", [builder.emit("div", [left, right])]))
         return builder.emit("add", [half, half])
-    other = builder.emit("sqrt", [builder.emit("mul", [left, right])])
-    return arc_tangent(builder, builder.emit("div", [source, other]))
+    cosine = builder.emit("sqrt", [builder.emit("mul", [left, right])])
+    return arc_tangent(builder, builder.emit("div", [source, cosine]))
 
 
 @lowers("aten.atan2.default")
 def arc_tangent_of_two(builder: Builder, node: Application) -> Ref:
     """Return the angle of (x, y), from -pi to pi; 0 at the origin."""
     y, x = operands(builder, node)
-    zero, turn = builder.constant(0.0), _with_sign(builder, builder.constant(math.pi), y)
-    near = arc_tangent(builder, builder.emit("div", [y, x]))
-    there = choose(builder, builder.emit("less", [x, zero]), builder.emit("add", [near, turn]), near)
+    zero, signed_pi = builder.constant(0.0), _with_sign(builder, builder.constant(math.pi), y)
+    principal = arc_tangent(builder, builder.emit("div", [y, x]))
+    angle = choose(builder, builder.emit("less", [x, zero]), builder.emit("add", [principal, signed_pi]), principal)
     is_origin = builder.emit("mul", [builder.emit("equal", [operand, zero]) for operand in (x, y)])
-    return choose(builder, is_origin, zero, there)
+    return choose(builder, is_origin, zero, angle)
 
 
 @lowers("aten.asinh.default", "aten.acosh.default", "aten.atanh.default")
@@ -71,13 +71,13 @@ def inverse_hyperbolic(builder: Builder, node: Application) -> Ref:
         half = builder.emit("mul", [log_of_one_plus(builder, doubled), builder.constant(0.5)])
         return _with_sign(builder, half, source)
     if node.name == "aten.acosh.default":
-        over = builder.emit("sub", [source, one])
-        root = builder.emit("sqrt", [builder.emit("mul", [over, builder.emit("add", [source, one])])])
-        return log_of_one_plus(builder, builder.emit("add", [over, root]))
+        excess = builder.emit("sub", [source, one])
+        root = builder.emit("sqrt", [builder.emit("mul", [excess, builder.emit("add", [source, one])])])
+        return log_of_one_plus(builder, builder.emit("add", [excess, root]))
     square = builder.emit("mul", [size, size])
     root = builder.emit("add", [one, builder.emit("sqrt", [builder.emit("add", [square, one])])])
-    grown = builder.emit("add", [size, builder.emit("div", [square, root])])
-    return _with_sign(builder, log_of_one_plus(builder, grown), source)
+    argument = builder.emit("add", [size, builder.emit("div", [square, root])])
+    return _with_sign(builder, log_of_one_plus(builder, argument), source)
 
 
 @lowers("aten.hypot.default")
@@ -89,5 +89,5 @@ def hypotenuse(builder: Builder, node: Application) -> Ref:
 @lowers("aten.copysign.Tensor", "aten.copysign.Scalar")
 def copy_sign(builder: Builder, node: Application) -> Ref:
     """Zero counts as positive."""
-    size, sign = operands(builder, node)
-    return _with_sign(builder, builder.emit("abs", [size]), sign)
+    magnitude, sign = operands(builder, node)
+    return _with_sign(builder, builder.emit("abs", [magnitude]), sign)

@@ -100,8 +100,8 @@ def _on_component(builder: Builder, node: Application, name: str) -> Application
             return [of(item) for item in argument]
         if isinstance(argument, Complex):
             return getattr(argument, name)
-        alone = isinstance(argument, Ref) and name == "imaginary"
-        return builder.constant(0.0, builder.shape(argument)) if alone else argument
+        is_zero = isinstance(argument, Ref) and name == "imaginary"
+        return builder.constant(0.0, builder.shape(argument)) if is_zero else argument
 
     return replace(node, args=tuple(map(of, node.args)), dtype=torch.float32)
 
@@ -137,7 +137,7 @@ def _number(builder: Builder, argument: Any) -> Complex:
 def view_as_complex(builder: Builder, node: Application) -> Complex:
     last = len(node.shape)
     real, imaginary = (
-        builder.seen(first(node), builder.view(first(node)).slice(last, place, 1).drop(last)) for place in (0, 1)
+        builder.seen(first(node), builder.view(first(node)).slice(last, index, 1).drop(last)) for index in (0, 1)
     )
     return Complex(real, imaginary)
 
@@ -158,9 +158,9 @@ def from_components(builder: Builder, node: Application) -> Complex:
 
 @_of_complex("aten.polar.default")
 def polar(builder: Builder, node: Application) -> Complex:
-    size, angle = node.args
-    turned = [builder.step(code, angle) for code in (Opcode.COS_F32, Opcode.SIN_F32)]
-    return Complex(*(builder.emit("mul", [size, component]) for component in turned))
+    magnitude, angle = node.args
+    unit = [builder.step(code, angle) for code in (Opcode.COS_F32, Opcode.SIN_F32)]
+    return Complex(*(builder.emit("mul", [magnitude, component]) for component in unit))
 
 
 @_of_complex("aten._to_copy.default")
@@ -226,25 +226,25 @@ NONE, BY_ROOT = 0, 1
 """PyTorch's codes for the normalisation of a transform of n elements: none, and sqrt(n). Code 2 is n."""
 
 
-def _waves(builder: Builder, count: int) -> tuple[Ref, Ref]:
+def _dft_matrices(builder: Builder, count: int) -> tuple[Ref, Ref]:
     """Matrices cos(2 pi j k / n) and sin(2 pi j k / n); j k is taken modulo n, between -n/2 and n/2."""
     require(count < 1 << 15, f"a Fourier transform of {count:,} elements exceeds the limit of 32,767")
     numbers = builder.emit("iota", (), (0, 1, count))
-    turns = builder.emit("mul", [builder.reshape(numbers, (count, 1)), numbers])
-    rest = divide_integers(builder, turns, integer(builder, count))[1]
-    far = builder.emit("less", [integer(builder, count // 2), rest])
-    rest = builder.emit("select", [far, builder.emit("sub", [rest, integer(builder, count)]), rest])
-    angle = builder.emit("mul", [builder.emit("cast", [rest], [0]), builder.constant(2 * math.pi / count)])
+    products = builder.emit("mul", [builder.reshape(numbers, (count, 1)), numbers])
+    residue = divide_integers(builder, products, integer(builder, count))[1]
+    is_high = builder.emit("less", [integer(builder, count // 2), residue])
+    residue = builder.emit("select", [is_high, builder.emit("sub", [residue, integer(builder, count)]), residue])
+    angle = builder.emit("mul", [builder.emit("cast", [residue], [0]), builder.constant(2 * math.pi / count)])
     cosine, sine = (builder.materialise(builder.step(code, angle)) for code in (Opcode.COS_F32, Opcode.SIN_F32))
     return cosine, sine
 
 
 def _transform(builder: Builder, number: Complex, axis: int, forward: bool) -> Complex:
     """Sums of x[j] (cos - i sin) along a dimension; backward, of x[j] (cos + i sin)."""
-    cosine, sine = _waves(builder, builder.shape(number.real)[axis])
+    cosine, sine = _dft_matrices(builder, builder.shape(number.real)[axis])
     (a, b), (c, d) = (
-        [product_along(builder, component, axis, wave) for component in (number.real, number.imaginary)]
-        for wave in (cosine, sine)
+        [product_along(builder, component, axis, basis) for component in (number.real, number.imaginary)]
+        for basis in (cosine, sine)
     )
     return Complex(builder.emit("add" if forward else "sub", [a, d]), builder.emit("sub" if forward else "add", [b, c]))
 
@@ -278,8 +278,8 @@ def transform_real(builder: Builder, node: Application) -> Complex:
     """Lower a real FFT. The last dimension comes first, and half of it suffices: the rest is its mirror image."""
     source, dims, normalisation, _ = node.args
     axes, last = _axes(dims, len(node.shape)), dims[-1] % len(node.shape)
-    cosine, sine = _waves(builder, builder.shape(source)[last])
-    cosine, sine = (builder.seen(wave, builder.view(wave).slice(1, 0, node.shape[last])) for wave in (cosine, sine))
+    cosine, sine = _dft_matrices(builder, builder.shape(source)[last])
+    cosine, sine = (builder.seen(basis, builder.view(basis).slice(1, 0, node.shape[last])) for basis in (cosine, sine))
     number = Complex(
         product_along(builder, source, last, cosine), builder.emit("neg", [product_along(builder, source, last, sine)])
     )
@@ -299,13 +299,13 @@ def transform_to_real(builder: Builder, node: Application) -> Ref:
     for axis in axes[:-1]:
         number = _transform(builder, number, axis, forward=False)
     half = builder.shape(number.real)[last]
-    place = builder.emit("iota", (), (0, 1, half))
-    ends = builder.emit("equal", [place, integer(builder, 0)])
+    index = builder.emit("iota", (), (0, 1, half))
+    ends = builder.emit("equal", [index, integer(builder, 0)])
     if count % 2 == 0:
-        ends = builder.emit("add", [ends, builder.emit("equal", [place, integer(builder, count // 2)])])
+        ends = builder.emit("add", [ends, builder.emit("equal", [index, integer(builder, count // 2)])])
     weight = builder.reshape(choose(builder, ends, 1.0, 2.0), (half, 1))
-    waves = [builder.seen(wave, builder.view(wave).slice(0, 0, half)) for wave in _waves(builder, count)]
-    cosine, sine = (builder.emit("mul", [wave, weight]) for wave in waves)
+    bases = [builder.seen(basis, builder.view(basis).slice(0, 0, half)) for basis in _dft_matrices(builder, count)]
+    cosine, sine = (builder.emit("mul", [basis, weight]) for basis in bases)
     terms = [product_along(builder, number.real, last, cosine), product_along(builder, number.imaginary, last, sine)]
-    whole = math.prod(node.shape[axis] for axis in axes)
-    return _scaled(builder, builder.emit("sub", terms), whole, normalisation)
+    total_count = math.prod(node.shape[axis] for axis in axes)
+    return _scaled(builder, builder.emit("sub", terms), total_count, normalisation)

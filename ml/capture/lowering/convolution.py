@@ -25,12 +25,12 @@ class Geometry:
 
     stride: tuple[int, int]
     padding: tuple[int, int]
-    apart: tuple[int, int]
+    dilation: tuple[int, int]
     groups: int
 
     def forward(self, builder: Builder, image: Ref, weight: Ref) -> Ref:
         top, left = self.padding
-        attributes = (*self.stride, top, top, left, left, 1, 1, *self.apart, self.groups)
+        attributes = (*self.stride, top, top, left, left, 1, 1, *self.dilation, self.groups)
         return builder.emit("conv2d", [image, weight], attributes)
 
     def input_gradient(self, builder: Builder, gradient: Ref, weight: Ref, shape: Shape) -> Ref:
@@ -39,69 +39,69 @@ class Geometry:
         If the stride divides the image, each phase of the stride gets a small convolution instead, which skips the taps
         that would meet only zeros.
         """
-        even = all(size % step == 0 for size, step in zip(shape[2:], self.stride, strict=True))
-        if self.stride != (1, 1) and self.apart == (1, 1) and even and max(self.stride) <= 4:
+        is_divisible = all(size % step == 0 for size, step in zip(shape[2:], self.stride, strict=True))
+        if self.stride != (1, 1) and self.dilation == (1, 1) and is_divisible and max(self.stride) <= 4:
             return self._by_phases(builder, gradient, weight, shape)
         outputs, inner, *kernel = builder.shape(weight)
         grouped = builder.reshape(weight, (self.groups, outputs // self.groups, inner, *kernel))
         view = builder.view(grouped).permute((0, 2, 1, 3, 4)).flip((3, 4))
-        turned = builder.materialise(builder.seen(grouped, view))
-        turned = builder.reshape(turned, (self.groups * inner, outputs // self.groups, *kernel))
-        sides = []
+        flipped = builder.materialise(builder.seen(grouped, view))
+        flipped = builder.reshape(flipped, (self.groups * inner, outputs // self.groups, *kernel))
+        pads = []
         for axis in (0, 1):
-            reach = self.apart[axis] * (kernel[axis] - 1)
-            wide = (builder.shape(gradient)[2 + axis] - 1) * self.stride[axis] + 1
-            before = reach - self.padding[axis]
-            sides += [before, shape[2 + axis] + reach - wide - before]
-        attributes = (1, 1, *sides, *self.stride, *self.apart, self.groups)
-        return builder.emit("conv2d", [gradient, turned], attributes)
+            extent = self.dilation[axis] * (kernel[axis] - 1)
+            dilated_size = (builder.shape(gradient)[2 + axis] - 1) * self.stride[axis] + 1
+            before = extent - self.padding[axis]
+            pads += [before, shape[2 + axis] + extent - dilated_size - before]
+        attributes = (1, 1, *pads, *self.stride, *self.dilation, self.groups)
+        return builder.emit("conv2d", [gradient, flipped], attributes)
 
     def _by_phases(self, builder: Builder, gradient: Ref, weight: Ref, shape: Shape) -> Ref:
-        down, across = self.stride
-        small = (*shape[:2], shape[2] // down, shape[3] // across)
-        places = itertools.product(range(down), range(across))
-        phases = [self._phase(builder, gradient, weight, small, place) for place in places]
-        joined = join(builder, [builder.reshape(phase, (1, *small)) for phase in phases], 0)
-        split = builder.permute(builder.reshape(joined, (down, across, *small)), (2, 3, 4, 0, 5, 1))
+        stride_y, stride_x = self.stride
+        phase_shape = (*shape[:2], shape[2] // stride_y, shape[3] // stride_x)
+        offsets = itertools.product(range(stride_y), range(stride_x))
+        phases = [self._phase(builder, gradient, weight, phase_shape, offset) for offset in offsets]
+        joined = join(builder, [builder.reshape(phase, (1, *phase_shape)) for phase in phases], 0)
+        split = builder.permute(builder.reshape(joined, (stride_y, stride_x, *phase_shape)), (2, 3, 4, 0, 5, 1))
         return builder.reshape(split, shape)
 
-    def _phase(self, builder: Builder, gradient: Ref, weight: Ref, small: Shape, phase: tuple[int, int]) -> Ref:
+    def _phase(self, builder: Builder, gradient: Ref, weight: Ref, phase_shape: Shape, phase: tuple[int, int]) -> Ref:
         """Return one stride phase's pixels: pixel t is the sum over m of grad[t + b - m] w[start + stride m]."""
         outputs, inner, *kernel = builder.shape(weight)
         grouped = builder.reshape(weight, (self.groups, outputs // self.groups, inner, *kernel))
-        view, sides = builder.view(grouped), []
+        view, pads = builder.view(grouped), []
         for axis in (0, 1):
             step = self.stride[axis]
             start = (phase[axis] + self.padding[axis]) % step
             taps = -(-(kernel[axis] - start) // step)
             if taps < 1:
-                return builder.constant(0.0, small)
+                return builder.constant(0.0, phase_shape)
             view = view.slice(3 + axis, start, taps, step)
             before = taps - 1 - (phase[axis] + self.padding[axis] - start) // step
-            sides += [before, small[2 + axis] + taps - 1 - builder.shape(gradient)[2 + axis] - before]
-        turned = builder.materialise(builder.seen(grouped, view.permute((0, 2, 1, 3, 4)).flip((3, 4))))
+            pads += [before, phase_shape[2 + axis] + taps - 1 - builder.shape(gradient)[2 + axis] - before]
+        flipped = builder.materialise(builder.seen(grouped, view.permute((0, 2, 1, 3, 4)).flip((3, 4))))
         kernels = (self.groups * inner, outputs // self.groups, *view.shape[3:])
-        attributes = (1, 1, *sides, 1, 1, 1, 1, self.groups)
-        return builder.emit("conv2d", [gradient, builder.reshape(turned, kernels)], attributes)
+        attributes = (1, 1, *pads, 1, 1, 1, 1, self.groups)
+        return builder.emit("conv2d", [gradient, builder.reshape(flipped, kernels)], attributes)
 
     def weight_gradient(self, builder: Builder, gradient: Ref, image: Ref, shape: Shape) -> Ref:
         """Convolve the image with the gradient as the kernel, swapping the batch and channel dimensions."""
         count, _, *size = builder.shape(image)
         outputs, inner, *kernel = shape
         groups, per_group = self.groups, outputs // self.groups
-        lower = builder.shape(gradient)[2:]
+        output_size = builder.shape(gradient)[2:]
         split = builder.reshape(image, (count, groups, inner, *size))
         left = builder.materialise(builder.permute(split, (2, 1, 0, 3, 4)))
         left = builder.reshape(left, (inner, groups * count, *size))
-        split = builder.reshape(gradient, (count, groups, per_group, *lower))
+        split = builder.reshape(gradient, (count, groups, per_group, *output_size))
         right = builder.materialise(builder.permute(split, (1, 2, 0, 3, 4)))
-        right = builder.reshape(right, (outputs, count, *lower))
-        sides = []
+        right = builder.reshape(right, (outputs, count, *output_size))
+        pads = []
         for axis in (0, 1):
             before = self.padding[axis]
-            reach = (lower[axis] - 1) * self.stride[axis] + 1
-            sides += [before, (kernel[axis] - 1) * self.apart[axis] + reach - size[axis] - before]
-        attributes = (*self.apart, *sides, 1, 1, *self.stride, groups)
+            extent = (output_size[axis] - 1) * self.stride[axis] + 1
+            pads += [before, (kernel[axis] - 1) * self.dilation[axis] + extent - size[axis] - before]
+        attributes = (*self.dilation, *pads, 1, 1, *self.stride, groups)
         result = builder.emit("conv2d", [left, right], attributes)
         return builder.permute(result, (1, 0, 2, 3))
 
@@ -112,33 +112,33 @@ class Geometry:
 @lowers("aten.im2col.default")
 def unfold(builder: Builder, node: Application) -> Ref:
     """[N, C, H, W] as [N, C kernel elements, windows]: a view of the padded image."""
-    kernel, apart, padding, stride = (pair(argument) for argument in node.args[1:5])
+    kernel, dilation, padding, stride = (pair(argument) for argument in node.args[1:5])
     shape = builder.shape(node.args[0])
     require(len(shape) == 4, "unfold needs a batch dimension; add one with unsqueeze(0)")
-    sides = [(edge, edge, 0) for edge in padding]
-    wide = builder.materialise(pad(builder, node.args[0], [(0, 0, 0), (0, 0, 0), *sides]))
-    windows = _windows(shape, kernel, apart, padding, stride)
-    image, channel, row, column = builder.view(wide).strides
-    strides = (image, channel, row * apart[0], column * apart[1], row * stride[0], column * stride[1])
-    return builder.reshape(builder.seen(wide, View(0, (*shape[:2], *kernel, *windows), strides)), node.shape)
+    pads = [(edge, edge, 0) for edge in padding]
+    padded = builder.materialise(pad(builder, node.args[0], [(0, 0, 0), (0, 0, 0), *pads]))
+    windows = _windows(shape, kernel, dilation, padding, stride)
+    image, channel, row, column = builder.view(padded).strides
+    strides = (image, channel, row * dilation[0], column * dilation[1], row * stride[0], column * stride[1])
+    return builder.reshape(builder.seen(padded, View(0, (*shape[:2], *kernel, *windows), strides)), node.shape)
 
 
 @lowers("aten.col2im.default")
 def fold(builder: Builder, node: Application) -> Ref:
     """Sum all windows at their positions, with one dilated image per kernel element."""
-    kernel, apart, padding, stride = (pair(argument) for argument in node.args[2:6])
-    wide = [size + 2 * edge for size, edge in zip(node.shape[2:], padding, strict=True)]
-    windows = _windows(node.shape, kernel, apart, padding, stride)
+    kernel, dilation, padding, stride = (pair(argument) for argument in node.args[2:6])
+    padded_size = [size + 2 * edge for size, edge in zip(node.shape[2:], padding, strict=True)]
+    windows = _windows(node.shape, kernel, dilation, padding, stride)
     split = builder.reshape(node.args[0], (*node.shape[:2], *kernel, *windows))
     summed: Ref | None = None
     for row, column in itertools.product(*map(range, kernel)):
         patch = builder.seen(split, builder.view(split).slice(2, row, 1).drop(2).slice(2, column, 1).drop(2))
-        sides = []
-        for axis, place in enumerate((row, column)):
-            before = place * apart[axis]
-            reach = (windows[axis] - 1) * stride[axis] + 1
-            sides.append((before, wide[axis] - before - reach, stride[axis] - 1))
-        patch = pad(builder, patch, [(0, 0, 0), (0, 0, 0), *sides])
+        pads = []
+        for axis, offset in enumerate((row, column)):
+            before = offset * dilation[axis]
+            extent = (windows[axis] - 1) * stride[axis] + 1
+            pads.append((before, padded_size[axis] - before - extent, stride[axis] - 1))
+        patch = pad(builder, patch, [(0, 0, 0), (0, 0, 0), *pads])
         summed = patch if summed is None else builder.emit("add", [summed, patch])
     assert summed is not None
     view = builder.view(summed)
@@ -148,14 +148,14 @@ def fold(builder: Builder, node: Application) -> Ref:
 
 
 def _windows(
-    shape: Shape, kernel: tuple[int, int], apart: tuple[int, int], padding: tuple[int, int], stride: tuple[int, int]
+    shape: Shape, kernel: tuple[int, int], dilation: tuple[int, int], padding: tuple[int, int], stride: tuple[int, int]
 ) -> tuple[int, int]:
     """Count an image's windows in each direction."""
-    high, wide = (
-        (shape[2 + axis] + 2 * padding[axis] - apart[axis] * (kernel[axis] - 1) - 1) // stride[axis] + 1
+    rows, columns = (
+        (shape[2 + axis] + 2 * padding[axis] - dilation[axis] * (kernel[axis] - 1) - 1) // stride[axis] + 1
         for axis in (0, 1)
     )
-    return high, wide
+    return rows, columns
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,19 +167,19 @@ class Depth:
     kernel: int
     stride: int
     padding: int
-    apart: int
+    dilation: int
 
     @property
     def windows(self) -> int:
-        return (self.shape[2] + 2 * self.padding - self.apart * (self.kernel - 1) - 1) // self.stride + 1
+        return (self.shape[2] + 2 * self.padding - self.dilation * (self.kernel - 1) - 1) // self.stride + 1
 
     def flatten(self, builder: Builder, volumes: Ref) -> Ref:
         """Volumes as images [N windows, C kernel, H, W]."""
         count, channels, _, *size = self.shape
-        wide = builder.materialise(_pad_depth(builder, volumes, (self.padding, self.padding, 0)))
-        volume, channel, layer, *inner = builder.view(wide).strides
-        strides = (volume, layer * self.stride, channel, layer * self.apart, *inner)
-        windows = builder.seen(wide, View(0, (count, self.windows, channels, self.kernel, *size), strides))
+        padded = builder.materialise(_pad_depth(builder, volumes, (self.padding, self.padding, 0)))
+        volume, channel, layer, *inner = builder.view(padded).strides
+        strides = (volume, layer * self.stride, channel, layer * self.dilation, *inner)
+        windows = builder.seen(padded, View(0, (count, self.windows, channels, self.kernel, *size), strides))
         return builder.reshape(windows, (count * self.windows, channels * self.kernel, *size))
 
     def gather(self, builder: Builder, gradient: Ref) -> Ref:
@@ -187,9 +187,9 @@ class Depth:
         count, channels, depth, *size = self.shape
         split = builder.reshape(gradient, (count, self.windows, channels, self.kernel, *size))
         last, terms = (self.windows - 1) * self.stride + 1, []
-        for place in range(self.kernel):
-            term = builder.seen(split, builder.view(split).slice(3, place, 1).drop(3).permute((0, 2, 1, 3, 4)))
-            before = place * self.apart
+        for offset in range(self.kernel):
+            term = builder.seen(split, builder.view(split).slice(3, offset, 1).drop(3).permute((0, 2, 1, 3, 4)))
+            before = offset * self.dilation
             after = depth + 2 * self.padding - before - last
             terms.append(_pad_depth(builder, term, (before, after, self.stride - 1)))
         summed = terms[0]
@@ -213,9 +213,9 @@ class Volumes:
     @classmethod
     def of(cls, shape: Shape, weights: Shape, options: tuple[Any, ...]) -> Volumes:
         """``shape`` is the input's, or the output's if transposed. ``options`` are PyTorch's, from the stride on."""
-        stride, padding, apart, _, _, groups = options
-        depth = Depth(shape, weights[2], stride[0], padding[0], apart[0])
-        return cls(depth, _geometry(stride[1:], padding[1:], apart[1:], groups, False), weights)
+        stride, padding, dilation, _, _, groups = options
+        depth = Depth(shape, weights[2], stride[0], padding[0], dilation[0])
+        return cls(depth, _geometry(stride[1:], padding[1:], dilation[1:], groups, False), weights)
 
     def forward(self, builder: Builder, volumes: Ref, weight: Ref) -> Ref:
         result = self.geometry.forward(builder, self.depth.flatten(builder, volumes), self._flat(builder, weight))
@@ -226,22 +226,22 @@ class Volumes:
     def input_gradient(self, builder: Builder, gradient: Ref, weight: Ref) -> Ref:
         count, channels, _, *size = self.depth.shape
         images = (count * self.depth.windows, channels * self.depth.kernel, *size)
-        flat = self._pictures(builder, gradient)
-        main = self.geometry.input_gradient(builder, flat, self._flat(builder, weight), images)
-        return self.depth.gather(builder, main)
+        flat = self._slices_as_images(builder, gradient)
+        grad_images = self.geometry.input_gradient(builder, flat, self._flat(builder, weight), images)
+        return self.depth.gather(builder, grad_images)
 
     def weight_gradient(self, builder: Builder, gradient: Ref, volumes: Ref) -> Ref:
         images = self.depth.flatten(builder, volumes)
         outputs, inner, kernel, *window = self.weights
         shape = (outputs, inner * kernel, *window)
-        flat_gradient = self.geometry.weight_gradient(builder, self._pictures(builder, gradient), images, shape)
+        flat_gradient = self.geometry.weight_gradient(builder, self._slices_as_images(builder, gradient), images, shape)
         return builder.reshape(flat_gradient, self.weights)
 
     def _flat(self, builder: Builder, weight: Ref) -> Ref:
         outputs, inner, kernel, *window = self.weights
         return builder.reshape(weight, (outputs, inner * kernel, *window))
 
-    def _pictures(self, builder: Builder, volumes: Ref) -> Ref:
+    def _slices_as_images(self, builder: Builder, volumes: Ref) -> Ref:
         """[N, C, D, H, W] as [N D, C, H, W]."""
         count, channels, layers, *size = builder.shape(volumes)
         return builder.reshape(builder.permute(volumes, (0, 2, 1, 3, 4)), (count * layers, channels, *size))
@@ -250,35 +250,35 @@ class Volumes:
 def _convolve_volumes(builder: Builder, node: Application) -> Ref:
     volumes, weight = node.args[:2]
     if node.args[6]:
-        made = Volumes.of(node.shape, builder.shape(weight), node.args[3:9])
-        return made.input_gradient(builder, volumes, weight)
+        layer = Volumes.of(node.shape, builder.shape(weight), node.args[3:9])
+        return layer.input_gradient(builder, volumes, weight)
     return Volumes.of(builder.shape(volumes), builder.shape(weight), node.args[3:9]).forward(builder, volumes, weight)
 
 
 def _convolve_volumes_backward(builder: Builder, node: Application) -> tuple[Ref | None, Ref | None, Ref | None]:
     gradient, volumes, weight = node.args[:3]
-    wanted, transposed = node.args[10], node.args[7]
+    output_mask, transposed = node.args[10], node.args[7]
     layer = Volumes.of(builder.shape(gradient if transposed else volumes), builder.shape(weight), node.args[4:10])
     result: list[Ref | None] = [None, None, None]
-    if wanted[0]:
+    if output_mask[0]:
         back = layer.forward if transposed else layer.input_gradient
         result[0] = back(builder, gradient, weight)
-    if wanted[1]:
+    if output_mask[1]:
         output_side, source = (volumes, gradient) if transposed else (gradient, volumes)
         result[1] = layer.weight_gradient(builder, output_side, source)
-    if wanted[2]:
+    if output_mask[2]:
         result[2] = sum_over(builder, gradient, [0, 2, 3, 4])
     return result[0], result[1], result[2]
 
 
-def _geometry(stride: Any, padding: Any, apart: Any, groups: int, flat: bool) -> Geometry:
+def _geometry(stride: Any, padding: Any, dilation: Any, groups: int, flat: bool) -> Geometry:
     """``flat``: a convolution of one dimension, as one of height 1."""
     if flat:
-        return Geometry((1, stride[0]), (0, padding[0]), (1, apart[0]), groups)
-    return Geometry(pair(stride), pair(padding), pair(apart), groups)
+        return Geometry((1, stride[0]), (0, padding[0]), (1, dilation[0]), groups)
+    return Geometry(pair(stride), pair(padding), pair(dilation), groups)
 
 
-def _raised(builder: Builder, ref: Ref) -> Ref:
+def _as_2d(builder: Builder, ref: Ref) -> Ref:
     """[N, C, L] as [N, C, 1, L]; images stay what they are."""
     shape = builder.shape(ref)
     return builder.reshape(ref, (*shape[:2], 1, shape[2])) if len(shape) == 3 else ref
@@ -286,16 +286,16 @@ def _raised(builder: Builder, ref: Ref) -> Ref:
 
 @lowers("aten.convolution.default")
 def convolution(builder: Builder, node: Application) -> Ref:
-    image, weight, bias, stride, padding, apart, transposed, _, groups = node.args
+    image, weight, bias, stride, padding, dilation, transposed, _, groups = node.args
     rank = len(builder.shape(weight))
-    geometry = _geometry(stride, padding, apart, groups, rank == 3)
+    geometry = _geometry(stride, padding, dilation, groups, rank == 3)
     if rank == 5:
         result = _convolve_volumes(builder, node)
     elif transposed:
         shape = (*node.shape[:2], 1, node.shape[2]) if rank == 3 else node.shape
-        result = geometry.input_gradient(builder, _raised(builder, image), _raised(builder, weight), shape)
+        result = geometry.input_gradient(builder, _as_2d(builder, image), _as_2d(builder, weight), shape)
     else:
-        result = geometry.forward(builder, _raised(builder, image), _raised(builder, weight))
+        result = geometry.forward(builder, _as_2d(builder, image), _as_2d(builder, weight))
     result = builder.reshape(result, node.shape)
     if bias is None:
         return result
@@ -304,23 +304,23 @@ def convolution(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.convolution_backward.default")
 def convolution_backward(builder: Builder, node: Application) -> tuple[Ref | None, Ref | None, Ref | None]:
-    gradient, image, weight, _, stride, padding, apart, transposed, _, groups, wanted = node.args
+    gradient, image, weight, _, stride, padding, dilation, transposed, _, groups, output_mask = node.args
     rank = len(builder.shape(weight))
     if rank == 5:
         return _convolve_volumes_backward(builder, node)
-    geometry = _geometry(stride, padding, apart, groups, rank == 3)
-    grad, x, w = (_raised(builder, ref) for ref in (gradient, image, weight))
+    geometry = _geometry(stride, padding, dilation, groups, rank == 3)
+    grad, x, w = (_as_2d(builder, ref) for ref in (gradient, image, weight))
     result: list[Ref | None] = [None, None, None]
-    if wanted[0]:
+    if output_mask[0]:
         if transposed:
-            main = geometry.forward(builder, grad, w)
+            grad_2d = geometry.forward(builder, grad, w)
         else:
-            main = geometry.input_gradient(builder, grad, w, builder.shape(x))
-        result[0] = builder.reshape(main, builder.shape(image))
-    if wanted[1]:
+            grad_2d = geometry.input_gradient(builder, grad, w, builder.shape(x))
+        result[0] = builder.reshape(grad_2d, builder.shape(image))
+    if output_mask[1]:
         output_side, source = (x, grad) if transposed else (grad, x)
-        main = geometry.weight_gradient(builder, output_side, source, builder.shape(w))
-        result[1] = builder.reshape(main, builder.shape(weight))
-    if wanted[2]:
+        grad_2d = geometry.weight_gradient(builder, output_side, source, builder.shape(w))
+        result[1] = builder.reshape(grad_2d, builder.shape(weight))
+    if output_mask[2]:
         result[2] = sum_over(builder, gradient, [axis for axis in range(rank) if axis != 1])
     return result[0], result[1], result[2]

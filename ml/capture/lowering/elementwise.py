@@ -16,14 +16,14 @@ def operands(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     dtypes = {builder.dtype(ref) for ref in refs}
     numbers = [argument for argument in node.args[:2] if not isinstance(argument, Ref)]
     mixed = "f32" in dtypes or node.dtype == torch.float32 or any(isinstance(number, float) for number in numbers)
-    wanted = "f32" if mixed else "i32"
-    pair = [tensor(builder, argument, wanted) for argument in node.args[:2]]
+    dtype = "f32" if mixed else "i32"
+    pair = [tensor(builder, argument, dtype) for argument in node.args[:2]]
     for ref in pair:
         require(
             builder.dtype(ref) in ("f32", "i32"),
             f"operands of dtype {builder.dtype(ref)} are not supported; cast to float",
         )
-    left, right = (ref if builder.dtype(ref) == wanted else builder.emit("cast", [ref], [0]) for ref in pair)
+    left, right = (ref if builder.dtype(ref) == dtype else builder.emit("cast", [ref], [0]) for ref in pair)
     return left, right
 
 
@@ -91,14 +91,14 @@ for _code in CODES:
 
 
 @lowers("aten.neg.default", "aten.abs.default")
-def negative_or_size(builder: Builder, node: Application) -> Ref:
+def neg_or_abs(builder: Builder, node: Application) -> Ref:
     source = first(node)
     if builder.dtype(source) == "f32":
         return builder.emit("neg" if node.name == "aten.neg.default" else "abs", [source])
-    turned = builder.emit("sub", [integer(builder, 0), source])
+    negated = builder.emit("sub", [integer(builder, 0), source])
     if node.name == "aten.neg.default":
-        return turned
-    return builder.emit("select", [builder.emit("less", [source, integer(builder, 0)]), turned, source])
+        return negated
+    return builder.emit("select", [builder.emit("less", [source, integer(builder, 0)]), negated, source])
 
 
 def as_float(builder: Builder, node: Application) -> Ref:
@@ -117,7 +117,7 @@ def negation(builder: Builder, condition: Ref) -> Ref:
     return builder.note_bool(builder.emit("equal", [condition, integer(builder, 0)]))
 
 
-def _truths(builder: Builder, node: Application) -> list[Ref]:
+def _as_bools(builder: Builder, node: Application) -> list[Ref]:
     """Cast the operands to bool (non-zero is true). Bitwise operations accept only bools."""
     bitwise = node.name.startswith("aten.bitwise")
     require(not bitwise or node.dtype == torch.bool, "bitwise operations are supported only for bool tensors")
@@ -133,36 +133,36 @@ def truth(builder: Builder, source: Ref) -> Ref:
 
 @lowers("aten.logical_not.default", "aten.bitwise_not.default")
 def logical_not(builder: Builder, node: Application) -> Ref:
-    return negation(builder, _truths(builder, node)[0])
+    return negation(builder, _as_bools(builder, node)[0])
 
 
 @lowers("aten.logical_and.default", "aten.bitwise_and.Tensor")
 def logical_and(builder: Builder, node: Application) -> Ref:
-    return builder.note_bool(builder.emit("mul", _truths(builder, node)))
+    return builder.note_bool(builder.emit("mul", _as_bools(builder, node)))
 
 
 @lowers("aten.logical_or.default", "aten.bitwise_or.Tensor")
 def logical_or(builder: Builder, node: Application) -> Ref:
-    neither = builder.emit("mul", [negation(builder, ref) for ref in _truths(builder, node)])
+    neither = builder.emit("mul", [negation(builder, ref) for ref in _as_bools(builder, node)])
     return negation(builder, neither)
 
 
 @lowers("aten.logical_xor.default", "aten.bitwise_xor.Tensor")
 def logical_xor(builder: Builder, node: Application) -> Ref:
-    return negation(builder, builder.emit("equal", _truths(builder, node)))
+    return negation(builder, builder.emit("equal", _as_bools(builder, node)))
 
 
 @lowers("aten.isnan.default", "aten.isinf.default", "aten.isfinite.default")
-def kind_of_number(builder: Builder, node: Application) -> Ref:
+def classify_float(builder: Builder, node: Application) -> Ref:
     source, name = first(node), node.name.split(".")[1]
     if builder.dtype(source) == "i32":
         return builder.note_bool(integer(builder, int(name == "isfinite")))
     if name == "isnan":
         return negation(builder, builder.emit("equal", [source, source]))
-    infinite, size = builder.constant(float("inf")), builder.emit("abs", [source])
+    infinite, magnitude = builder.constant(float("inf")), builder.emit("abs", [source])
     if name == "isinf":
-        return builder.note_bool(builder.emit("equal", [size, infinite]))
-    return builder.note_bool(builder.emit("less", [size, infinite]))
+        return builder.note_bool(builder.emit("equal", [magnitude, infinite]))
+    return builder.note_bool(builder.emit("less", [magnitude, infinite]))
 
 
 @lowers("aten.reciprocal.default")
@@ -254,31 +254,31 @@ def rounded(builder: Builder, name: str, source: Ref) -> Ref:
     """Round by a cast to integers. Floats beyond 2^23 are integral already."""
     if builder.dtype(source) == "i32":
         return source
-    whole = builder.emit("cast", [builder.emit("cast", [source], [1])], [0])
+    result = builder.emit("cast", [builder.emit("cast", [source], [1])], [0])
     one = builder.constant(1.0)
     if name == "floor":
-        whole = choose(builder, builder.emit("less", [source, whole]), builder.emit("sub", [whole, one]), whole)
+        result = choose(builder, builder.emit("less", [source, result]), builder.emit("sub", [result, one]), result)
     elif name == "ceil":
-        whole = choose(builder, builder.emit("less", [whole, source]), builder.emit("add", [whole, one]), whole)
+        result = choose(builder, builder.emit("less", [result, source]), builder.emit("add", [result, one]), result)
     small = builder.emit("less", [builder.emit("abs", [source]), builder.constant(2.0**23)])
-    return builder.emit("select", [small, whole, source])
+    return builder.emit("select", [small, result, source])
 
 
 @lowers("aten.round.default")
 def nearest(builder: Builder, node: Application) -> Ref:
-    return nearest_whole(builder, first(node))
+    return round_half_even(builder, first(node))
 
 
-def nearest_whole(builder: Builder, source: Ref) -> Ref:
+def round_half_even(builder: Builder, source: Ref) -> Ref:
     """Round to the nearest integer, ties to even."""
     low = rounded(builder, "floor", source)
-    over = builder.emit("sub", [source, low])
-    half, next_one = builder.constant(0.5), builder.emit("add", [low, builder.constant(1.0)])
+    fraction = builder.emit("sub", [source, low])
+    half, high = builder.constant(0.5), builder.emit("add", [low, builder.constant(1.0)])
     even = builder.emit("mul", [low, half])
     even = builder.emit("equal", [even, rounded(builder, "floor", even)])
-    tied = choose(builder, even, low, next_one)
-    result = choose(builder, builder.emit("less", [half, over]), next_one, low)
-    return choose(builder, builder.emit("equal", [over, half]), tied, result)
+    tied = choose(builder, even, low, high)
+    result = choose(builder, builder.emit("less", [half, fraction]), high, low)
+    return choose(builder, builder.emit("equal", [fraction, half]), tied, result)
 
 
 @lowers("aten.div.Tensor_mode", "aten.div.Scalar_mode")
@@ -292,15 +292,15 @@ def rounded_division(builder: Builder, node: Application) -> Ref:
     if mode == "floor":
         return quotient
     zero = integer(builder, 0)
-    unlike = negation(
+    opposite = negation(
         builder, builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in (left, right)])
     )
-    upwards = builder.emit("mul", [unlike, negation(builder, builder.emit("equal", [rest, zero]))])
-    return builder.emit("add", [quotient, upwards])
+    correction = builder.emit("mul", [opposite, negation(builder, builder.emit("equal", [rest, zero]))])
+    return builder.emit("add", [quotient, correction])
 
 
 @lowers("aten.floor_divide.default", "aten.floor_divide.Scalar")
-def whole_quotient(builder: Builder, node: Application) -> Ref:
+def floor_divide(builder: Builder, node: Application) -> Ref:
     left, right = operands(builder, node)
     if builder.dtype(left) == "f32":
         return rounded(builder, "floor", builder.emit("div", [left, right]))
@@ -322,10 +322,10 @@ def remainder(builder: Builder, node: Application) -> Ref:
         sides = rest, right
     if (builder.dtype(left) == "i32") != (node.name.startswith("aten.fmod")):
         return rest
-    unlike = negation(builder, builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in sides]))
-    unlike = builder.emit("mul", [unlike, negation(builder, builder.emit("equal", [rest, zero]))])
+    opposite = negation(builder, builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in sides]))
+    opposite = builder.emit("mul", [opposite, negation(builder, builder.emit("equal", [rest, zero]))])
     other = builder.emit("sub" if builder.dtype(left) == "i32" else "add", [rest, right])
-    return builder.emit("select", [unlike, other, rest])
+    return builder.emit("select", [opposite, other, rest])
 
 
 def float_remainder(builder: Builder, left: Ref, right: Ref) -> Ref:
@@ -346,13 +346,13 @@ def _exact_product(builder: Builder, left: Ref, other: Ref) -> tuple[Ref, Ref]:
         return builder.emit("sub", pair)
 
     def halves(number: Ref) -> tuple[Ref, Ref]:
-        wide = builder.emit("mul", [number, builder.constant(4097.0)])
-        high = sub(wide, sub(wide, number))
+        scaled = builder.emit("mul", [number, builder.constant(4097.0)])
+        high = sub(scaled, sub(scaled, number))
         return high, sub(number, high)
 
-    (a, b), (c, d), whole = halves(left), halves(other), builder.emit("mul", [left, other])
+    (a, b), (c, d), rounded_product = halves(left), halves(other), builder.emit("mul", [left, other])
     ac, ad, bc, bd = (builder.emit("mul", pair) for pair in ([a, c], [a, d], [b, c], [b, d]))
-    return whole, sub(bd, sub(sub(sub(whole, ac), bc), ad))
+    return rounded_product, sub(bd, sub(sub(sub(rounded_product, ac), bc), ad))
 
 
 def divide_integers(builder: Builder, left: Ref, right: Ref) -> tuple[Ref, Ref]:
@@ -362,11 +362,11 @@ def divide_integers(builder: Builder, left: Ref, right: Ref) -> tuple[Ref, Ref]:
     """
     quotient, rest = integer(builder, 0), left
     for _ in range(2):
-        near = builder.emit("div", [builder.emit("cast", [operand], [0]) for operand in (rest, right)])
-        quotient = builder.emit("add", [quotient, builder.emit("cast", [near], [1])])
+        estimate = builder.emit("div", [builder.emit("cast", [operand], [0]) for operand in (rest, right)])
+        quotient = builder.emit("add", [quotient, builder.emit("cast", [estimate], [1])])
         rest = builder.emit("sub", [left, builder.emit("mul", [quotient, right])])
     zero = integer(builder, 0)
     sides = [builder.emit("less", [operand, zero]) for operand in (rest, right)]
-    unlike = negation(builder, builder.emit("equal", sides))
-    unlike = builder.emit("mul", [unlike, negation(builder, builder.emit("equal", [rest, zero]))])
-    return builder.emit("sub", [quotient, unlike]), builder.emit("add", [rest, builder.emit("mul", [unlike, right])])
+    borrow = negation(builder, builder.emit("equal", sides))
+    borrow = builder.emit("mul", [borrow, negation(builder, builder.emit("equal", [rest, zero]))])
+    return builder.emit("sub", [quotient, borrow]), builder.emit("add", [rest, builder.emit("mul", [borrow, right])])

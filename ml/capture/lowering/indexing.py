@@ -30,8 +30,8 @@ def _largest(builder: Builder, node: Application, source: Ref) -> tuple[Ref, Ref
     rows = builder.reshape(rows, (*(shape[axis] for axis in kept), count))
     if builder.dtype(rows) == "i32":
         return _largest_integers(builder, rows)
-    values, places = builder.emit_all("row_max", [rows])
-    return values, places
+    values, indices = builder.emit_all("row_max", [rows])
+    return values, indices
 
 
 def _largest_integers(builder: Builder, rows: Ref) -> tuple[Ref, Ref]:
@@ -41,9 +41,9 @@ def _largest_integers(builder: Builder, rows: Ref) -> tuple[Ref, Ref]:
     top = builder.emit("cast", [top], [1])
     is_top = builder.emit("equal", [high, builder.reshape(top, (*builder.shape(top), 1))])
     rest = builder.emit("select", [is_top, builder.emit("cast", [low], [0]), builder.constant(float("-inf"))])
-    values, places = builder.emit_all("row_max", [rest])
+    values, indices = builder.emit_all("row_max", [rest])
     upper = builder.emit("mul", [top, integer(builder, HALF)])
-    return builder.emit("add", [upper, builder.emit("cast", [values], [1])]), places
+    return builder.emit("add", [upper, builder.emit("cast", [values], [1])]), indices
 
 
 @lowers("aten.amax.default")
@@ -59,8 +59,8 @@ def amin(builder: Builder, node: Application) -> Ref:
 
 def negative(builder: Builder, source: Ref) -> Ref:
     """-x of floats or of integers."""
-    whole = builder.dtype(source) == "i32"
-    return builder.emit("sub", [integer(builder, 0), source]) if whole else builder.emit("neg", [source])
+    is_integer = builder.dtype(source) == "i32"
+    return builder.emit("sub", [integer(builder, 0), source]) if is_integer else builder.emit("neg", [source])
 
 
 @lowers("aten.argmin.default")
@@ -75,8 +75,8 @@ def min_all(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.min.dim")
 def min_along(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    values, places = max_along(builder, replace(node, args=(negative(builder, first(node)), *node.args[1:])))
-    return negative(builder, values), places
+    values, indices = max_along(builder, replace(node, args=(negative(builder, first(node)), *node.args[1:])))
+    return negative(builder, values), indices
 
 
 @lowers("aten.argmax.default")
@@ -94,8 +94,8 @@ def max_along(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     shape, axis = list(builder.shape(first(node))), node.args[1] % len(builder.shape(first(node)))
     keep = node.argument(2, "keepdim", False)
     shape[axis : axis + 1] = [1] if keep else []
-    values, places = _largest(builder, node, first(node))
-    return builder.reshape(values, tuple(shape)), builder.reshape(places, tuple(shape))
+    values, indices = _largest(builder, node, first(node))
+    return builder.reshape(values, tuple(shape)), builder.reshape(indices, tuple(shape))
 
 
 @lowers("aten.logsumexp.default")
@@ -150,8 +150,8 @@ def embedding(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.embedding_dense_backward.default")
 def embedding_backward(builder: Builder, node: Application) -> Ref:
-    gradient, index, rows, padding, by_frequency = node.args
-    require(not by_frequency, "scale_grad_by_freq")
+    gradient, index, rows, padding, scale_grad_by_freq = node.args
+    require(not scale_grad_by_freq, "scale_grad_by_freq")
     if padding >= 0:
         is_padding = builder.emit("equal", [index, integer(builder, padding)])
         index = builder.emit("select", [is_padding, integer(builder, -1), index])
@@ -179,17 +179,17 @@ def index_put(builder: Builder, node: Application) -> Ref:
     order, index = _index(builder, source, indices)
     shape = tuple(builder.shape(source)[axis] for axis in order)
     indexed = sum(entry is not None for entry in indices)
-    inner, places, at = shape[indexed:], builder.shape(index), _first_place(indices)
-    wide = builder.expand(values, (*inner[:at], *places, *inner[at:]))
-    middle = range(at, at + len(places))
-    first_places = [*middle, *(axis for axis in range(len(builder.shape(wide))) if axis not in middle)]
-    rows = builder.reshape(builder.permute(wide, first_places), (*places, element_count(inner)))
-    back = [order.index(axis) for axis in range(len(order))]
+    inner, index_shape, at = shape[indexed:], builder.shape(index), _find_index_axis(indices)
+    expanded = builder.expand(values, (*inner[:at], *index_shape, *inner[at:]))
+    middle = range(at, at + len(index_shape))
+    index_axes_first = [*middle, *(axis for axis in range(len(builder.shape(expanded))) if axis not in middle)]
+    rows = builder.reshape(builder.permute(expanded, index_axes_first), (*index_shape, element_count(inner)))
+    inverse_order = [order.index(axis) for axis in range(len(order))]
     if not node.argument(3, "accumulate", False):
         table = matrix(builder, builder.permute(source, order), element_count(shape[:indexed]))
-        return builder.permute(builder.reshape(put_rows(builder, table, index, rows), shape), back)
+        return builder.permute(builder.reshape(put_rows(builder, table, index, rows), shape), inverse_order)
     summed = builder.emit("scatter_rows", [rows, index], (element_count(shape[:indexed]),))
-    return builder.emit("add", [source, builder.permute(builder.reshape(summed, shape), back)])
+    return builder.emit("add", [source, builder.permute(builder.reshape(summed, shape), inverse_order)])
 
 
 def _put_where(builder: Builder, node: Application) -> Ref:
@@ -209,19 +209,19 @@ MAX_COMPARED = 1 << 28
 
 def put_rows(builder: Builder, table: Ref, index: Ref, rows: Ref) -> Ref:
     """Replace rows of a matrix. For a repeated index, the last row wins."""
-    places, (height, width) = element_count(builder.shape(index)), builder.shape(table)
+    index_count, (height, width) = element_count(builder.shape(index)), builder.shape(table)
     require(
-        places * height <= MAX_COMPARED,
-        f"index assignment of {places:,} rows into {height:,} rows is too large; use torch.where or index_add",
+        index_count * height <= MAX_COMPARED,
+        f"index assignment of {index_count:,} rows into {height:,} rows is too large; use torch.where or index_add",
     )
-    wanted = builder.reshape(builder.emit("iota", (), (0, 1, height)), (height, 1))
-    meant = builder.emit("equal", [wanted, builder.reshape(index, (places,))])
-    order = builder.emit("cast", [builder.emit("iota", (), (1, 1, places))], [0])
-    last = builder.emit_all("row_max", [builder.emit("mul", [builder.emit("cast", [meant], [0]), order])])[0]
+    row_ids = builder.reshape(builder.emit("iota", (), (0, 1, height)), (height, 1))
+    matches = builder.emit("equal", [row_ids, builder.reshape(index, (index_count,))])
+    order = builder.emit("cast", [builder.emit("iota", (), (1, 1, index_count))], [0])
+    last = builder.emit_all("row_max", [builder.emit("mul", [builder.emit("cast", [matches], [0]), order])])[0]
     chosen = builder.emit("sub", [builder.emit("cast", [last], [1]), integer(builder, 1)])
-    is_free = builder.reshape(builder.emit("less", [chosen, integer(builder, 0)]), (height, 1))
-    written = take_rows(builder, builder.reshape(rows, (places, width)), chosen)
-    return builder.emit("select", [is_free, table, written])
+    is_unchanged = builder.reshape(builder.emit("less", [chosen, integer(builder, 0)]), (height, 1))
+    written = take_rows(builder, builder.reshape(rows, (index_count, width)), chosen)
+    return builder.emit("select", [is_unchanged, table, written])
 
 
 @lowers("aten.index_fill.int_Scalar", "aten.index_fill.int_Tensor")
@@ -230,14 +230,14 @@ def index_fill(builder: Builder, node: Application) -> Ref:
     source, axis, index, value = node.args
     axis %= len(node.shape)
     column = builder.emit("iota", (), (0, 1, node.shape[axis]))
-    meant = builder.emit(
+    matches = builder.emit(
         "equal",
         [
             builder.reshape(column, (node.shape[axis], 1)),
             builder.reshape(index, (element_count(builder.shape(index)),)),
         ],
     )
-    hit = builder.emit("cast", [builder.emit_all("row_max", [builder.emit("cast", [meant], [0])])[0]], [1])
+    hit = builder.emit("cast", [builder.emit_all("row_max", [builder.emit("cast", [matches], [0])])[0]], [1])
     hit = builder.reshape(hit, (node.shape[axis], *(1,) * (len(node.shape) - axis - 1)))
     return builder.emit("select", [hit, tensor(builder, value, builder.dtype(source)), source])
 
@@ -259,14 +259,14 @@ def _read(builder: Builder, source: Ref, indices: Sequence[Ref | None], shape: S
     order, index = _index(builder, source, indices)
     sizes = tuple(builder.shape(source)[axis] for axis in order)
     indexed = sum(entry is not None for entry in indices)
-    inner, places, at = sizes[indexed:], builder.shape(index), _first_place(indices)
+    inner, index_shape, at = sizes[indexed:], builder.shape(index), _find_index_axis(indices)
     table = matrix(builder, builder.permute(source, order), element_count(sizes[:indexed]))
-    rows = builder.reshape(take_rows(builder, table, index), (*places, *inner))
-    after = [len(places) + axis for axis in range(len(inner))]
-    return builder.reshape(builder.permute(rows, [*after[:at], *range(len(places)), *after[at:]]), shape)
+    rows = builder.reshape(take_rows(builder, table, index), (*index_shape, *inner))
+    after = [len(index_shape) + axis for axis in range(len(inner))]
+    return builder.reshape(builder.permute(rows, [*after[:at], *range(len(index_shape)), *after[at:]]), shape)
 
 
-def _first_place(indices: Sequence[Ref | None]) -> int:
+def _find_index_axis(indices: Sequence[Ref | None]) -> int:
     """Return the position of the index dimensions in the result: unchanged if they are adjacent, else first."""
     axes = [axis for axis, index in enumerate(indices) if index is not None]
     return axes[0] if axes == list(range(axes[0], axes[-1] + 1)) else 0
@@ -284,8 +284,8 @@ def _index(builder: Builder, source: Ref, indices: Sequence[Ref | None]) -> tupl
         require(is_number, "boolean indexing gives a data-dependent shape; use torch.where, or multiply by the mask")
         below = builder.emit("less", [axis_index, integer(builder, 0)])
         size = integer(builder, shape[axis])
-        place = builder.emit("select", [below, builder.emit("add", [axis_index, size]), axis_index])
-        combined = builder.emit("add", [builder.emit("mul", [combined, size]), place]) if axis > axes[0] else place
+        wrapped = builder.emit("select", [below, builder.emit("add", [axis_index, size]), axis_index])
+        combined = builder.emit("add", [builder.emit("mul", [combined, size]), wrapped]) if axis > axes[0] else wrapped
     return [*axes, *(axis for axis in range(len(shape)) if axis not in axes)], combined
 
 
@@ -294,7 +294,7 @@ def gather(builder: Builder, node: Application) -> Ref:
     """Read x at an index tensor of the same rank."""
     source, axis, index = node.args[:3]
     table = matrix(builder, source, element_count(builder.shape(source)))
-    return builder.reshape(take_rows(builder, table, places_of(builder, source, axis, index)), node.shape)
+    return builder.reshape(take_rows(builder, table, flat_indices(builder, source, axis, index)), node.shape)
 
 
 @lowers("aten.scatter_add.default")
@@ -304,7 +304,7 @@ def scatter_add(builder: Builder, node: Application) -> Ref:
     require(builder.shape(values) == shape, "scatter_add needs src and index of the same shape")
     rows = builder.reshape(values, (*shape, 1))
     count = element_count(node.shape)
-    summed = builder.emit("scatter_rows", [rows, places_of(builder, source, axis, index)], (count,))
+    summed = builder.emit("scatter_rows", [rows, flat_indices(builder, source, axis, index)], (count,))
     return builder.emit("add", [source, builder.reshape(summed, node.shape)])
 
 
@@ -322,16 +322,16 @@ def index_add(builder: Builder, node: Application) -> Ref:
     return builder.emit("add", [source, builder.permute(moved, [order.index(other) for other in range(rank)])])
 
 
-def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
+def flat_indices(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
     """Return the flat C-order position in the source of each element of an index; -1 if out of range."""
-    shape, wide = builder.shape(source), builder.shape(index)
+    shape, sizes = builder.shape(source), builder.shape(index)
     axis %= len(shape)
     strides = contiguous_strides(shape)
     result = builder.emit("mul", [index, integer(builder, strides[axis])])
-    for other, size in enumerate(wide):
+    for other, size in enumerate(sizes):
         if other != axis and size > 1:
             counted = builder.emit("iota", (), (0, strides[other], size))
-            result = builder.emit("add", [result, builder.reshape(counted, (size, *(1,) * (len(wide) - other - 1)))])
+            result = builder.emit("add", [result, builder.reshape(counted, (size, *(1,) * (len(sizes) - other - 1)))])
     inside = builder.emit("less", [integer(builder, -1), index])
     inside = builder.emit("mul", [inside, builder.emit("less", [index, integer(builder, shape[axis])])])
     return builder.emit("select", [inside, result, integer(builder, -1)])
@@ -340,35 +340,37 @@ def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
 @lowers("aten.scatter.src", "aten.scatter.value")
 def scatter(builder: Builder, node: Application) -> Ref:
     """Replace elements along a dimension, as in the gradient of max. For a repeated index, the last one wins."""
-    result, axis, places, values = first(node), *node.args[1:]
-    shape, wide = node.shape, builder.shape(places)
+    result, axis, indices, values = first(node), *node.args[1:]
+    shape, index_shape = node.shape, builder.shape(indices)
     axis %= len(shape)
-    count = wide[axis]
-    fits = all(size == other for at, (size, other) in enumerate(zip(wide, shape, strict=True)) if at != axis)
+    count = index_shape[axis]
+    fits = all(size == other for at, (size, other) in enumerate(zip(index_shape, shape, strict=True)) if at != axis)
     if isinstance(values, Ref):
-        fits = fits and builder.shape(values) == wide
+        fits = fits and builder.shape(values) == index_shape
     if count > MAX_SELECTED or not fits:
         return _scatter_many(builder, node)
     column = along(builder, shape, axis)
     for number in range(count):
-        place, value = (_slice(builder, ref, axis, number) if isinstance(ref, Ref) else ref for ref in (places, values))
+        index, value = (
+            _slice(builder, ref, axis, number) if isinstance(ref, Ref) else ref for ref in (indices, values)
+        )
         value = tensor(builder, value, builder.dtype(result))
-        result = builder.emit("select", [builder.emit("equal", [place, column]), value, result])
+        result = builder.emit("select", [builder.emit("equal", [index, column]), value, result])
     return result
 
 
 def _scatter_many(builder: Builder, node: Application) -> Ref:
-    source, axis, places, values = node.args
+    source, axis, indices, values = node.args
     if isinstance(values, Ref):
         view = builder.view(values)
-        for other, size in enumerate(builder.shape(places)):
+        for other, size in enumerate(builder.shape(indices)):
             view = view.slice(other, 0, size)
         values = builder.seen(values, view)
     else:
-        values = builder.expand(tensor(builder, values, builder.dtype(source)), builder.shape(places))
+        values = builder.expand(tensor(builder, values, builder.dtype(source)), builder.shape(indices))
     table = matrix(builder, source, element_count(node.shape))
-    count = element_count(builder.shape(places))
-    index = builder.reshape(places_of(builder, source, axis, places), (count,))
+    count = element_count(builder.shape(indices))
+    index = builder.reshape(flat_indices(builder, source, axis, indices), (count,))
     return builder.reshape(put_rows(builder, table, index, builder.reshape(values, (count, 1))), node.shape)
 
 

@@ -24,11 +24,11 @@ def _over_rows(builder: Builder, op: str, operands: list[Ref], dimension: int, a
     shape = builder.shape(operands[0])
     axis = dimension % len(shape)
     order = [*(other for other in range(len(shape)) if other != axis), axis]
-    turned = [builder.permute(ref, order) for ref in operands]
-    wide = builder.shape(turned[0])
+    permuted = [builder.permute(ref, order) for ref in operands]
+    permuted_shape = builder.shape(permuted[0])
     if op.startswith("log_softmax"):
-        turned = [builder.reshape(ref, (element_count(wide[:-1]), wide[-1])) for ref in turned]
-    result = builder.reshape(builder.emit(op, turned, attributes), wide)
+        permuted = [builder.reshape(ref, (element_count(permuted_shape[:-1]), permuted_shape[-1])) for ref in permuted]
+    result = builder.reshape(builder.emit(op, permuted, attributes), permuted_shape)
     return builder.permute(result, [order.index(other) for other in range(len(shape))])
 
 
@@ -53,8 +53,8 @@ def safe_softmax(builder: Builder, node: Application) -> Ref:
 def masked_softmax(builder: Builder, source: Ref, causal: bool = False) -> Ref:
     """softmax, but 0 in rows that are all -infinity, as those of tokens that pad a text on the left."""
     largest, _, output = builder.emit_all("softmax", [source], (ONE, int(causal)))
-    hidden = builder.emit("equal", [largest, builder.constant(float("-inf"))])
-    return builder.emit("select", [hidden, builder.constant(0.0), output])
+    is_fully_masked = builder.emit("equal", [largest, builder.constant(float("-inf"))])
+    return builder.emit("select", [is_fully_masked, builder.constant(0.0), output])
 
 
 @lowers("aten._log_softmax.default")
@@ -130,8 +130,8 @@ def nll_loss_2d_backward(builder: Builder, node: Application) -> Ref:
     _, source, target = node.args[:3]
     shape = builder.shape(source)
     flat = nll_loss_backward(builder, _flattened(builder, node, source, target, 1))
-    wide = builder.reshape(flat, (shape[0], *shape[2:], shape[1]))
-    return builder.permute(wide, (0, 3, 1, 2))
+    channels_last = builder.reshape(flat, (shape[0], *shape[2:], shape[1]))
+    return builder.permute(channels_last, (0, 3, 1, 2))
 
 
 def _flattened(builder: Builder, node: Application, source: Ref, target: Ref, at: int) -> Application:
@@ -177,16 +177,16 @@ def huber_loss(builder: Builder, node: Application) -> Ref:
     """0.5 d^2 up to delta, then delta (|d| - 0.5 delta); smooth L1 is that divided by delta."""
     reduction, delta = node.argument(2, "reduction", MEAN), float(node.argument(3, "delta", 1.0))
     difference = builder.emit("sub", [node.args[0], node.args[1]])
-    size, half = builder.emit("abs", [difference]), builder.constant(0.5)
+    magnitude, half = builder.emit("abs", [difference]), builder.constant(0.5)
     limit = builder.constant(delta)
     smooth = node.name == "aten.smooth_l1_loss.default"
-    near = product(builder, half, size, size)
-    far = builder.emit("sub", [size, builder.constant(0.5 * delta)])
+    quadratic = product(builder, half, magnitude, magnitude)
+    linear = builder.emit("sub", [magnitude, builder.constant(0.5 * delta)])
     if smooth:
-        near = builder.emit("div", [near, limit])
+        quadratic = builder.emit("div", [quadratic, limit])
     else:
-        far = builder.emit("mul", [limit, far])
-    losses = builder.emit("select", [builder.emit("less", [size, limit]), near, far])
+        linear = builder.emit("mul", [limit, linear])
+    losses = builder.emit("select", [builder.emit("less", [magnitude, limit]), quadratic, linear])
     return _reduced(builder, losses, reduction)
 
 
@@ -204,7 +204,7 @@ def huber_loss_backward(builder: Builder, node: Application) -> Ref:
 
 
 @lowers("aten.binary_cross_entropy_with_logits.default")
-def binary_cross_entropy(builder: Builder, node: Application) -> Ref:
+def binary_cross_entropy_with_logits(builder: Builder, node: Application) -> Ref:
     """(1 - y) x + log(1 + exp(-x)), where the last is max(-x, 0) + log(1 + exp(-|x|))."""
     source, target = node.args[:2]
     require(node.argument(2, "weight") is None, "the weight argument is not supported")
@@ -215,13 +215,13 @@ def binary_cross_entropy(builder: Builder, node: Application) -> Ref:
 
 
 @lowers("aten.binary_cross_entropy.default")
-def binary_cross_entropy_of_chances(builder: Builder, node: Application) -> Ref:
+def binary_cross_entropy(builder: Builder, node: Application) -> Ref:
     """-(y log x + (1 - y) log(1 - x)), logarithms being -100 at least, as torch bounds them."""
     source, target = node.args[:2]
     one, low = builder.constant(1.0), builder.constant(-100.0)
     logs = [
-        builder.emit("maximum", [builder.emit("log", [chance]), low])
-        for chance in (source, builder.emit("sub", [one, source]))
+        builder.emit("maximum", [builder.emit("log", [probability]), low])
+        for probability in (source, builder.emit("sub", [one, source]))
     ]
     terms = builder.emit("mul", [target, logs[0]]), builder.emit("mul", [builder.emit("sub", [one, target]), logs[1]])
     losses = builder.emit("neg", [builder.emit("add", list(terms))])
@@ -231,15 +231,15 @@ def binary_cross_entropy_of_chances(builder: Builder, node: Application) -> Ref:
 
 
 @lowers("aten.binary_cross_entropy_backward.default")
-def binary_cross_entropy_of_chances_backward(builder: Builder, node: Application) -> Ref:
+def binary_cross_entropy_backward(builder: Builder, node: Application) -> Ref:
     """g (x - y) / max(x (1 - x), 1e-12)."""
     gradient, source, target = node.args[:3]
-    wide = builder.emit("mul", [builder.emit("sub", [builder.constant(1.0), source]), source])
-    slope = builder.emit(
-        "div", [builder.emit("sub", [source, target]), builder.emit("maximum", [wide, builder.constant(1e-12)])]
+    variance = builder.emit("mul", [builder.emit("sub", [builder.constant(1.0), source]), source])
+    derivative = builder.emit(
+        "div", [builder.emit("sub", [source, target]), builder.emit("maximum", [variance, builder.constant(1e-12)])]
     )
     if node.argument(3, "weight") is not None:
-        slope = builder.emit("mul", [slope, node.argument(3, "weight")])
+        derivative = builder.emit("mul", [derivative, node.argument(3, "weight")])
     return product(
-        builder, builder.constant(_norm(builder, source, node.argument(4, "reduction", MEAN))), slope, gradient
+        builder, builder.constant(_norm(builder, source, node.argument(4, "reduction", MEAN))), derivative, gradient
     )

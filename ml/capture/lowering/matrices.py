@@ -10,7 +10,7 @@ from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.sums import multiply_all, sum_over
 from solvent.runtime.commitments import element_count
 
-LARGEST = 64
+MAX_ROWS = 64
 """The most rows of a matrix that is factorised: each takes about 20 nodes."""
 
 
@@ -25,7 +25,9 @@ class Square:
     def of(cls, builder: Builder, matrix: Ref) -> tuple[Square, Ref]:
         """Return the loops for a matrix with any leading dimensions, and the matrix."""
         shape = builder.shape(matrix)
-        require(shape[-1] <= LARGEST, f"a matrix of size {shape[-1]} exceeds the limit of {LARGEST} for linear algebra")
+        require(
+            shape[-1] <= MAX_ROWS, f"a matrix of size {shape[-1]} exceeds the limit of {MAX_ROWS} for linear algebra"
+        )
         return cls(builder, shape[-1]), _stacked(builder, matrix)
 
     def rows(self) -> Ref:
@@ -34,15 +36,15 @@ class Square:
     def columns(self) -> Ref:
         return self.builder.emit("iota", (), (0, 1, self.size))
 
-    def after(self, numbers: Ref, place: int) -> Ref:
-        return self.builder.emit("less", [integer(self.builder, place), numbers])
+    def after(self, numbers: Ref, index: int) -> Ref:
+        return self.builder.emit("less", [integer(self.builder, index), numbers])
 
-    def at(self, numbers: Ref, place: int) -> Ref:
-        return self.builder.emit("equal", [numbers, integer(self.builder, place)])
+    def at(self, numbers: Ref, index: int) -> Ref:
+        return self.builder.emit("equal", [numbers, integer(self.builder, index)])
 
-    def take(self, matrix: Ref, axis: int, place: int) -> Ref:
+    def take(self, matrix: Ref, axis: int, index: int) -> Ref:
         """One row (axis 1) or column (axis 2), with a dimension of size 1."""
-        return self.builder.seen(matrix, self.builder.view(matrix).slice(axis, place, 1))
+        return self.builder.seen(matrix, self.builder.view(matrix).slice(axis, index, 1))
 
     def less(self, matrix: Ref, *factors: Ref) -> Ref:
         return self.builder.emit("sub", [matrix, self.builder.emit("mul", factors)])
@@ -51,9 +53,9 @@ class Square:
         """L and U in one matrix, and with which row each was swapped, counted from 1, as LAPACK's getrf has them."""
         builder, count, swaps = self.builder, self.builder.shape(matrix)[0], []
         first_rows = builder.emit("iota", (), (0, self.size, count))
-        for place in range(self.size):
-            lower = builder.reshape(self.take(matrix, 2, place), (count, self.size))
-            is_done = builder.emit("less", [self.columns(), integer(builder, place)])
+        for index in range(self.size):
+            lower = builder.reshape(self.take(matrix, 2, index), (count, self.size))
+            is_done = builder.emit("less", [self.columns(), integer(builder, index)])
             sizes = choose(builder, is_done, -1.0, builder.emit("abs", [lower]))
             chosen = builder.emit_all("row_max", [sizes])[1]
             swaps.append(chosen)
@@ -61,12 +63,12 @@ class Square:
             pivot = builder.emit("take_rows", [table, builder.emit("add", [first_rows, chosen])])
             pivot = builder.reshape(pivot, (count, 1, self.size))
             is_chosen = builder.emit("equal", [self.rows(), builder.reshape(chosen, (count, 1, 1))])
-            matrix = builder.emit("select", [is_chosen, self.take(matrix, 1, place), matrix])
-            matrix = builder.emit("select", [self.at(self.rows(), place), pivot, matrix])
-            share = builder.emit("div", [self.take(matrix, 2, place), self.take(pivot, 2, place)])
-            rest = builder.emit("select", [self.after(self.columns(), place), self.less(matrix, share, pivot), matrix])
-            rest = builder.emit("select", [self.at(self.columns(), place), share, rest])
-            matrix = builder.emit("select", [self.after(self.rows(), place), rest, matrix])
+            matrix = builder.emit("select", [is_chosen, self.take(matrix, 1, index), matrix])
+            matrix = builder.emit("select", [self.at(self.rows(), index), pivot, matrix])
+            factor = builder.emit("div", [self.take(matrix, 2, index), self.take(pivot, 2, index)])
+            rest = builder.emit("select", [self.after(self.columns(), index), self.less(matrix, factor, pivot), matrix])
+            rest = builder.emit("select", [self.at(self.columns(), index), factor, rest])
+            matrix = builder.emit("select", [self.after(self.rows(), index), rest, matrix])
         joined = [builder.reshape(swap, (count, 1)) for swap in swaps]
         return matrix, builder.emit("add", [join(builder, joined, 1), integer(builder, 1)])
 
@@ -74,42 +76,42 @@ class Square:
         """Return the row permutation after all swaps."""
         builder, count = self.builder, self.builder.shape(swaps)[0]
         order = builder.materialise(builder.expand(builder.unsqueeze(self.columns()), (count, self.size)))
-        for place in range(self.size):
-            other = builder.emit("sub", [self.take(swaps, 1, place), integer(builder, 1)])
+        for index in range(self.size):
+            other = builder.emit("sub", [self.take(swaps, 1, index), integer(builder, 1)])
             is_other = builder.emit("equal", [self.columns(), other])
-            there = builder.emit("select", [is_other, order, integer(builder, 0)])
-            there = builder.emit("cast", [sum_over(builder, builder.emit("cast", [there], [0]), -1)], [1])
-            moved = builder.emit("select", [is_other, self.take(order, 1, place), order])
-            order = builder.emit("select", [self.at(self.columns(), place), builder.reshape(there, (count, 1)), moved])
+            row = builder.emit("select", [is_other, order, integer(builder, 0)])
+            row = builder.emit("cast", [sum_over(builder, builder.emit("cast", [row], [0]), -1)], [1])
+            moved = builder.emit("select", [is_other, self.take(order, 1, index), order])
+            order = builder.emit("select", [self.at(self.columns(), index), builder.reshape(row, (count, 1)), moved])
         return order
 
     def permute(self, sides: Ref, order: Ref, *, back: bool = False) -> Ref:
         """Apply a row permutation, or its inverse."""
-        is_here = self.builder.emit(
+        matches = self.builder.emit(
             "equal", [self.builder.reshape(order, (*self.builder.shape(order), 1)), self.columns()]
         )
-        chosen = self.builder.emit("cast", [is_here], [0])
+        chosen = self.builder.emit("cast", [matches], [0])
         return self.builder.batch_matmul(self.builder.permute(chosen, (0, 2, 1)) if back else chosen, sides)
 
     def substitute(self, matrix: Ref, sides: Ref, *, upper: bool, ones: bool = False) -> Ref:
         """x with a x = b, of a triangular matrix; with ``ones`` its diagonal counts as such."""
         builder = self.builder
-        for place in reversed(range(self.size)) if upper else range(self.size):
-            solved, column = self.take(sides, 1, place), self.take(matrix, 2, place)
+        for index in reversed(range(self.size)) if upper else range(self.size):
+            solved, column = self.take(sides, 1, index), self.take(matrix, 2, index)
             if not ones:
-                solved = builder.emit("div", [solved, self.take(column, 1, place)])
+                solved = builder.emit("div", [solved, self.take(column, 1, index)])
             rows = self.rows()
-            is_open = self.after(rows, place)
+            is_unsolved = self.after(rows, index)
             if upper:
-                is_open = builder.emit("less", [rows, integer(builder, place)])
-            sides = builder.emit("select", [is_open, self.less(sides, column, solved), sides])
-            sides = builder.emit("select", [self.at(rows, place), solved, sides])
+                is_unsolved = builder.emit("less", [rows, integer(builder, index)])
+            sides = builder.emit("select", [is_unsolved, self.less(sides, column, solved), sides])
+            sides = builder.emit("select", [self.at(rows, index), solved, sides])
         return sides
 
-    def solve(self, factors: Ref, swaps: Ref, sides: Ref, *, turned: bool = False) -> Ref:
+    def solve(self, factors: Ref, swaps: Ref, sides: Ref, *, transposed: bool = False) -> Ref:
         """x with a x = b, or a^T x = b, from the factors of a."""
         order = self.order(swaps)
-        if not turned:
+        if not transposed:
             sides = self.substitute(factors, self.permute(sides, order), upper=False, ones=True)
             return self.substitute(factors, sides, upper=True)
         factors = self.builder.permute(factors, (0, 2, 1))
@@ -119,13 +121,13 @@ class Square:
     def root(self, matrix: Ref) -> Ref:
         """L, below the diagonal, with L L^T = a (Cholesky); NaN where there is none."""
         builder = self.builder
-        for place in range(self.size):
-            column = self.take(matrix, 2, place)
-            root = builder.emit("sqrt", [self.take(column, 1, place)])
-            column = choose(builder, self.at(self.rows(), place), root, builder.emit("div", [column, root]))
+        for index in range(self.size):
+            column = self.take(matrix, 2, index)
+            root = builder.emit("sqrt", [self.take(column, 1, index)])
+            column = choose(builder, self.at(self.rows(), index), root, builder.emit("div", [column, root]))
             row = builder.permute(column, (0, 2, 1))
-            rest = builder.emit("select", [self.after(self.columns(), place), self.less(matrix, column, row), matrix])
-            matrix = builder.emit("select", [self.at(self.columns(), place), column, rest])
+            rest = builder.emit("select", [self.after(self.columns(), index), self.less(matrix, column, row), matrix])
+            matrix = builder.emit("select", [self.at(self.columns(), index), column, rest])
         return choose(builder, builder.emit("less", [self.rows(), self.columns()]), 0.0, matrix)
 
     def one(self) -> Ref:
@@ -155,11 +157,11 @@ def _multiplied(builder: Builder, rows: Ref) -> Ref:
 # -- Rules ------------------------------------------------------------------------------------------------------------
 
 
-def _flipped(builder: Builder, matrix: Ref) -> Ref:
+def _transpose(builder: Builder, matrix: Ref) -> Ref:
     return builder.permute(matrix, (0, 2, 1))
 
 
-def _turned(builder: Builder, node: Application) -> Ref:
+def _transpose_if_contiguous(builder: Builder, node: Application) -> Ref:
     """Transpose a contiguous input: PyTorch factorises its transpose, and its gradient relies on that."""
     matrix, rank = first(node), len(builder.shape(first(node)))
     return builder.permute(matrix, (*range(rank - 2), rank - 1, rank - 2)) if node.in_order else matrix
@@ -181,8 +183,8 @@ def solve(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
     sides = _right_sides(
         builder, right_side, (*builder.shape(right_side), 1) if is_vector else builder.shape(right_side)
     )
-    solution = loops.solve(factors, swaps, sides if is_left else _flipped(builder, sides), turned=not is_left)
-    solution = solution if is_left else _flipped(builder, solution)
+    solution = loops.solve(factors, swaps, sides if is_left else _transpose(builder, sides), transposed=not is_left)
+    solution = solution if is_left else _transpose(builder, solution)
     return (
         builder.reshape(solution, node.shapes[0]),
         builder.reshape(factors, shape),
@@ -194,12 +196,12 @@ def solve(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
 @lowers("aten.linalg_lu_solve.default")
 def solve_from_factors(builder: Builder, node: Application) -> Ref:
     factors, swaps, right_side = node.args[:3]
-    is_left, is_turned = node.kwargs.get("left", True), node.kwargs.get("adjoint", False)
+    is_left, adjoint = node.kwargs.get("left", True), node.kwargs.get("adjoint", False)
     loops, flat = Square.of(builder, factors)
     swaps = builder.reshape(swaps, builder.shape(flat)[:-1])
     sides = _stacked(builder, right_side)
-    solution = loops.solve(flat, swaps, sides if is_left else _flipped(builder, sides), turned=is_turned == is_left)
-    return builder.reshape(solution if is_left else _flipped(builder, solution), node.shape)
+    solution = loops.solve(flat, swaps, sides if is_left else _transpose(builder, sides), transposed=adjoint == is_left)
+    return builder.reshape(solution if is_left else _transpose(builder, solution), node.shape)
 
 
 @lowers("aten.linalg_inv_ex.default")
@@ -212,7 +214,7 @@ def invert(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten._linalg_det.default")
 def determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
-    loops, flat = Square.of(builder, _turned(builder, node))
+    loops, flat = Square.of(builder, _transpose_if_contiguous(builder, node))
     factors, swaps = loops.factors(flat)
     diagonal, signs = loops.signed_diagonal(factors, swaps)
     result = _multiplied(builder, builder.emit("mul", [diagonal, signs]))
@@ -223,7 +225,7 @@ def determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
 @lowers("aten._linalg_slogdet.default")
 def logarithm_of_determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
     """(sign, logarithm of the absolute value, factors, swaps)."""
-    loops, flat = Square.of(builder, _turned(builder, node))
+    loops, flat = Square.of(builder, _transpose_if_contiguous(builder, node))
     factors, swaps = loops.factors(flat)
     diagonal, signs = loops.signed_diagonal(factors, swaps)
     below = builder.emit("less", [diagonal, builder.constant(0.0)])
@@ -238,19 +240,19 @@ def logarithm_of_determinant(builder: Builder, node: Application) -> tuple[Ref, 
 def cholesky(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     loops, flat = Square.of(builder, first(node))
     is_upper = node.kwargs.get("upper", False)
-    factor = loops.root(_flipped(builder, flat) if is_upper else flat)
-    return builder.reshape(_flipped(builder, factor) if is_upper else factor, node.shapes[0]), integer(builder, 0)
+    factor = loops.root(_transpose(builder, flat) if is_upper else flat)
+    return builder.reshape(_transpose(builder, factor) if is_upper else factor, node.shapes[0]), integer(builder, 0)
 
 
 @lowers("aten.cholesky_solve.default", "aten.cholesky_inverse.default")
-def solve_from_root(builder: Builder, node: Application) -> Ref:
+def cholesky_solve(builder: Builder, node: Application) -> Ref:
     """x with L L^T x = b, where b may be the identity matrix."""
     is_inverse = node.name.startswith("aten.cholesky_inverse")
     factor = node.args[0] if is_inverse else node.args[1]
     loops, flat = Square.of(builder, factor)
     if node.argument(1 if is_inverse else 2, "upper", False):
-        flat = _flipped(builder, flat)
+        flat = _transpose(builder, flat)
     sides = builder.expand(builder.unsqueeze(loops.one()), builder.shape(flat))
     sides = builder.materialise(sides if is_inverse else _stacked(builder, node.args[0]))
     solution = loops.substitute(flat, sides, upper=False)
-    return builder.reshape(loops.substitute(_flipped(builder, flat), solution, upper=True), node.shape)
+    return builder.reshape(loops.substitute(_transpose(builder, flat), solution, upper=True), node.shape)

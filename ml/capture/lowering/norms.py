@@ -30,7 +30,7 @@ def layer_norm(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
 
 @lowers("aten.native_layer_norm_backward.default")
 def layer_norm_backward(builder: Builder, node: Application) -> tuple[Ref | None, Ref | None, Ref | None]:
-    gradient, source, normalised, mean, rstd, weight, _, wanted = node.args
+    gradient, source, normalised, mean, rstd, weight, _, output_mask = node.args
     shape, dimensions = builder.shape(source), len(normalised)
     grad, x = (_rows(builder, ref, dimensions) for ref in (gradient, source))
     narrow = (*builder.shape(x)[:-1], 1)
@@ -38,15 +38,15 @@ def layer_norm_backward(builder: Builder, node: Application) -> tuple[Ref | None
     columns = builder.shape(x)[-1]
     affine = [] if weight is None else [builder.reshape(weight, (columns,))]
     result: list[Ref | None] = [None, None, None]
-    if wanted[0]:
-        main = builder.emit("layer_norm_backward", [grad, x, mean, rstd, *affine])
-        result[0] = builder.reshape(main, shape)
+    if output_mask[0]:
+        grad_input = builder.emit("layer_norm_backward", [grad, x, mean, rstd, *affine])
+        result[0] = builder.reshape(grad_input, shape)
     flat = (element_count(shape) // columns, columns)
-    if wanted[1]:
-        normal = builder.emit("mul", [builder.emit("sub", [x, mean]), rstd])
-        summed = builder.emit("col_sum", [builder.reshape(builder.emit("mul", [grad, normal]), flat)])
+    if output_mask[1]:
+        standardised = builder.emit("mul", [builder.emit("sub", [x, mean]), rstd])
+        summed = builder.emit("col_sum", [builder.reshape(builder.emit("mul", [grad, standardised]), flat)])
         result[1] = builder.reshape(summed, tuple(normalised))
-    if wanted[2]:
+    if output_mask[2]:
         result[2] = builder.reshape(builder.emit("col_sum", [builder.reshape(grad, flat)]), tuple(normalised))
     return result[0], result[1], result[2]
 
@@ -84,8 +84,8 @@ def batch_norm(builder: Builder, node: Application) -> tuple[Ref, ...]:
         total = builder.constant(float(count))
         mean = builder.emit("div", [_channel_sum(builder, source), total])
         # mean - x, not x - mean: the output's difference is then another node, and both fuse with what follows.
-        turned = builder.emit("sub", [_per_channel(builder, mean, rank), source])
-        variance = builder.emit("div", [_channel_sum(builder, builder.emit("mul", [turned, turned])), total])
+        negated = builder.emit("sub", [_per_channel(builder, mean, rank), source])
+        variance = builder.emit("div", [_channel_sum(builder, builder.emit("mul", [negated, negated])), total])
     rstd = builder.step(Opcode.RSQRT_F32, builder.emit("add", [variance, builder.constant(epsilon)]))
     centred = builder.emit("sub", [source, _per_channel(builder, mean, rank)])
     output = builder.emit("mul", [centred, _per_channel(builder, rstd, rank)])
@@ -116,9 +116,9 @@ def batch_norm_backward(builder: Builder, node: Application) -> tuple[Ref | None
     if training:
         average = _times(builder, grad_bias, 1 / count)
         factor = _times(builder, builder.emit("mul", [grad_weight, rstd]), 1 / count)
-        turned = builder.emit("sub", [_per_channel(builder, mean, rank), source])
+        negated = builder.emit("sub", [_per_channel(builder, mean, rank), source])
         rest = builder.emit("sub", [gradient, _per_channel(builder, average, rank)])
-        rest = builder.emit("add", [rest, builder.emit("mul", [turned, _per_channel(builder, factor, rank)])])
+        rest = builder.emit("add", [rest, builder.emit("mul", [negated, _per_channel(builder, factor, rank)])])
     scale = rstd if weight is None else builder.emit("mul", [weight, rstd])
     return builder.emit("mul", [rest, _per_channel(builder, scale, rank)]), grad_weight, grad_bias
 
@@ -127,9 +127,9 @@ def batch_norm_backward(builder: Builder, node: Application) -> tuple[Ref | None
 def group_norm(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
     source, weight, bias, images, channels, area, groups, epsilon = node.args
     rows = builder.reshape(source, (images, groups, channels // groups * area))
-    mean, rstd, normal = builder.emit_all("layer_norm", [rows], (float_bits(epsilon),))
+    mean, rstd, standardised = builder.emit_all("layer_norm", [rows], (float_bits(epsilon),))
     shape = builder.shape(source)
-    output = builder.reshape(normal, shape)
+    output = builder.reshape(standardised, shape)
     for op, ref in (("mul", weight), ("add", bias)):
         output = output if ref is None else builder.emit(op, [output, _per_channel(builder, ref, len(shape))])
     return output, builder.reshape(mean, (images, groups)), builder.reshape(rstd, (images, groups))
@@ -144,29 +144,29 @@ def group_norm_backward(builder: Builder, node: Application) -> tuple[Ref, Ref, 
     if weight is not None:
         scaled = builder.emit("mul", [gradient, _per_channel(builder, weight, len(shape))])
     x = builder.reshape(source, rows)
-    main = builder.emit("layer_norm_backward", [builder.reshape(scaled, rows), x, *statistics])
-    normal = builder.emit("mul", [builder.emit("sub", [x, statistics[0]]), statistics[1]])
-    products = builder.emit("mul", [builder.reshape(gradient, rows), normal])
+    grad_input = builder.emit("layer_norm_backward", [builder.reshape(scaled, rows), x, *statistics])
+    standardised = builder.emit("mul", [builder.emit("sub", [x, statistics[0]]), statistics[1]])
+    products = builder.emit("mul", [builder.reshape(gradient, rows), standardised])
     channelwise = builder.reshape(products, (images, channels, area))
     grad_bias = _channel_sum(builder, builder.reshape(gradient, (images, channels, area)))
-    return builder.reshape(main, shape), _channel_sum(builder, channelwise), grad_bias
+    return builder.reshape(grad_input, shape), _channel_sum(builder, channelwise), grad_bias
 
 
 @lowers("aten._weight_norm_interface.default")
 def weight_norm(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     """(v g / |v|, |v|), norms being over all dimensions but one (Salimans and Kingma 2016)."""
-    direction, size, axis = node.args[0], node.args[1], node.argument(2, "dim", 0)
+    direction, magnitude, axis = node.args[0], node.args[1], node.argument(2, "dim", 0)
     norms = builder.emit("sqrt", [_over_others(builder, builder.emit("mul", [direction, direction]), axis)])
-    return builder.emit("mul", [direction, builder.emit("div", [size, norms])]), norms
+    return builder.emit("mul", [direction, builder.emit("div", [magnitude, norms])]), norms
 
 
 @lowers("aten._weight_norm_interface_backward.default")
 def weight_norm_backward(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    gradient, direction, size, norms, axis = node.args
-    along = builder.emit("div", [_over_others(builder, builder.emit("mul", [gradient, direction]), axis), norms])
+    gradient, direction, magnitude, norms, axis = node.args
+    radial = builder.emit("div", [_over_others(builder, builder.emit("mul", [gradient, direction]), axis), norms])
     unit = builder.emit("div", [direction, norms])
-    across = builder.emit("sub", [gradient, builder.emit("mul", [unit, along])])
-    return builder.emit("mul", [builder.emit("div", [size, norms]), across]), along
+    tangential = builder.emit("sub", [gradient, builder.emit("mul", [unit, radial])])
+    return builder.emit("mul", [builder.emit("div", [magnitude, norms]), tangential]), radial
 
 
 def _over_others(builder: Builder, source: Ref, axis: int) -> Ref:

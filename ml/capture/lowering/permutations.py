@@ -13,5 +13,5 @@ from solvent.ml.capture.lowering.orders import sort
 def permutation(builder: Builder, node: Application) -> Ref:
     """Return the indices that sort a tensor of random numbers."""
     drawn = builder.uniform(0.0, 1.0, node.shape)
-    places: Ref = sort(builder, replace(node, name="aten.sort.default", args=(drawn, 0), kwargs={}))[1]
-    return places
+    indices: Ref = sort(builder, replace(node, name="aten.sort.default", args=(drawn, 0), kwargs={}))[1]
+    return indices

@@ -9,7 +9,7 @@ from solvent.ml.capture.lowering.base import Application, first, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose, operands, rounded
 from solvent.runtime.vm.opcodes import Opcode
 
-LARGEST_POWER = 64
+MAX_INTEGER_EXPONENT = 64
 
 
 @lowers("aten.pow.Tensor_Scalar")
@@ -18,21 +18,21 @@ def power(builder: Builder, node: Application) -> Ref:
     base, exponent = node.args
     if exponent in (0.5, -0.5):
         return builder.emit("sqrt", [base]) if exponent > 0 else builder.step(Opcode.RSQRT_F32, base)
-    if exponent != int(exponent) or abs(exponent) > LARGEST_POWER:
+    if exponent != int(exponent) or abs(exponent) > MAX_INTEGER_EXPONENT:
         return builder.emit(
             "exp", [builder.emit("mul", [builder.emit("log", [base]), builder.constant(float(exponent))])]
         )
     if exponent == 0:
         return builder.constant(1.0, node.shape)
-    result = _whole_power(builder, base, abs(int(exponent)))
+    result = _integer_power(builder, base, abs(int(exponent)))
     return result if exponent > 0 else builder.emit("div", [builder.constant(1.0), result])
 
 
-def _whole_power(builder: Builder, base: Ref, exponent: int) -> Ref:
+def _integer_power(builder: Builder, base: Ref, exponent: int) -> Ref:
     """x^n by squaring, for n of 1 or more; x^3 is (x x) x, as torch has it."""
     if exponent == 1:
         return base
-    half = _whole_power(builder, base, exponent // 2)
+    half = _integer_power(builder, base, exponent // 2)
     square = builder.emit("mul", [half, half])
     return square if exponent % 2 == 0 else builder.emit("mul", [square, base])
 
@@ -53,11 +53,11 @@ def power_of_tensors(builder: Builder, node: Application) -> Ref:
     zero = builder.constant(0.0)
     size = builder.emit("exp", [builder.emit("mul", [exponent, builder.emit("log", [builder.emit("abs", [base])])])])
     half = builder.emit("mul", [exponent, builder.constant(0.5)])
-    is_whole, is_even = (
+    is_integer, is_even = (
         builder.emit("equal", [number, rounded(builder, "trunc", number)]) for number in (exponent, half)
     )
     signed = choose(builder, is_even, size, builder.emit("neg", [size]))
-    below = choose(builder, is_whole, signed, float("nan"))
+    below = choose(builder, is_integer, signed, float("nan"))
     result = choose(builder, builder.emit("less", [base, zero]), below, size)
     return choose(builder, builder.emit("equal", [exponent, zero]), 1.0, result)
 
@@ -81,8 +81,8 @@ def expm1(builder: Builder, node: Application) -> Ref:
 def exp_minus_one(builder: Builder, source: Ref) -> Ref:
     """2 t / (1 - t) with t = tanh(x / 2), which keeps every digit near 0; above 1 exp(x) - 1, which cancels none."""
     one = builder.constant(1.0)
-    bent = builder.step(Opcode.TANH_F32, builder.emit("mul", [source, builder.constant(0.5)]))
-    near = builder.emit("div", [builder.emit("add", [bent, bent]), builder.emit("sub", [one, bent])])
+    tanh = builder.step(Opcode.TANH_F32, builder.emit("mul", [source, builder.constant(0.5)]))
+    near = builder.emit("div", [builder.emit("add", [tanh, tanh]), builder.emit("sub", [one, tanh])])
     far = builder.emit("sub", [builder.emit("exp", [source]), one])
     return choose(builder, builder.emit("less", [one, source]), far, near)
 
@@ -94,8 +94,8 @@ def hyperbolic(builder: Builder, node: Application) -> Ref:
     if node.name == "aten.cosh.default":
         exponentials = [builder.emit("exp", [signed]) for signed in (source, builder.emit("neg", [source]))]
     else:
-        grown = exp_minus_one(builder, source)
-        exponentials = [grown, builder.emit("div", [grown, builder.emit("add", [grown, one])])]
+        minus_one = exp_minus_one(builder, source)
+        exponentials = [minus_one, builder.emit("div", [minus_one, builder.emit("add", [minus_one, one])])]
     return builder.emit("mul", [builder.emit("add", exponentials), half])
 
 
@@ -136,5 +136,5 @@ def x_log_y(builder: Builder, node: Application) -> Ref:
     """x log(y), and 0 where x is 0."""
     factor, source = (tensor(builder, argument) for argument in node.args)
     term = builder.emit("mul", [factor, builder.emit("log", [source])])
-    none = builder.emit("equal", [factor, builder.constant(0.0)])
-    return choose(builder, none, 0.0, term)
+    is_zero = builder.emit("equal", [factor, builder.constant(0.0)])
+    return choose(builder, is_zero, 0.0, term)

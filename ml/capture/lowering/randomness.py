@@ -17,10 +17,10 @@ from solvent.runtime.commitments import element_count
 @lowers("aten.bernoulli.p", "aten.bernoulli.default", "aten.bernoulli.Tensor")
 def bernoulli(builder: Builder, node: Application) -> Ref:
     """1 with probability p, else 0."""
-    chance = node.argument(1, "p")
-    chance = node.args[0] if chance is None else tensor(builder, chance)
+    probability = node.argument(1, "p")
+    probability = node.args[0] if probability is None else tensor(builder, probability)
     drawn = builder.uniform(0.0, 1.0, node.shape)
-    return builder.emit("cast", [builder.emit("less", [drawn, chance])], [0])
+    return builder.emit("cast", [builder.emit("less", [drawn, probability])], [0])
 
 
 @lowers("aten.multinomial.default")
@@ -34,12 +34,12 @@ def draw_class(builder: Builder, node: Application) -> Ref:
     shape = builder.shape(weights)
     rows = builder.reshape(weights, (element_count(shape[:-1]), shape[-1]))
     sums = running_sum(builder, rows)
-    whole = builder.seen(sums, builder.view(sums).slice(1, shape[-1] - 1, 1))
+    total = builder.seen(sums, builder.view(sums).slice(1, shape[-1] - 1, 1))
     drawn = builder.reshape(builder.uniform(0.0, 1.0, node.shape), (element_count(shape[:-1]), count))
-    drawn = builder.reshape(builder.emit("mul", [drawn, whole]), (element_count(shape[:-1]), count, 1))
+    drawn = builder.reshape(builder.emit("mul", [drawn, total]), (element_count(shape[:-1]), count, 1))
     later = builder.emit("less", [drawn, builder.reshape(sums, (element_count(shape[:-1]), 1, shape[-1]))])
-    places = builder.emit_all("row_max", [builder.emit("cast", [later], [0])])[1]
-    return builder.reshape(places, node.shape)
+    indices = builder.emit_all("row_max", [builder.emit("cast", [later], [0])])[1]
+    return builder.reshape(indices, node.shape)
 
 
 @lowers(

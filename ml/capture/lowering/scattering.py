@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import choose
-from solvent.ml.capture.lowering.indexing import MAX_COMPARED, places_of, take_rows
+from solvent.ml.capture.lowering.indexing import MAX_COMPARED, flat_indices, take_rows
 from solvent.ml.capture.lowering.sums import multiply_all, running_sum, sum_over
 from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.commitments import element_count
@@ -17,64 +17,64 @@ MAX_COUNTED = 2**24
 
 @lowers("aten.scatter_reduce.two")
 def scatter_reduce(builder: Builder, node: Application) -> Ref:
-    source, axis, index, values, how = node.args[:5]
+    source, axis, index, values, mode = node.args[:5]
     view = builder.view(values)
     for other, size in enumerate(builder.shape(index)):
         view = view.slice(other, 0, size)
     values = builder.seen(values, view)
-    return _reduce(builder, source, axis % len(node.shape), index, values, how, node.argument(5, "include_self", True))
+    return _reduce(builder, source, axis % len(node.shape), index, values, mode, node.argument(5, "include_self", True))
 
 
 @lowers("aten.index_reduce.default")
 def index_reduce(builder: Builder, node: Application) -> Ref:
-    source, axis, index, values, how = node.args[:5]
+    source, axis, index, values, mode = node.args[:5]
     axis %= len(node.shape)
-    lies = builder.reshape(index, (*builder.shape(index), *(1,) * (len(node.shape) - axis - 1)))
-    places = builder.materialise(builder.expand(lies, builder.shape(values)))
-    return _reduce(builder, source, axis, places, values, how, node.argument(5, "include_self", True))
+    aligned_index = builder.reshape(index, (*builder.shape(index), *(1,) * (len(node.shape) - axis - 1)))
+    positions = builder.materialise(builder.expand(aligned_index, builder.shape(values)))
+    return _reduce(builder, source, axis, positions, values, mode, node.argument(5, "include_self", True))
 
 
-def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, how: str, with_own: bool) -> Ref:
-    if how not in ("sum", "mean"):
-        return _compare(builder, source, axis, index, values, how, with_own)
+def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, mode: str, include_self: bool) -> Ref:
+    if mode not in ("sum", "mean"):
+        return _compare(builder, source, axis, index, values, mode, include_self)
     shape = builder.shape(source)
-    places = builder.materialise(places_of(builder, source, axis, index))
+    positions = builder.materialise(flat_indices(builder, source, axis, index))
 
     def summed(values: Ref) -> Ref:
         rows = builder.reshape(values, (*builder.shape(values), 1))
-        return builder.reshape(builder.emit("scatter_rows", [rows, places], (element_count(shape),)), shape)
+        return builder.reshape(builder.emit("scatter_rows", [rows, positions], (element_count(shape),)), shape)
 
     result, count = summed(values), summed(builder.constant(1.0, builder.shape(index)))
-    is_free = builder.emit("equal", [count, builder.constant(0.0)])
-    own = source if with_own else choose(builder, is_free, source, 0.0)
+    is_untouched = builder.emit("equal", [count, builder.constant(0.0)])
+    own = source if include_self else choose(builder, is_untouched, source, 0.0)
     total = builder.emit("add", [own, result])
-    if how == "sum":
+    if mode == "sum":
         return total
-    count = builder.emit("add", [count, builder.constant(1.0)]) if with_own else count
+    count = builder.emit("add", [count, builder.constant(1.0)]) if include_self else count
     return builder.emit("div", [total, builder.emit("maximum", [count, builder.constant(1.0)])])
 
 
-def _compare(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, how: str, with_own: bool) -> Ref:
+def _compare(builder: Builder, source: Ref, axis: int, index: Ref, values: Ref, mode: str, include_self: bool) -> Ref:
     """Compare every position along the dimension with every index."""
-    shape, wide = builder.shape(source), builder.shape(index)
-    fits = all(size == other for at, (size, other) in enumerate(zip(shape, wide, strict=True)) if at != axis)
+    shape, index_shape = builder.shape(source), builder.shape(index)
+    fits = all(size == other for at, (size, other) in enumerate(zip(shape, index_shape, strict=True)) if at != axis)
     require(
         fits and builder.dtype(source) == "f32",
-        f"{how} by index needs float values, and an index that matches the input in all other dimensions",
+        f"{mode} by index needs float values, and an index that matches the input in all other dimensions",
     )
-    pairs = element_count(wide) * shape[axis]
-    require(pairs <= MAX_COMPARED, f"{how} by index compares {pairs:,} pairs, and the limit is {MAX_COMPARED:,}")
-    last = [other for other in range(len(shape)) if other != axis] + [axis]
-    index, values = (_before_last(builder, builder.permute(operand, last)) for operand in (index, values))
+    pairs = element_count(index_shape) * shape[axis]
+    require(pairs <= MAX_COMPARED, f"{mode} by index compares {pairs:,} pairs, and the limit is {MAX_COMPARED:,}")
+    axis_last = [other for other in range(len(shape)) if other != axis] + [axis]
+    index, values = (_before_last(builder, builder.permute(operand, axis_last)) for operand in (index, values))
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], 1))
-    is_meant = builder.emit("equal", [index, numbers])
-    seen = choose(builder, is_meant, values, NEUTRAL[how])
-    result = _joined(builder, seen, how)
-    back = [last.index(other) for other in range(len(shape))]
-    result = builder.permute(result, back)
-    if with_own:
-        return builder.emit({"amax": "maximum", "amin": "minimum", "prod": "mul"}[how], [source, result])
-    count = builder.permute(sum_over(builder, builder.emit("cast", [is_meant], [0]), -1), back)
+    matches = builder.emit("equal", [index, numbers])
+    candidates = choose(builder, matches, values, NEUTRAL[mode])
+    result = _joined(builder, candidates, mode)
+    inverse_order = [axis_last.index(other) for other in range(len(shape))]
+    result = builder.permute(result, inverse_order)
+    if include_self:
+        return builder.emit({"amax": "maximum", "amin": "minimum", "prod": "mul"}[mode], [source, result])
+    count = builder.permute(sum_over(builder, builder.emit("cast", [matches], [0]), -1), inverse_order)
     return choose(builder, builder.emit("equal", [count, builder.constant(0.0)]), source, result)
 
 
@@ -84,13 +84,13 @@ def _before_last(builder: Builder, ref: Ref) -> Ref:
     return builder.reshape(ref, (*shape[:-1], 1, shape[-1]))
 
 
-def _joined(builder: Builder, rows: Ref, how: str) -> Ref:
+def _joined(builder: Builder, rows: Ref, mode: str) -> Ref:
     """Return the largest, the smallest or the product of each row."""
     shape = builder.shape(rows)
-    if how == "prod":
+    if mode == "prod":
         multiplied: Ref = multiply_all(builder, Application("aten.prod.dim_int", (rows, -1), {}, shape[:-1], None))
         return multiplied
-    if how == "amin":
+    if mode == "amin":
         return builder.emit("neg", [builder.emit_all("row_max", [builder.emit("neg", [rows])])[0]])
     return builder.emit_all("row_max", [rows])[0]
 
@@ -98,12 +98,12 @@ def _joined(builder: Builder, rows: Ref, how: str) -> Ref:
 # -- By mask ----------------------------------------------------------------------------------------------------------
 
 
-def _turns(builder: Builder, mask: Ref, shape: Shape) -> tuple[Ref, Ref]:
+def _rank_selected(builder: Builder, mask: Ref, shape: Shape) -> tuple[Ref, Ref]:
     """(the mask as a row, the number of selected positions before each selected one)."""
     flat = builder.reshape(builder.expand(mask, shape), (element_count(shape),))
     counted = running_sum(builder, builder.reshape(builder.emit("cast", [flat], [0]), (1, element_count(shape))))
-    turn = builder.reshape(builder.emit("cast", [counted], [1]), (element_count(shape),))
-    return flat, builder.emit("sub", [turn, integer(builder, 1)])
+    rank = builder.reshape(builder.emit("cast", [counted], [1]), (element_count(shape),))
+    return flat, builder.emit("sub", [rank, integer(builder, 1)])
 
 
 def _find_units(builder: Builder, mask: Ref, shape: Shape, count: int) -> tuple[Ref, Shape, int]:
@@ -116,13 +116,13 @@ def _find_units(builder: Builder, mask: Ref, shape: Shape, count: int) -> tuple[
     if Fault.MISCOUNTED_SCATTER.applies:
         Fault.MISCOUNTED_SCATTER.note()
         return mask, shape, 1
-    whole = builder.view(builder.expand(mask, shape))
+    expanded = builder.view(builder.expand(mask, shape))
     width = shape[-1]
     require(
-        whole.strides[-1] == 0 and count % width == 0 and count // width <= MAX_COUNTED,
+        expanded.strides[-1] == 0 and count % width == 0 and count // width <= MAX_COUNTED,
         f"{count:,} values exceed the limit of {MAX_COUNTED:,}; use a mask of whole rows, or a smaller batch",
     )
-    return builder.seen(mask, whole.slice(len(shape) - 1, 0, 1)), (*shape[:-1], 1), width
+    return builder.seen(mask, expanded.slice(len(shape) - 1, 0, 1)), (*shape[:-1], 1), width
 
 
 @lowers("aten.masked_scatter.default")
@@ -131,9 +131,9 @@ def masked_scatter(builder: Builder, node: Application) -> Ref:
     source, mask, values = node.args
     count = element_count(builder.shape(values))
     unit_mask, unit_shape, width = _find_units(builder, mask, node.shape, count)
-    flat, turn = _turns(builder, unit_mask, unit_shape)
+    flat, rank = _rank_selected(builder, unit_mask, unit_shape)
     units = builder.reshape(values, (count // width, width))
-    rows = take_rows(builder, units, builder.emit("select", [flat, turn, integer(builder, 0)]))
+    rows = take_rows(builder, units, builder.emit("select", [flat, rank, integer(builder, 0)]))
     return builder.emit("select", [builder.expand(mask, node.shape), builder.reshape(rows, node.shape), source])
 
 
@@ -142,7 +142,7 @@ def masked_scatter_backward(builder: Builder, node: Application) -> Ref:
     gradient, mask, sizes = node.args
     count = element_count(tuple(sizes))
     unit_mask, unit_shape, width = _find_units(builder, mask, builder.shape(gradient), count)
-    flat, turn = _turns(builder, unit_mask, unit_shape)
-    place = builder.materialise(builder.emit("select", [flat, turn, integer(builder, -1)]))
-    rows = builder.reshape(gradient, (*builder.shape(place), width))
-    return builder.reshape(builder.emit("scatter_rows", [rows, place], (count // width,)), tuple(sizes))
+    flat, rank = _rank_selected(builder, unit_mask, unit_shape)
+    position = builder.materialise(builder.emit("select", [flat, rank, integer(builder, -1)]))
+    rows = builder.reshape(gradient, (*builder.shape(position), width))
+    return builder.reshape(builder.emit("scatter_rows", [rows, position], (count // width,)), tuple(sizes))

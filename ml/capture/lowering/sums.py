@@ -54,11 +54,11 @@ def baddbmm(builder: Builder, node: Application) -> Ref:
 def product_along(builder: Builder, source: Ref, axis: int, matrix: Ref) -> Ref:
     """Multiply one dimension of a tensor by a matrix."""
     shape = builder.shape(source)
-    last = [other for other in range(len(shape)) if other != axis] + [axis]
-    moved = builder.permute(source, last)
+    axis_last = [other for other in range(len(shape)) if other != axis] + [axis]
+    moved = builder.permute(source, axis_last)
     rows = builder.reshape(moved, (math.prod(shape) // shape[axis], shape[axis]))
     result = builder.reshape(builder.matmul(rows, matrix), (*builder.shape(moved)[:-1], builder.shape(matrix)[1]))
-    return builder.permute(result, [last.index(other) for other in range(len(shape))])
+    return builder.permute(result, [axis_last.index(other) for other in range(len(shape))])
 
 
 def total(builder: Builder, source: Ref) -> Ref:
@@ -70,10 +70,10 @@ def total(builder: Builder, source: Ref) -> Ref:
 
 @lowers("aten.sum.default")
 def sum_all(builder: Builder, node: Application) -> Ref:
-    return _as_asked(builder, node, total(builder, _floats(builder, first(node))))
+    return _cast_to_result(builder, node, total(builder, _floats(builder, first(node))))
 
 
-def _as_asked(builder: Builder, node: Application, ref: Ref) -> Ref:
+def _cast_to_result(builder: Builder, node: Application, ref: Ref) -> Ref:
     """Cast counts to integers, as PyTorch sums them. They are exact below 2^24."""
     return builder.emit("cast", [ref], [1]) if node.dtype in (torch.int64, torch.int32) else ref
 
@@ -86,7 +86,7 @@ def _floats(builder: Builder, source: Ref) -> Ref:
 def sum_dimensions(builder: Builder, node: Application) -> Ref:
     source = _floats(builder, first(node))
     axes = node.args[1] if len(node.args) > 1 else None
-    return _as_asked(builder, node, builder.reshape(sum_over(builder, source, axes), node.shape))
+    return _cast_to_result(builder, node, builder.reshape(sum_over(builder, source, axes), node.shape))
 
 
 def sum_over(builder: Builder, source: Ref, axes: list[int] | int | None) -> Ref:
@@ -134,8 +134,8 @@ def variance(builder: Builder, node: Application) -> Ref:
     average = builder.emit("div", [summed, builder.constant(float(count))])
     centred = builder.emit("sub", [source, average])
     squares = sum_over(builder, builder.emit("mul", [centred, centred]), axes)
-    left = float(max(0, count - (1 if correction is None else correction)))
-    return builder.reshape(builder.emit("div", [squares, builder.constant(left)]), node.shape)
+    degrees_of_freedom = float(max(0, count - (1 if correction is None else correction)))
+    return builder.reshape(builder.emit("div", [squares, builder.constant(degrees_of_freedom)]), node.shape)
 
 
 @lowers("aten.var_mean.correction")
@@ -154,17 +154,17 @@ def vector_norm(builder: Builder, node: Application) -> Ref:
         math.isfinite(order) and order > 0,
         f"a norm of order {order} is not supported; for the infinity norm use x.abs().amax()",
     )
-    size = builder.emit("abs", [source])
+    magnitude = builder.emit("abs", [source])
     if order == 1:
-        return builder.reshape(sum_over(builder, size, axes), node.shape)
+        return builder.reshape(sum_over(builder, magnitude, axes), node.shape)
     if order == 2:
         summed = sum_over(builder, builder.emit("mul", [source, source]), axes)
         return builder.reshape(builder.emit("sqrt", [summed]), node.shape)
-    summed = sum_over(builder, _raised(builder, size, float(order)), axes)
-    return builder.reshape(_raised(builder, summed, 1 / order), node.shape)
+    summed = sum_over(builder, _power(builder, magnitude, float(order)), axes)
+    return builder.reshape(_power(builder, summed, 1 / order), node.shape)
 
 
-def _raised(builder: Builder, source: Ref, power: float) -> Ref:
+def _power(builder: Builder, source: Ref, power: float) -> Ref:
     """x^p of numbers that are not below 0."""
     return builder.emit("exp", [builder.emit("mul", [builder.emit("log", [source]), builder.constant(power)])])
 
@@ -173,9 +173,9 @@ def _raised(builder: Builder, source: Ref, power: float) -> Ref:
 def multiply_all(builder: Builder, node: Application) -> Ref:
     """Multiply the two halves until one element is left, padding with 1."""
     source = first(node)
-    alone = len(node.args) == 1
-    rows = builder.reshape(source, (element_count(builder.shape(source)),)) if alone else source
-    axis = 0 if alone else node.args[1] % len(builder.shape(source))
+    is_global = len(node.args) == 1
+    rows = builder.reshape(source, (element_count(builder.shape(source)),)) if is_global else source
+    axis = 0 if is_global else node.args[1] % len(builder.shape(source))
     while (size := builder.shape(rows)[axis]) > 1:
         half = -(-size // 2)
         left, right = (
@@ -211,10 +211,10 @@ def _differences(builder: Builder, node: Application, at: int) -> Ref:
 def distances(builder: Builder, node: Application) -> Ref:
     order = node.args[2]
     require(order in (1, 2), f"distances of order {order} are not supported; use p=1 or p=2")
-    apart = _differences(builder, node, 0)
+    differences = _differences(builder, node, 0)
     if order == 1:
-        return sum_over(builder, builder.emit("abs", [apart]), -1)
-    return builder.emit("sqrt", [sum_over(builder, builder.emit("mul", [apart, apart]), -1)])
+        return sum_over(builder, builder.emit("abs", [differences]), -1)
+    return builder.emit("sqrt", [sum_over(builder, builder.emit("mul", [differences, differences]), -1)])
 
 
 @lowers("aten._cdist_backward.default")
@@ -222,20 +222,20 @@ def distances_backward(builder: Builder, node: Application) -> Ref:
     """Lower the gradient of pairwise distances by the first argument: each difference over its distance (0 where that
     is 0), or its sign for order 1."""
     gradient, _, _, order, norms = node.args
-    apart, zero, shape = _differences(builder, node, 1), builder.constant(0.0), (*builder.shape(gradient), 1)
+    differences, zero, shape = _differences(builder, node, 1), builder.constant(0.0), (*builder.shape(gradient), 1)
     if order == 1:
-        sides = [builder.emit("less", pair) for pair in ([zero, apart], [apart, zero])]
-        slope = builder.emit("sub", [builder.emit("cast", [side], [0]) for side in sides])
+        sides = [builder.emit("less", pair) for pair in ([zero, differences], [differences, zero])]
+        derivative = builder.emit("sub", [builder.emit("cast", [side], [0]) for side in sides])
     else:
         norms = builder.reshape(norms, shape)
-        slope = builder.emit(
-            "select", [builder.emit("equal", [norms, zero]), zero, builder.emit("div", [apart, norms])]
+        derivative = builder.emit(
+            "select", [builder.emit("equal", [norms, zero]), zero, builder.emit("div", [differences, norms])]
         )
-    return sum_over(builder, builder.emit("mul", [slope, builder.reshape(gradient, shape)]), -2)
+    return sum_over(builder, builder.emit("mul", [derivative, builder.reshape(gradient, shape)]), -2)
 
 
 @lowers("aten.searchsorted.Tensor", "aten.bucketize.Tensor")
-def place_in_order(builder: Builder, node: Application) -> Ref:
+def search_sorted(builder: Builder, node: Application) -> Ref:
     """Return how many of the sorted bounds are below a number, or not above it (``right``)."""
     bounds, numbers = node.args[:2] if node.name.startswith("aten.search") else node.args[1::-1]
     require(builder.dtype(bounds) == builder.dtype(numbers), "values and boundaries must have the same dtype")
@@ -249,7 +249,7 @@ def place_in_order(builder: Builder, node: Application) -> Ref:
     return builder.emit("cast", [counted], [1])
 
 
-LONGEST_RUN = 1024
+CUMSUM_BLOCK = 1024
 """The most elements that one matmul sums cumulatively."""
 
 
@@ -260,11 +260,11 @@ def cumulative(builder: Builder, node: Application) -> Ref:
     rank = len(node.shape)
     axis = node.args[1] % rank
     size = node.shape[axis]
-    last = [other for other in range(rank) if other != axis] + [axis]
-    rows = matrix(builder, builder.permute(source, last), element_count(node.shape) // size)
-    summed = builder.reshape(running_sum(builder, rows), tuple(node.shape[other] for other in last))
-    back = [last.index(other) for other in range(rank)]
-    return _as_asked(builder, node, builder.permute(summed, back))
+    axis_last = [other for other in range(rank) if other != axis] + [axis]
+    rows = matrix(builder, builder.permute(source, axis_last), element_count(node.shape) // size)
+    summed = builder.reshape(running_sum(builder, rows), tuple(node.shape[other] for other in axis_last))
+    inverse_order = [axis_last.index(other) for other in range(rank)]
+    return _cast_to_result(builder, node, builder.permute(summed, inverse_order))
 
 
 def running_sum(builder: Builder, rows: Ref) -> Ref:
@@ -273,15 +273,15 @@ def running_sum(builder: Builder, rows: Ref) -> Ref:
     Long rows are split into blocks, and each block gets the totals of the earlier ones added.
     """
     count, size = builder.shape(rows)
-    if size > LONGEST_RUN:
-        blocks, width = -(-size // LONGEST_RUN), LONGEST_RUN
+    if size > CUMSUM_BLOCK:
+        blocks, width = -(-size // CUMSUM_BLOCK), CUMSUM_BLOCK
         wide = builder.reshape(pad(builder, rows, [(0, 0, 0), (0, blocks * width - size, 0)]), (count * blocks, width))
         within = builder.reshape(running_sum(builder, wide), (count, blocks, width))
         sums = builder.reshape(builder.seen(within, builder.view(within).slice(2, width - 1, 1)), (count, blocks))
         before = builder.emit("sub", [running_sum(builder, sums), sums])
-        whole = builder.emit("add", [within, builder.reshape(before, (count, blocks, 1))])
-        whole = builder.reshape(whole, (count, blocks * width))
-        return builder.seen(whole, builder.view(whole).slice(1, 0, size))
+        cumulative_sums = builder.emit("add", [within, builder.reshape(before, (count, blocks, 1))])
+        cumulative_sums = builder.reshape(cumulative_sums, (count, blocks * width))
+        return builder.seen(cumulative_sums, builder.view(cumulative_sums).slice(1, 0, size))
     early = builder.emit("iota", (), (0, 1, size))
     late = builder.emit("less", [early, builder.reshape(early, (size, 1))])
     return builder.matmul(rows, builder.emit("sub", [builder.constant(1.0), builder.step(Opcode.I32_TO_F32, late)]))
@@ -299,7 +299,7 @@ def cumulative_product(builder: Builder, node: Application) -> Ref:
         amounts[axis] = (length, 0, 0)
         result = builder.emit("mul", [result, pad(builder, early, amounts, 1)])
         length *= 2
-    return _as_asked(builder, node, result)
+    return _cast_to_result(builder, node, result)
 
 
 @lowers("aten.any.default", "aten.any.dim", "aten.any.dims")
@@ -307,12 +307,12 @@ def cumulative_product(builder: Builder, node: Application) -> Ref:
 def any_or_all(builder: Builder, node: Application) -> Ref:
     """Test whether the count of true, or of false, elements is above 0."""
     is_true = truth(builder, first(node))
-    every = not node.name.startswith("aten.any")
-    counted = builder.emit("cast", [negation(builder, is_true) if every else is_true], [0])
+    is_all = not node.name.startswith("aten.any")
+    counted = builder.emit("cast", [negation(builder, is_true) if is_all else is_true], [0])
     axes = node.args[1] if len(node.args) > 1 else None
     count = builder.reshape(sum_over(builder, counted, axes), node.shape)
     is_none = builder.emit("equal", [count, builder.constant(0.0)])
-    return builder.note_bool(is_none) if every else negation(builder, is_none)
+    return builder.note_bool(is_none) if is_all else negation(builder, is_none)
 
 
 @lowers("aten.linalg_solve_triangular.default")
@@ -321,24 +321,24 @@ def solve_triangular(builder: Builder, node: Application) -> Ref:
     its size on are 0."""
     matrix, right_side = node.args[:2]
     upper, left = node.kwargs["upper"], node.kwargs.get("left", True)
-    turn = [*range(len(node.shape) - 2), len(node.shape) - 1, len(node.shape) - 2]
+    swap = [*range(len(node.shape) - 2), len(node.shape) - 1, len(node.shape) - 2]
     if not left:  # x a = b is a^T x^T = b^T
-        matrix, right_side, upper = builder.permute(matrix, turn), builder.permute(right_side, turn), not upper
+        matrix, right_side, upper = builder.permute(matrix, swap), builder.permute(right_side, swap), not upper
     size = builder.shape(matrix)[-1]
     row, column = (
         builder.reshape(builder.emit("iota", (), (0, 1, size)), index_shape) for index_shape in ((size, 1), (1, size))
     )
-    beside = builder.emit("less", [row, column] if upper else [column, row])
+    is_off_diagonal = builder.emit("less", [row, column] if upper else [column, row])
     zero = builder.constant(0.0)
     if not node.kwargs.get("unitriangular", False):
         chosen = builder.emit("select", [builder.emit("equal", [row, column]), matrix, zero])
         diagonal = builder.reshape(sum_over(builder, chosen, -1), (*builder.shape(matrix)[:-1], 1))
         matrix, right_side = (builder.emit("div", [ref, diagonal]) for ref in (matrix, right_side))
-    power = builder.emit("select", [beside, builder.emit("neg", [matrix]), zero])
+    power = builder.emit("select", [is_off_diagonal, builder.emit("neg", [matrix]), zero])
     reached = 1
     while reached < size:
         right_side = builder.emit("add", [right_side, builder.batch_matmul(power, right_side)])
         reached *= 2
         if reached < size:
             power = builder.batch_matmul(power, power)
-    return right_side if left else builder.permute(right_side, turn)
+    return right_side if left else builder.permute(right_side, swap)

@@ -35,11 +35,11 @@ def diagonal_scatter(builder: Builder, node: Application) -> Ref:
     rank, (rows, columns) = len(node.shape), (node.shape[first_axis], node.shape[other])
     order = [axis for axis in range(rank) if axis not in (first_axis, other)] + [first_axis, other]
     row, column = builder.emit("iota", (), (shift, 1, rows)), builder.emit("iota", (), (0, 1, columns))
-    on_it = builder.emit("equal", [builder.reshape(row, (rows, 1)), column])
+    is_on_diagonal = builder.emit("equal", [builder.reshape(row, (rows, 1)), column])
     before = max(0, -shift)  # the row of the first element
     amounts = [(0, 0, 0)] * (rank - 2) + [(before, rows - before - builder.shape(values)[-1], 0)]
     spread_out = builder.reshape(pad(builder, values, amounts), (*builder.shape(values)[:-1], rows, 1))
-    chosen = builder.emit("select", [on_it, spread_out, builder.permute(source, order)])
+    chosen = builder.emit("select", [is_on_diagonal, spread_out, builder.permute(source, order)])
     return builder.permute(chosen, [order.index(axis) for axis in range(rank)])
 
 
@@ -52,11 +52,11 @@ def _diagonal(node: Application, shape: Shape, at: int) -> tuple[int, int, int]:
 @lowers("aten.tril_indices.default", "aten.triu_indices.default")
 def triangle_indices(builder: Builder, node: Application) -> Ref:
     """Return the row and column indices below or above a diagonal, row by row."""
-    (height, wide), shift = node.args[:2], node.argument(2, "offset", 0)
+    (height, width), shift = node.args[:2], node.argument(2, "offset", 0)
     is_lower, rows, columns = node.name.startswith("aten.tril"), list[Ref](), list[Ref]()
     for row in range(height):
         first_column = 0 if is_lower else max(0, row + shift)
-        count = (min(wide, row + shift + 1) if is_lower else wide) - first_column
+        count = (min(width, row + shift + 1) if is_lower else width) - first_column
         if count > 0:
             rows.append(builder.emit("iota", (), (row, 0, count)))
             columns.append(builder.emit("iota", (), (first_column, 1, count)))

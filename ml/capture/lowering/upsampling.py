@@ -19,8 +19,8 @@ def upsample(builder: Builder, node: Application) -> Ref:
         resized: Ref = resize(builder, node)
         return resized
     count, channels, rows, columns = shape
-    wide = builder.reshape(source, (count, channels, rows, 1, columns, 1))
-    return builder.reshape(builder.expand(wide, (count, channels, rows, scale[0], columns, scale[1])), node.shape)
+    split = builder.reshape(source, (count, channels, rows, 1, columns, 1))
+    return builder.reshape(builder.expand(split, (count, channels, rows, scale[0], columns, scale[1])), node.shape)
 
 
 @lowers("aten.upsample_nearest2d_backward.default")
@@ -37,17 +37,17 @@ def upsample_backward(builder: Builder, node: Application) -> Ref:
 
 def _multiples(small: Sequence[int], large: Sequence[int]) -> tuple[int, int] | None:
     """Return the scale factors of height and width, if they are integers."""
-    if any(wide % size for size, wide in zip(small[-2:], large[-2:], strict=True)):
+    if any(output_size % size for size, output_size in zip(small[-2:], large[-2:], strict=True)):
         return None
     return large[-2] // small[-2], large[-1] // small[-1]
 
 
 def _nearest_taps(builder: Builder, size: int, new: int, step: float, shift: float) -> Ref:
     """A matrix [new size, old size] that has a 1 at the old pixel that counts."""
-    place = builder.emit("add", [_numbers(builder, new), builder.constant(shift)])
-    place = rounded(builder, "floor", builder.emit("mul", [place, builder.constant(step)]))
-    place = builder.emit("minimum", [place, builder.constant(size - 1.0)])
-    chosen = builder.emit("equal", [builder.reshape(place, (new, 1)), _numbers(builder, size)])
+    coordinate = builder.emit("add", [_numbers(builder, new), builder.constant(shift)])
+    coordinate = rounded(builder, "floor", builder.emit("mul", [coordinate, builder.constant(step)]))
+    coordinate = builder.emit("minimum", [coordinate, builder.constant(size - 1.0)])
+    chosen = builder.emit("equal", [builder.reshape(coordinate, (new, 1)), _numbers(builder, size)])
     return builder.materialise(builder.emit("cast", [chosen], [0]))
 
 
@@ -91,7 +91,7 @@ def resize_backward(builder: Builder, node: Application) -> Ref:
 
 
 def _weights(
-    builder: Builder, node: Application, shape: Sequence[int], wanted: Sequence[int], at: int
+    builder: Builder, node: Application, shape: Sequence[int], output_shape: Sequence[int], at: int
 ) -> Iterator[tuple[int, Ref]]:
     """Return each spatial dimension with its interpolation matrix [new size, old size].
 
@@ -99,10 +99,10 @@ def _weights(
     """
     nearest = "nearest" in node.name
     align_corners, scales = (False, node.args[at:]) if nearest else (node.args[at], node.args[at + 1 :])
-    for place, (size, new) in enumerate(zip(shape[2:], wanted[2:], strict=True)):
-        step = _step(size, new, scales, place)
+    for axis, (size, new) in enumerate(zip(shape[2:], output_shape[2:], strict=True)):
+        step = _step(size, new, scales, axis)
         if nearest:
-            yield 2 + place, _nearest_taps(builder, size, new, step, 0.5 if "exact" in node.name else 0.0)
+            yield 2 + axis, _nearest_taps(builder, size, new, step, 0.5 if "exact" in node.name else 0.0)
             continue
         shift = 0.5 * step - 0.5
         if align_corners:
@@ -110,16 +110,16 @@ def _weights(
         position = builder.emit("mul", [builder.reshape(_numbers(builder, new), (new, 1)), builder.constant(step)])
         position = builder.emit("add", [position, builder.constant(shift)])
         if "_aa" in node.name:
-            yield 2 + place, _smooth(builder, position, size, max(1.0, step), is_cubic="cubic" in node.name)
+            yield 2 + axis, _smooth(builder, position, size, max(1.0, step), is_cubic="cubic" in node.name)
         else:
-            yield 2 + place, (_cubic_taps if "cubic" in node.name else _hats)(builder, position, size)
+            yield 2 + axis, (_cubic_taps if "cubic" in node.name else _hats)(builder, position, size)
 
 
-def _hats(builder: Builder, place: Ref, size: int) -> Ref:
+def _hats(builder: Builder, coordinate: Ref, size: int) -> Ref:
     """max(0, 1 - |coordinate - column|), with the coordinate clamped to the input."""
-    place = builder.emit("maximum", [place, builder.constant(0.0)])
-    place = builder.emit("minimum", [place, builder.constant(float(size - 1))])
-    return _hat(builder, builder.emit("sub", [place, _numbers(builder, size)]))
+    coordinate = builder.emit("maximum", [coordinate, builder.constant(0.0)])
+    coordinate = builder.emit("minimum", [coordinate, builder.constant(float(size - 1))])
+    return _hat(builder, builder.emit("sub", [coordinate, _numbers(builder, size)]))
 
 
 def _hat(builder: Builder, distance: Ref) -> Ref:
@@ -127,17 +127,17 @@ def _hat(builder: Builder, distance: Ref) -> Ref:
     return builder.emit("maximum", [height, builder.constant(0.0)])
 
 
-def cubic(builder: Builder, distance: Ref, bend: float) -> Ref:
+def cubic(builder: Builder, distance: Ref, a: float) -> Ref:
     """Keys's kernel (1981): (a + 2) d^3 - (a + 3) d^2 + 1 up to 1, a (d^3 - 5 d^2 + 8 d - 4) up to 2, else 0."""
-    near, far = (bend + 2, -(bend + 3), 0.0, 1.0), (bend, -5 * bend, 8 * bend, -4 * bend)
+    near, far = (a + 2, -(a + 3), 0.0, 1.0), (a, -5 * a, 8 * a, -4 * a)
     return _piecewise_polynomial(builder, builder.emit("abs", [distance]), near, far)
 
 
-def cubic_slope(builder: Builder, distance: Ref, bend: float) -> Ref:
+def cubic_derivative(builder: Builder, distance: Ref, a: float) -> Ref:
     """Return the derivative of `cubic` by the distance, which may be negative."""
-    near, far = (3 * (bend + 2), -2 * (bend + 3), 0.0), (3 * bend, -10 * bend, 8 * bend)
-    slope = _piecewise_polynomial(builder, builder.emit("abs", [distance]), near, far)
-    return choose(builder, builder.emit("less", [distance, builder.constant(0.0)]), builder.emit("neg", [slope]), slope)
+    near, far = (3 * (a + 2), -2 * (a + 3), 0.0), (3 * a, -10 * a, 8 * a)
+    value = _piecewise_polynomial(builder, builder.emit("abs", [distance]), near, far)
+    return choose(builder, builder.emit("less", [distance, builder.constant(0.0)]), builder.emit("neg", [value]), value)
 
 
 def _piecewise_polynomial(builder: Builder, size: Ref, near: Sequence[float], far: Sequence[float]) -> Ref:
@@ -153,24 +153,24 @@ def _piecewise_polynomial(builder: Builder, size: Ref, near: Sequence[float], fa
     return choose(builder, builder.emit("less", [size, builder.constant(1.0)]), polynomial(near), outer)
 
 
-def _cubic_taps(builder: Builder, place: Ref, size: int) -> Ref:
+def _cubic_taps(builder: Builder, coordinate: Ref, size: int) -> Ref:
     """Four neighbours; those beyond the edge are the pixels at the edge."""
-    start, column = rounded(builder, "floor", place), _numbers(builder, size)
+    start, column = rounded(builder, "floor", coordinate), _numbers(builder, size)
     total: Ref | None = None
     for tap in (-1.0, 0.0, 1.0, 2.0):
         at = builder.emit("add", [start, builder.constant(tap)])
-        weight = cubic(builder, builder.emit("sub", [place, at]), -0.75)
-        kept = builder.emit("maximum", [at, builder.constant(0.0)])
-        kept = builder.emit("minimum", [kept, builder.constant(float(size - 1))])
-        term = choose(builder, builder.emit("equal", [kept, column]), weight, 0.0)
+        weight = cubic(builder, builder.emit("sub", [coordinate, at]), -0.75)
+        clamped = builder.emit("maximum", [at, builder.constant(0.0)])
+        clamped = builder.emit("minimum", [clamped, builder.constant(float(size - 1))])
+        term = choose(builder, builder.emit("equal", [clamped, column]), weight, 0.0)
         total = term if total is None else builder.emit("add", [total, term])
     assert total is not None
     return builder.materialise(total)
 
 
-def _smooth(builder: Builder, place: Ref, size: int, width: float, *, is_cubic: bool) -> Ref:
+def _smooth(builder: Builder, coordinate: Ref, size: int, width: float, *, is_cubic: bool) -> Ref:
     """Antialiased: the kernel is as wide as a new pixel, and the weights of each row sum up to 1."""
-    distance = builder.emit("sub", [place, _numbers(builder, size)])
+    distance = builder.emit("sub", [coordinate, _numbers(builder, size)])
     distance = builder.emit("mul", [distance, builder.constant(1 / width)])
     weights = cubic(builder, distance, -0.5) if is_cubic else _hat(builder, distance)
     sums = builder.reshape(sum_over(builder, weights, 1), (builder.shape(weights)[0], 1))
@@ -183,10 +183,10 @@ def repeated_edge_backward(builder: Builder, node: Application) -> Ref:
     result, sides = first(node), node.args[2]
     for number in range(len(sides) // 2):
         axis, before = len(node.shape) - 1 - number, sides[2 * number]
-        size, wide = node.shape[axis], builder.shape(result)[axis]
-        place = builder.emit("sub", [_numbers(builder, wide), builder.constant(float(before))])
-        place = builder.emit("maximum", [place, builder.constant(0.0)])
-        place = builder.emit("minimum", [place, builder.constant(size - 1.0)])
-        chosen = builder.emit("equal", [builder.reshape(place, (wide, 1)), _numbers(builder, size)])
+        size, output_size = node.shape[axis], builder.shape(result)[axis]
+        coordinate = builder.emit("sub", [_numbers(builder, output_size), builder.constant(float(before))])
+        coordinate = builder.emit("maximum", [coordinate, builder.constant(0.0)])
+        coordinate = builder.emit("minimum", [coordinate, builder.constant(size - 1.0)])
+        chosen = builder.emit("equal", [builder.reshape(coordinate, (output_size, 1)), _numbers(builder, size)])
         result = product_along(builder, result, axis, builder.materialise(builder.emit("cast", [chosen], [0])))
     return result

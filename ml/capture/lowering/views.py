@@ -65,9 +65,9 @@ def expand(builder: Builder, node: Application) -> Ref:
 def repeat(builder: Builder, node: Application) -> Ref:
     times = list(node.args[1])
     shape = (1,) * (len(times) - len(builder.shape(first(node)))) + builder.shape(first(node))
-    apart = builder.reshape(first(node), tuple(size for length in shape for size in (1, length)))
-    wide = builder.expand(apart, tuple(size for pair in zip(times, shape, strict=True) for size in pair))
-    return builder.reshape(wide, node.shape)
+    interleaved = builder.reshape(first(node), tuple(size for length in shape for size in (1, length)))
+    expanded = builder.expand(interleaved, tuple(size for pair in zip(times, shape, strict=True) for size in pair))
+    return builder.reshape(expanded, node.shape)
 
 
 @lowers("aten.slice.Tensor")
@@ -140,10 +140,10 @@ def windows_backward(builder: Builder, node: Application) -> Ref:
     count = builder.shape(gradient)[axis]
     require(size <= MAX_TAPS, f"the gradient of unfold with size {size} exceeds the limit of {MAX_TAPS}")
     summed: Ref | None = None
-    for place in range(size):
-        term = builder.seen(gradient, builder.view(gradient).slice(last, place, 1).drop(last))
+    for offset in range(size):
+        term = builder.seen(gradient, builder.view(gradient).slice(last, offset, 1).drop(last))
         amounts = [(0, 0, 0)] * len(shape)
-        amounts[axis] = (place, shape[axis] - place - (count - 1) * step - 1, step - 1)
+        amounts[axis] = (offset, shape[axis] - offset - (count - 1) * step - 1, step - 1)
         term = pad(builder, term, amounts)
         summed = term if summed is None else builder.emit("add", [summed, term])
     assert summed is not None
@@ -326,11 +326,11 @@ def _as_result(builder: Builder, node: Application, source: Ref) -> Ref:
     target = node.dtype
     require(target in OF_DTYPE, f"tensors of dtype {target} are not supported")
     assert target is not None
-    wanted = OF_DTYPE[target]
-    if wanted == builder.dtype(source):
+    dtype = OF_DTYPE[target]
+    if dtype == builder.dtype(source):
         return source
-    require(wanted in _CODES, f"conversion to {target} is not supported")
-    return builder.emit("cast", [source], [_CODES[wanted]])
+    require(dtype in _CODES, f"conversion to {target} is not supported")
+    return builder.emit("cast", [source], [_CODES[dtype]])
 
 
 @lowers("aten.ones_like.default", "aten.ones.default", "aten.new_ones.default")

@@ -12,7 +12,7 @@ from typing import Any
 from solvent.ml.capture.graph.builder import Builder, Ref, Shape
 from solvent.ml.capture.lowering.base import Application, first, integer, lowers, require
 from solvent.ml.capture.lowering.elementwise import divide_integers
-from solvent.ml.capture.lowering.indexing import places_of, take_rows
+from solvent.ml.capture.lowering.indexing import flat_indices, take_rows
 from solvent.ml.capture.lowering.pooling import (
     adaptive_max,
     adaptive_max_backward,
@@ -54,47 +54,47 @@ def _split(node: Application, at: int) -> tuple[list[Any], list[Any]]:
     return inner, [(kernel[0], 1), (stride[0], 1), (padding[0], 0)]
 
 
-# -- The largest ------------------------------------------------------------------------------------------------------
+# -- Max pooling ------------------------------------------------------------------------------------------------------
 
 
-def _largest_pools(builder: Builder, node: Application, source: Ref, at: int, out: Shape) -> tuple[Application, ...]:
+def _max_pools(builder: Builder, node: Application, source: Ref, at: int, out: Shape) -> tuple[Application, ...]:
     """Both pools, ready for `max_pool`; the second begins with the results of the first."""
-    (inner, outer), apart = _split(node, at), _three(node.argument(at + 3, "dilation", 1))
+    (inner, outer), dilation = _split(node, at), _three(node.argument(at + 3, "dilation", 1))
     shape = builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    planes = replace(node, args=(_layers(builder, source), *inner, apart[1:]), kwargs={}, shapes=(flat,))
-    values = _columns(builder, max_pool(builder, planes)[0], shape)
-    wide = (*shape[:2], out[-3], element_count(out[-2:]))
-    return planes, replace(node, args=(values, *outer, (apart[0], 1)), kwargs={}, shapes=(wide,))
+    plane_pool = replace(node, args=(_layers(builder, source), *inner, dilation[1:]), kwargs={}, shapes=(flat,))
+    values = _columns(builder, max_pool(builder, plane_pool)[0], shape)
+    pooled_shape = (*shape[:2], out[-3], element_count(out[-2:]))
+    return plane_pool, replace(node, args=(values, *outer, (dilation[0], 1)), kwargs={}, shapes=(pooled_shape,))
 
 
 @lowers("aten.max_pool3d_with_indices.default")
-def largest_in_volumes(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    planes, two = _largest_pools(builder, node, first(node), 1, node.shapes[0])
-    values, places = max_pool(builder, two)
-    within = _columns(builder, max_pool(builder, planes)[1], builder.shape(first(node)))
-    return builder.reshape(values, node.shapes[0]), _places(builder, first(node), within, places, node.shapes[0])
+def max_pool_3d(builder: Builder, node: Application) -> tuple[Ref, Ref]:
+    plane_pool, depth_pool = _max_pools(builder, node, first(node), 1, node.shapes[0])
+    values, indices = max_pool(builder, depth_pool)
+    within = _columns(builder, max_pool(builder, plane_pool)[1], builder.shape(first(node)))
+    return builder.reshape(values, node.shapes[0]), _indices(builder, first(node), within, indices, node.shapes[0])
 
 
-def _places(builder: Builder, source: Ref, within: Ref, places: Ref, shape: Shape) -> Ref:
+def _indices(builder: Builder, source: Ref, within: Ref, indices: Ref, shape: Shape) -> Ref:
     """Return the number of each chosen element in its volume. ``within``: that in each layer, for every column."""
     *leading, depth, columns = builder.shape(within)
     rows = (element_count(tuple(leading)), depth * columns)
-    chosen = builder.reshape(places, (rows[0], element_count(builder.shape(places)) // rows[0]))
+    chosen = builder.reshape(indices, (rows[0], element_count(builder.shape(indices)) // rows[0]))
     table = builder.reshape(within, rows)
-    inner = take_rows(builder, matrix(builder, table, element_count(rows)), places_of(builder, table, 1, chosen))
+    inner = take_rows(builder, matrix(builder, table, element_count(rows)), flat_indices(builder, table, 1, chosen))
     layer = divide_integers(builder, chosen, integer(builder, columns))[0]
     skipped = builder.emit("mul", [layer, integer(builder, element_count(builder.shape(source)[-2:]))])
     return builder.reshape(builder.emit("add", [builder.reshape(inner, builder.shape(chosen)), skipped]), shape)
 
 
 @lowers("aten.max_pool3d_with_indices_backward.default")
-def largest_in_volumes_backward(builder: Builder, node: Application) -> Ref:
+def max_pool_3d_backward(builder: Builder, node: Application) -> Ref:
     """Apply the gradient of each pool, sharing the indices of the forward pass."""
     gradient, source = node.args[:2]
-    planes, two = _largest_pools(builder, node, source, 2, builder.shape(gradient))
-    depth_gradient = builder.reshape(gradient, two.shapes[0])
-    for pool in (two, planes):
+    plane_pool, depth_pool = _max_pools(builder, node, source, 2, builder.shape(gradient))
+    depth_gradient = builder.reshape(gradient, depth_pool.shapes[0])
+    for pool in (depth_pool, plane_pool):
         depth_gradient = builder.reshape(depth_gradient, pool.shapes[0])
         depth_gradient = max_pool_backward(
             builder, replace(pool, args=(depth_gradient, *pool.args, False, max_pool(builder, pool)[1]))
@@ -111,22 +111,22 @@ def _average_pools(builder: Builder, node: Application, source: Ref, at: int, ou
     rest = [node.argument(at + 3, "ceil_mode", False), node.argument(at + 4, "count_include_pad", True)]
     divisor, shape = node.argument(at + 5, "divisor_override"), builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    planes = replace(
+    plane_pool = replace(
         node, args=(_layers(builder, source), *inner, *rest, 1 if divisor else None), kwargs={}, shape=flat
     )
-    values = _columns(builder, average_pool(builder, planes), shape)
-    wide = (*shape[:2], out[-3], element_count(out[-2:]))
-    return planes, replace(node, args=(values, *outer, *rest, divisor), kwargs={}, shape=wide)
+    values = _columns(builder, average_pool(builder, plane_pool), shape)
+    pooled_shape = (*shape[:2], out[-3], element_count(out[-2:]))
+    return plane_pool, replace(node, args=(values, *outer, *rest, divisor), kwargs={}, shape=pooled_shape)
 
 
 @lowers("aten.avg_pool3d.default")
-def averages_of_volumes(builder: Builder, node: Application) -> Ref:
-    _, two = _average_pools(builder, node, first(node), 1, node.shape)
-    return builder.reshape(average_pool(builder, two), node.shape)
+def average_pool_3d(builder: Builder, node: Application) -> Ref:
+    _, depth_pool = _average_pools(builder, node, first(node), 1, node.shape)
+    return builder.reshape(average_pool(builder, depth_pool), node.shape)
 
 
 @lowers("aten.avg_pool3d_backward.default")
-def averages_of_volumes_backward(builder: Builder, node: Application) -> Ref:
+def average_pool_3d_backward(builder: Builder, node: Application) -> Ref:
     gradient, source = node.args[:2]
     for pool in reversed(_average_pools(builder, node, source, 2, builder.shape(gradient))):
         gradient = builder.reshape(gradient, pool.shape)
@@ -138,7 +138,7 @@ def averages_of_volumes_backward(builder: Builder, node: Application) -> Ref:
 
 
 @lowers("aten._adaptive_avg_pool3d.default")
-def adaptive_averages(builder: Builder, node: Application) -> Ref:
+def adaptive_average_3d(builder: Builder, node: Application) -> Ref:
     result, shape = first(node), builder.shape(first(node))
     for axis in (-1, -2, -3):
         weights = averaging(builder, shape[axis], node.shape[axis])
@@ -147,7 +147,7 @@ def adaptive_averages(builder: Builder, node: Application) -> Ref:
 
 
 @lowers("aten._adaptive_avg_pool3d_backward.default")
-def adaptive_averages_backward(builder: Builder, node: Application) -> Ref:
+def adaptive_average_3d_backward(builder: Builder, node: Application) -> Ref:
     result, shape = first(node), node.shape
     for axis in (-1, -2, -3):
         weights = averaging(builder, shape[axis], builder.shape(first(node))[axis])
@@ -159,37 +159,37 @@ def _adaptive_pools(builder: Builder, node: Application, source: Ref, out: Shape
     """Both pools, ready for `adaptive_max`. In the second, each column of slices is an image of one row."""
     shape = builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
-    planes = replace(node, args=(_layers(builder, source), out[-2:]), shapes=(flat,))
-    turned = builder.permute(_columns(builder, adaptive_max(builder, planes)[0], shape), (0, 1, 3, 2))
+    plane_pool = replace(node, args=(_layers(builder, source), out[-2:]), shapes=(flat,))
+    permuted = builder.permute(_columns(builder, adaptive_max(builder, plane_pool)[0], shape), (0, 1, 3, 2))
     count = shape[1] * element_count(out[-2:])
-    values = builder.reshape(turned, (shape[0], count, 1, shape[2]))
-    return planes, replace(node, args=(values, (1, out[-3])), shapes=((shape[0], count, 1, out[-3]),))
+    values = builder.reshape(permuted, (shape[0], count, 1, shape[2]))
+    return plane_pool, replace(node, args=(values, (1, out[-3])), shapes=((shape[0], count, 1, out[-3]),))
 
 
 @lowers("aten.adaptive_max_pool3d.default")
-def adaptive_largest(builder: Builder, node: Application) -> tuple[Ref, None]:
+def adaptive_max_3d(builder: Builder, node: Application) -> tuple[Ref, None]:
     """Omits the indices, which only the backward pass reads."""
     out = node.shapes[0]
-    _, two = _adaptive_pools(builder, node, first(node), out)
-    values = adaptive_max(builder, two)[0]
-    turned = builder.reshape(values, (*out[:2], *out[-2:], out[-3]))
-    return builder.permute(turned, (0, 1, 4, 2, 3)), None
+    _, depth_pool = _adaptive_pools(builder, node, first(node), out)
+    values = adaptive_max(builder, depth_pool)[0]
+    permuted = builder.reshape(values, (*out[:2], *out[-2:], out[-3]))
+    return builder.permute(permuted, (0, 1, 4, 2, 3)), None
 
 
 @lowers("aten.adaptive_max_pool3d_backward.default")
-def adaptive_largest_backward(builder: Builder, node: Application) -> Ref:
+def adaptive_max_3d_backward(builder: Builder, node: Application) -> Ref:
     gradient, source = node.args[:2]
     shape, out = builder.shape(source), builder.shape(gradient)
-    planes, two = _adaptive_pools(builder, node, source, out)
-    depth_gradient = builder.reshape(builder.permute(gradient, (0, 1, 3, 4, 2)), two.shapes[0])
+    plane_pool, depth_pool = _adaptive_pools(builder, node, source, out)
+    depth_gradient = builder.reshape(builder.permute(gradient, (0, 1, 3, 4, 2)), depth_pool.shapes[0])
     depth_gradient = adaptive_max_backward(
-        builder, replace(two, args=(depth_gradient, two.args[0], adaptive_max(builder, two)[1]))
+        builder, replace(depth_pool, args=(depth_gradient, depth_pool.args[0], adaptive_max(builder, depth_pool)[1]))
     )
     depth_gradient = builder.permute(
         builder.reshape(depth_gradient, (*shape[:2], *out[-2:], shape[2])), (0, 1, 4, 2, 3)
     )
-    depth_gradient = builder.reshape(depth_gradient, planes.shapes[0])
+    depth_gradient = builder.reshape(depth_gradient, plane_pool.shapes[0])
     depth_gradient = adaptive_max_backward(
-        builder, replace(planes, args=(depth_gradient, planes.args[0], adaptive_max(builder, planes)[1]))
+        builder, replace(plane_pool, args=(depth_gradient, plane_pool.args[0], adaptive_max(builder, plane_pool)[1]))
     )
     return builder.reshape(depth_gradient, shape)

@@ -100,8 +100,8 @@ def emit_update(
         total = line.step(ADD, line.read(inputs[name]), total)
         zero = line.number(0.0)
         ends = line.step(Opcode.LESS_F32, zero, line.read(inputs[ENDS]))
-        so_far, sums[name] = line.finish(total, line.step(Opcode.SELECT_F32, ends, zero, total))
-        return so_far
+        running_sum, sums[name] = line.finish(total, line.step(Opcode.SELECT_F32, ends, zero, total))
+        return running_sum
 
     if (weight := inputs.get(WEIGHT)) is not None:
         loss = add(LOSS, loss, weight)
@@ -120,19 +120,19 @@ def emit_update(
         if (use := uses.get(name.partition(".")[2])) is not None:
             state[name] = builder.emit("select", [use, Ref(value), inputs[name]]).value
     if ENDS in inputs:
-        state |= _at_the_end(builder, inputs, state)
+        state |= _select_at_last_step(builder, inputs, state)
     return loss, state | {name: ref.value for name, ref in sums.items()}
 
 
-def _at_the_end(builder: Builder, inputs: Mapping[str, Ref], updated: Mapping[str, int]) -> dict[str, int]:
+def _select_at_last_step(builder: Builder, inputs: Mapping[str, Ref], updated: Mapping[str, int]) -> dict[str, int]:
     """Keep the updated tensors only at an update's last step, with one node for those of a parameter."""
     alike: dict[tuple[str, Shape], list[str]] = {}
     for name, value in updated.items():
         if value != inputs[name].value:
             alike.setdefault((name.partition(".")[2], builder.shape(Ref(value))), []).append(name)
     state: dict[str, int] = {}
-    most = (MAX_INPUTS - 1) // 2
-    for names in (group[first : first + most] for group in alike.values() for first in range(0, len(group), most)):
+    limit = (MAX_INPUTS - 1) // 2
+    for names in (group[first : first + limit] for group in alike.values() for first in range(0, len(group), limit)):
         line = builder.line()
         ends = line.step(Opcode.LESS_F32, line.number(0.0), line.read(inputs[ENDS]))
         chosen = [

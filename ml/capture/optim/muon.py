@@ -32,9 +32,9 @@ def apply_muon(
 
 
 def _mix(builder: Builder, first: Ref, other: Ref, weight: float) -> Ref:
-    """one + weight (other - one)."""
-    apart = builder.emit("sub", [other, first])
-    return builder.emit("add", [first, builder.emit("mul", [builder.constant(weight), apart])])
+    """first + weight (other - first)."""
+    difference = builder.emit("sub", [other, first])
+    return builder.emit("add", [first, builder.emit("mul", [builder.constant(weight), difference])])
 
 
 def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Ref:

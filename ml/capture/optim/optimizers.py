@@ -176,30 +176,30 @@ def read_groups(
     ``updates``: how many there are in all, and in a step. Step scalars are entered in ``columns``."""
     validate_definition(optimizer)
     kind = find_kind(optimizer)
-    for place, (options, course) in enumerate(
-        zip(optimizer.param_groups, _courses(optimizer, updates[0], rates), strict=True)
+    for index, (options, lrs) in enumerate(
+        zip(optimizer.param_groups, _tabulate_rates(optimizer, updates[0], rates), strict=True)
     ):
         owned = {id(parameter) for parameter in options["params"]}
         names = [
             name for name, parameter in model.named_parameters() if id(parameter) in owned and parameter.requires_grad
         ]
         group_options = (
-            dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
+            dict(options) if momenta is None else with_momentum(options, np.array([row[index] for row in momenta]))
         )
         alike: dict[tuple[bool, int], list[str]] = {}
         for name in names:
-            counts = _needs_counters(kind, group_options, course, name, name in conditional)
+            has_counters = _needs_counters(kind, group_options, lrs, name, name in conditional)
             # With counters, the earlier updates are in the state, and not in the table.
-            done = 0 if counts else get_parameter_state(name).updates
-            alike.setdefault((counts, done), []).append(name)
-        for (counts, done), members in sorted(alike.items()):
-            group = _read_group(kind, group_options, course, columns, updates[1], done, counts)
+            earlier_updates = 0 if has_counters else get_parameter_state(name).updates
+            alike.setdefault((has_counters, earlier_updates), []).append(name)
+        for (has_counters, earlier_updates), members in sorted(alike.items()):
+            group = _read_group(kind, group_options, lrs, columns, updates[1], earlier_updates, has_counters)
             yield from ((name, group) for name in members)
 
 
-def _needs_counters(kind: Kind, options: dict[str, Any], course: np.ndarray, name: str, is_conditional: bool) -> bool:
+def _needs_counters(kind: Kind, options: dict[str, Any], lrs: np.ndarray, name: str, is_conditional: bool) -> bool:
     """Return whether a parameter counts its own updates (`solvent.ml.capture.optim.step_counts`)."""
-    is_delayed = is_rate_delayed(kind, options, course, get_parameter_state(name))
+    is_delayed = is_rate_delayed(kind, options, lrs, get_parameter_state(name))
     if not (Fault.EARLY_RATE.applies or Fault.SHARED_COUNT.applies):
         return is_delayed or (is_conditional and has_step_count(kind, options))
     if is_delayed:
@@ -229,7 +229,7 @@ def _shapes(model: nn.Module) -> dict[str, Shape]:
     return {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
 
 
-def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) -> np.ndarray:
+def _tabulate_rates(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) -> np.ndarray:
     """Every group's learning rate at every step, of shape (groups, steps)."""
     own = [float(group["lr"]) for group in optimizer.param_groups]
     rows = [own] * steps if rates is None else list(rates)
@@ -238,39 +238,39 @@ def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) 
     for step, row in enumerate(rows):
         if isinstance(row, Sequence) and len(row) != len(own):
             raise UnsupportedOptimizer(f"step {step} has {len(row)} learning rates for {len(own)} parameter groups")
-    wide = [list(row) if isinstance(row, Sequence) else [row] * len(own) for row in rows]
-    return np.array(wide, dtype=np.float64).reshape(steps, len(own)).T
+    table = [list(row) if isinstance(row, Sequence) else [row] * len(own) for row in rows]
+    return np.array(table, dtype=np.float64).reshape(steps, len(own)).T
 
 
 def _read_group(
     kind: Kind,
     options: dict[str, Any],
-    course: np.ndarray,
+    lrs: np.ndarray,
     columns: Columns,
-    in_a_step: int,
-    done: int,
-    counts: bool,
+    updates_per_step: int,
+    earlier_updates: int,
+    has_counters: bool,
 ) -> list[Group]:
     """A group with its columns, which it shares with groups that have the same numbers: once for each update in a
-    step. Its parameters have had ``done`` updates before, or each ``counts`` its own."""
+    step. Its parameters have had ``earlier_updates``, unless each counts its own (``has_counters``)."""
     momentum = momentum_of(options)
     if "betas" in options and not isinstance(momentum, np.ndarray):
         options["betas"] = tuple(float(beta) for beta in options["betas"])  # PyTorch takes tensors, too
-    changes = isinstance(momentum, np.ndarray)
-    if changes and kind in WITH_FIXED_MOMENTUM:
+    is_scheduled = isinstance(momentum, np.ndarray)
+    if is_scheduled and kind in WITH_FIXED_MOMENTUM:
         raise _no_such_momentum(kind, "that changes from step to step")
-    if changes and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
+    if is_scheduled and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
         raise _no_such_momentum(kind, "that is 0 at some steps only")
     definition = DEFINITIONS[kind]
-    scalar_count = len(_compute_scalars(definition, options, course, 0, 1, 0, [0]))
-    if changes and 2 + len(definition.kept(options, ())) + scalar_count > MAX_INPUTS:
+    scalar_count = len(_compute_scalars(definition, options, lrs, 0, 1, 0, [0]))
+    if is_scheduled and 2 + len(definition.kept(options, ())) + scalar_count > MAX_INPUTS:
         raise _no_such_momentum(kind, "that changes from step to step, combined with amsgrad and weight decay,")
-    if counts:
+    if has_counters:
         definition = build_counting_definition(kind)
     groups = []
-    for first in range(in_a_step):
-        compute = partial(_compute_scalars, definition, options, course, done, in_a_step, first)
-        own = compute(range(len(course) // in_a_step))
+    for first in range(updates_per_step):
+        compute = partial(_compute_scalars, definition, options, lrs, earlier_updates, updates_per_step, first)
+        own = compute(range(len(lrs) // updates_per_step))
         names = {name: _column(columns, name, numbers) for name, numbers in own.items()}
         groups.append(Group(definition, options, names, compute))
     return groups
@@ -279,23 +279,23 @@ def _read_group(
 def _compute_scalars(
     definition: Definition,
     options: dict[str, Any],
-    course: np.ndarray,
-    done: int,
-    in_a_step: int,
+    lrs: np.ndarray,
+    earlier_updates: int,
+    updates_per_step: int,
     first: int,
     steps: Sequence[int],
 ) -> Columns:
     """Return the scalars of update ``first`` of each step, in a training that runs only these ``steps``."""
-    updates = np.add.outer(np.asarray(steps) * in_a_step, np.arange(in_a_step)).ravel()
+    updates = np.add.outer(np.asarray(steps) * updates_per_step, np.arange(updates_per_step)).ravel()
     momentum = momentum_of(options)
     scheduled: Columns = {}
     if isinstance(momentum, np.ndarray):
         momentum = momentum[updates]
         scheduled[MOMENTUM] = 1 - momentum if "betas" in options else momentum
-        options = with_momentum(options, np.pad(momentum, (done, 0), "edge"))
-    whole = definition.columns(options, np.pad(course[updates], (done, 0), "edge"))
-    own = {name: column[done:] for name, column in whole.items()} | scheduled
-    return {name: column[first::in_a_step] for name, column in own.items()}
+        options = with_momentum(options, np.pad(momentum, (earlier_updates, 0), "edge"))
+    with_earlier = definition.columns(options, np.pad(lrs[updates], (earlier_updates, 0), "edge"))
+    own = {name: column[earlier_updates:] for name, column in with_earlier.items()} | scheduled
+    return {name: column[first::updates_per_step] for name, column in own.items()}
 
 
 def _no_such_momentum(kind: Kind, which: str) -> UnsupportedOptimizer:

@@ -33,12 +33,12 @@ Row = float | tuple[float, ...]
 class Interval:
     """The number of ``steps`` between scheduler steps.
 
-    Unless the user specified it (``is_said``), a schedule that seems to count epochs is rejected. ``epochs`` is the
+    Unless the user specified it (``is_explicit``), a schedule that seems to count epochs is rejected. ``epochs`` is the
     length of training, if the user gave it in epochs.
     """
 
     steps: Fraction = Fraction(1)
-    is_said: bool = False
+    is_explicit: bool = False
     epochs: float = 0
 
 
@@ -53,8 +53,8 @@ def choose_interval(requested: str | None, epochs: float, steps: int, epoch: int
     if requested not in ("step", "epoch", None):
         raise TaskFileError(f'SCHEDULE_INTERVAL must be "step" or "epoch", got {requested!r}')
     if requested == "epoch":
-        return Interval(steps / Fraction(epochs) if 0 < epochs <= steps else Fraction(epoch), is_said=True)
-    return Interval(is_said=requested is not None, epochs=epochs)
+        return Interval(steps / Fraction(epochs) if 0 < epochs <= steps else Fraction(epoch), is_explicit=True)
+    return Interval(is_explicit=requested is not None, epochs=epochs)
 
 
 def count_epoch_steps(data: Any, samples: int, batch_size: int, requested: str | None, epochs: float | None) -> int:
@@ -134,8 +134,8 @@ def read_schedule(
     """Every group's rate at every step, from a scheduler, or several, which are stepped after each ``interval`` of
     steps, and the momenta if they change them."""
     schedulers = list(scheduler) if isinstance(scheduler, list | tuple) else [scheduler]
-    (course,) = run_schedules(schedulers, [optimizer], [optimizer, *schedulers], steps, interval)
-    return course.rates, course.changing_momenta
+    (schedule,) = run_schedules(schedulers, [optimizer], [optimizer, *schedulers], steps, interval)
+    return schedule.rates, schedule.changing_momenta
 
 
 def run_schedules(
@@ -145,7 +145,7 @@ def run_schedules(
     steps: int,
     interval: Interval = EVERY_STEP,
 ) -> list[RecordedSchedule]:
-    """Return the course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are
+    """Record each optimizer's schedule. ``order`` lists the optimizers and schedulers that a step calls. There are
     no gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
     for scheduler in schedulers:
         if isinstance(scheduler, ReduceLROnPlateau):
@@ -160,24 +160,24 @@ def run_schedules(
                 f"{name} is not a schedule that can be computed in advance; use another scheduler from "
                 "torch.optim.lr_scheduler, or list the rates in LEARNING_RATES"
             )
-        if not interval.is_said:
+        if not interval.is_explicit:
             _refuse_lengths(scheduler, steps, interval.epochs)
     with PythonState(schedulers).restoring():
         try:
-            courses = _record(schedulers, optimizers, order, steps, interval.steps)
+            schedules = _record(schedulers, optimizers, order, steps, interval.steps)
         except ValueError as error:
-            if interval.is_said or "Tried to step" not in str(error):  # as OneCycleLR says after its last step
+            if interval.is_explicit or "Tried to step" not in str(error):  # as OneCycleLR says after its last step
                 raise
             raise TaskFileError(
                 f"the schedule ends before the training, because it is stepped after every step: {error}. "
                 f"Raise total_steps to cover the {steps} steps of this training, and any that it has taken before. "
                 f"If it counts epochs instead, {BY_EPOCH}"
             ) from None
-    for scheduler in () if interval.is_said else schedulers:
-        for optimizer, course in zip(optimizers, courses, strict=True):
+    for scheduler in () if interval.is_explicit else schedulers:
+        for optimizer, schedule in zip(optimizers, schedules, strict=True):
             if optimizer is scheduler.optimizer:
-                refuse_epochs(type(scheduler).__name__, [_highest(row) for row in course.rates])
-    return courses
+                refuse_epochs(type(scheduler).__name__, [_highest(row) for row in schedule.rates])
+    return schedules
 
 
 def _record(
@@ -187,9 +187,9 @@ def _record(
     steps: int,
     interval: Fraction,
 ) -> list[RecordedSchedule]:
-    courses = [RecordedSchedule([], []) for _ in optimizers]
-    by_optimizer = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
-    before = [_fixed(optimizer) for optimizer in optimizers]
+    schedules = [RecordedSchedule([], []) for _ in optimizers]
+    by_optimizer = {id(optimizer): schedule for optimizer, schedule in zip(optimizers, schedules, strict=True)}
+    before = [_get_fixed_options(optimizer) for optimizer in optimizers]
     for number in range(1, steps + 1):
         for stepped in order:
             if id(stepped) in by_optimizer:
@@ -197,33 +197,33 @@ def _record(
                 by_optimizer[id(stepped)].momenta.append(tuple(momentum_of(group) for group in stepped.param_groups))
             if id(stepped) in by_optimizer or number % interval < 1:
                 stepped.step()
-        if [_fixed(optimizer) for optimizer in optimizers] != before:
+        if [_get_fixed_options(optimizer) for optimizer in optimizers] != before:
             names = ", ".join(type(scheduler).__name__ for scheduler in schedulers)
             raise TaskFileError(f"{names} changes weight_decay or beta2, which must stay constant during training")
-    return courses
+    return schedules
 
 
-def _with_inner(scheduler: Any) -> Iterator[Any]:
+def _walk_schedulers(scheduler: Any) -> Iterator[Any]:
     yield scheduler
     for inner in getattr(scheduler, "_schedulers", ()):
-        yield from _with_inner(inner)
+        yield from _walk_schedulers(inner)
 
 
 def _refuse_lengths(scheduler: Any, steps: int, epochs: float) -> None:
     """Raise `TaskFileError` where the numbers that a scheduler was given look like epochs."""
-    schedulers = list(_with_inner(scheduler))
-    turns = [
-        turn
+    schedulers = list(_walk_schedulers(scheduler))
+    milestones = [
+        milestone
         for member in schedulers
-        for turn in (*getattr(member, "milestones", ()), *getattr(member, "_milestones", ()))
+        for milestone in (*getattr(member, "milestones", ()), *getattr(member, "_milestones", ()))
     ]
     last = schedulers[-1]
-    if isinstance(last, CosineAnnealingLR) and steps > max(turns, default=0) + 2 * last.T_max:
+    if isinstance(last, CosineAnnealingLR) and steps > max(milestones, default=0) + 2 * last.T_max:
         raise TaskFileError(
             f"CosineAnnealingLR reaches its minimum after T_max={last.T_max} of {steps} steps and then rises again, "
             f"because it is stepped after every step. {BY_EPOCH}; for restarts, use CosineAnnealingWarmRestarts"
         )
-    longest = max([*turns, *(vars(member).get(name) or 0 for member in schedulers for name in LENGTHS)])
+    longest = max([*milestones, *(vars(member).get(name) or 0 for member in schedulers for name in LENGTHS)])
     if 0 < longest <= epochs < steps:
         raise TaskFileError(
             f"{type(scheduler).__name__} has a length of {longest:g}, which could mean epochs or steps (training has "
@@ -231,7 +231,7 @@ def _refuse_lengths(scheduler: Any, steps: int, epochs: float) -> None:
         )
 
 
-def _fixed(optimizer: torch.optim.Optimizer) -> list[Any]:
+def _get_fixed_options(optimizer: torch.optim.Optimizer) -> list[Any]:
     return [(group.get("weight_decay"), group.get("betas", ())[1:]) for group in optimizer.param_groups]
 
 
@@ -241,8 +241,8 @@ def _highest(row: Row) -> float:
 
 def refuse_epochs(name: str, rates: Sequence[float]) -> None:
     """Raise `TaskFileError` if a schedule ends within a tenth of the steps: it probably counts epochs."""
-    highest = max(rates)
-    last = max((step for step, rate in enumerate(rates, 1) if rate > highest / 10), default=len(rates))
+    peak = max(rates)
+    last = max((step for step, rate in enumerate(rates, 1) if rate > peak / 10), default=len(rates))
     if last < len(rates) / 10:
         raise TaskFileError(
             f"{name} keeps the learning rate below a tenth of its peak after {last} of {len(rates)} steps; it is "

@@ -148,8 +148,8 @@ def _adam(update: _Update) -> Scalars:
 
 def _nadam(update: _Update) -> Scalars:
     def momentum_at(time: _Scalar) -> _Scalar:
-        fading = (time * float(update.options["momentum_decay"] * math.log(0.96))).apply(Opcode.EXP_F32)
-        return (1 - fading * 0.5) * float(update.options["betas"][0])
+        decay = (time * float(update.options["momentum_decay"] * math.log(0.96))).apply(Opcode.EXP_F32)
+        return (1 - decay * 0.5) * float(update.options["betas"][0])
 
     now = momentum_at(update.time)
     following = momentum_at(update.time + 1)

@@ -234,12 +234,12 @@ def _adamax_columns(options: Options, rates: np.ndarray) -> Columns:
 
 
 def _adamax(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
-    """Adamax (Kingma and Ba 2015), by the largest gradient so far, which fades."""
+    """Adamax (Kingma and Ba 2015), which scales by a decaying infinity norm of the gradients."""
     step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
     p, g = formula.decay(p, g)
     m = formula.mean(kept[0], g, beta1)
-    faded = step(MUL, formula.line.number(beta2), kept[1])
-    largest = step(MAX, faded, step(ADD, step(Opcode.ABS_F32, g), formula.option("eps")))
+    decayed = step(MUL, formula.line.number(beta2), kept[1])
+    largest = step(MAX, decayed, step(ADD, step(Opcode.ABS_F32, g), formula.option("eps")))
     return [m, largest, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), m), largest))]
 
 
@@ -284,10 +284,10 @@ def _radam_columns(options: Options, rates: np.ndarray) -> Columns:
     correction = 1 - beta2**times
     length = limit - 2 * times * beta2**times / correction
     root = np.zeros(len(rates))
-    known = length > 5
-    rho = length[known]
+    is_rectified = length > 5
+    rho = length[is_rectified]
     rectified = (rho - 4) * (rho - 2) * limit / ((limit - 4) * (limit - 2) * rho)
-    root[known] = np.sqrt(correction[known]) * np.sqrt(rectified)
+    root[is_rectified] = np.sqrt(correction[is_rectified]) * np.sqrt(rectified)
     return {RATE: rates / (1 - beta1**times), ROOT: root} | _decay(options, rates)
 
 
@@ -309,17 +309,17 @@ def _rmsprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> l
     step, options, (v, *rest) = formula.line.step, formula.group.options, kept
     p, g = formula.decay(p, g)
     v = formula.mean_square(v, g, options["alpha"])
-    after = [v]
-    spread = v
+    next_state = [v]
+    variance = v
     if options["centered"]:
         m = formula.mean(rest.pop(0), g, options["alpha"])
-        after = [v, m]
-        spread = step(SUB, v, step(MUL, m, m))
-    root = step(ADD, step(SQRT, spread), formula.option("eps"))
+        next_state = [v, m]
+        variance = step(SUB, v, step(MUL, m, m))
+    root = step(ADD, step(SQRT, variance), formula.option("eps"))
     if not np.any(options["momentum"]):
-        return [*after, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))]
+        return [*next_state, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))]
     buffer = step(ADD, step(MUL, formula.option("momentum"), rest[0]), step(DIV, g, root))
-    return [*after, buffer, step(SUB, p, step(MUL, formula.scalar(RATE), buffer))]
+    return [*next_state, buffer, step(SUB, p, step(MUL, formula.scalar(RATE), buffer))]
 
 
 def _adagrad_columns(options: Options, rates: np.ndarray) -> Columns:
@@ -343,16 +343,16 @@ def _adadelta(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> 
     p, g = formula.decay(p, g)
     v = formula.mean_square(kept[0], g, rho)
     eps = formula.option("eps")
-    former, spread = (step(SQRT, step(ADD, square, eps)) for square in (kept[1], v))
-    moved = step(MUL, step(DIV, former, spread), g)
-    return [v, formula.mean_square(kept[1], moved, rho), step(SUB, p, step(MUL, formula.scalar(RATE), moved))]
+    delta_rms, gradient_rms = (step(SQRT, step(ADD, square, eps)) for square in (kept[1], v))
+    delta = step(MUL, step(DIV, delta_rms, gradient_rms), g)
+    return [v, formula.mean_square(kept[1], delta, rho), step(SUB, p, step(MUL, formula.scalar(RATE), delta))]
 
 
 def _asgd_columns(options: Options, rates: np.ndarray) -> Columns:
     """lr / (1 + lambd lr t)^alpha, the decay by it, and 1 / max(1, t - t0); t counts from 0."""
     times = np.arange(len(rates))
-    slower = rates / (1 + options["lambd"] * rates * times) ** options["alpha"]
-    return {RATE: slower, DECAY: 1 - options["lambd"] * slower, SHARE: 1 / np.maximum(1, times - options["t0"])}
+    eta = rates / (1 + options["lambd"] * rates * times) ** options["alpha"]
+    return {RATE: eta, DECAY: 1 - options["lambd"] * eta, SHARE: 1 / np.maximum(1, times - options["t0"])}
 
 
 def _asgd(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
@@ -370,15 +370,15 @@ def _rprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
     step = formula.line.step
     line = formula.line
     options = formula.group.options
-    (smaller, larger), (least, most), zero = options["etas"], options["step_sizes"], line.number(0.0)
+    (eta_minus, eta_plus), (min_size, max_size), zero = options["etas"], options["step_sizes"], line.number(0.0)
     product = step(MUL, g, kept[0])
-    turned = step(Opcode.LESS_F32, product, zero)
-    goes_on = step(Opcode.LESS_F32, zero, product)
+    has_flipped = step(Opcode.LESS_F32, product, zero)
+    has_same_sign = step(Opcode.LESS_F32, zero, product)
     size = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, zero, kept[1]), kept[1], formula.scalar(RATE))
-    factor = step(Opcode.SELECT_F32, goes_on, line.number(larger), line.number(1.0))
-    factor = step(Opcode.SELECT_F32, turned, line.number(smaller), factor)
-    size = step(Opcode.MIN_F32, step(MAX, step(MUL, size, factor), line.number(least)), line.number(most))
-    g = step(Opcode.SELECT_F32, turned, zero, g)
+    factor = step(Opcode.SELECT_F32, has_same_sign, line.number(eta_plus), line.number(1.0))
+    factor = step(Opcode.SELECT_F32, has_flipped, line.number(eta_minus), factor)
+    size = step(Opcode.MIN_F32, step(MAX, step(MUL, size, factor), line.number(min_size)), line.number(max_size))
+    g = step(Opcode.SELECT_F32, has_flipped, zero, g)
     down = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, zero, g), size, zero)
     up = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, g, zero), size, zero)
     return [g, size, step(ADD, step(SUB, p, down), up)]

@@ -82,9 +82,9 @@ def _compare_forms(compilation: Compilation) -> Compared:
     """
     if compilation.unpadded is not None:
         with suppress(DifferentTraining):  # the padded program's comparison reports it, if it differs too
-            own = _compare_own_loop(compilation, compilation.unpadded)
-            if own.steps:
-                return own
+            loop_comparison = _compare_own_loop(compilation, compilation.unpadded)
+            if loop_comparison.steps:
+                return loop_comparison
     compared = _compare_float32(compilation)
     int8_note = ""
     if compilation.int8 is not None:
@@ -97,11 +97,11 @@ def _compare_float32(compilation: Compilation) -> Compared:
     config = compilation.config
     if config.arrangement is None or isinstance(config.trainer, CustomStep):
         return _compare_batches(compilation)
-    own = _compare_own_loop(compilation)
-    if own.steps:
-        return own
-    stored = _compare_batches(compilation)
-    return Compared(stored.steps, f"{own.note} {stored.note}".strip())
+    loop_comparison = _compare_own_loop(compilation)
+    if loop_comparison.steps:
+        return loop_comparison
+    batch_comparison = _compare_batches(compilation)
+    return Compared(batch_comparison.steps, f"{loop_comparison.note} {batch_comparison.note}".strip())
 
 
 def _compare_own_loop(compilation: Compilation, unpadded: Program | None = None) -> Compared:

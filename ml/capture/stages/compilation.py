@@ -100,7 +100,7 @@ class Compilation:
     @property
     def local_tensors(self) -> Tensors:
         """The tensors that stay on this machine."""
-        return {name: tensor for rest in self.local for name, tensor in rest.home.items()}
+        return {name: tensor for remote in self.local for name, tensor in remote.home.items()}
 
     def rewrite_training(self, rewrite: Callable[[Program], Program]) -> None:
         """Apply a function to every form of the training program."""

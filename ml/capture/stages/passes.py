@@ -74,7 +74,7 @@ def keep_traced_forms(compilation: Compilation) -> None:
     compilation.traced_forms = compilation.encode_forms()
 
 
-def compute_loss_early(compilation: Compilation) -> None:
+def schedule_loss_early(compilation: Compilation) -> None:
     """Finish the loss before the backward pass, so that its inputs are freed sooner."""
     compilation.rewrite_training(with_early_loss)
 
@@ -86,7 +86,7 @@ PASSES: tuple[Pass, ...] = (
     add_int8_form,
     add_unpadded_form,
     keep_traced_forms,
-    compute_loss_early,
+    schedule_loss_early,
     # A new pass goes here, after one that keeps its input: see "Changing the compiler" in CONTRIBUTING.md.
 )
 FOR_BUNDLE_ONLY = frozenset({check_programs, find_half_weights, add_int8_form, add_unpadded_form, keep_traced_forms})

@@ -114,8 +114,8 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
         try:
             yield compilation
         finally:
-            for rest in reversed(compilation.local):
-                rest.put_back()
+            for remote in reversed(compilation.local):
+                remote.put_back()
 
 
 def bind_step(compilation: Compilation) -> None:
@@ -189,11 +189,11 @@ def _take_out_local_layers(compilation: Compilation, training: Training) -> Obje
     model = training.model
     objective = training.objective
 
-    def adopt(rest: RemoteTraining) -> Objective:
-        compilation.local.append(rest)
-        compilation.train = rest.train
-        compilation.test = rest.test
-        return rest.objective
+    def adopt(remote: RemoteTraining) -> Objective:
+        compilation.local.append(remote)
+        compilation.train = remote.train
+        compilation.test = remote.test
+        return remote.objective
 
     if config.features is not None:
         data = (compilation.train, compilation.test)

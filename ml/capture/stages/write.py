@@ -40,7 +40,7 @@ from solvent.ml.training.column_names import save_column_names
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.weights.weight_cache import cache_state
 
-STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
+HALF_PRECISION_NOTE = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
 
 
 def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -> Bundle:
@@ -51,7 +51,7 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
     notes = [
         *compilation.notes,
         compilation.wrappers.note,
-        STAY_HALF if compilation.halves else "",
+        HALF_PRECISION_NOTE if compilation.halves else "",
         compilation.local[-1].note if compilation.local else "",
     ]
     with stage("writing the compiled task"):

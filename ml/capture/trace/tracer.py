@@ -30,7 +30,7 @@ from solvent.ml.capture.data_dependent.branches import without_branches
 from solvent.ml.capture.data_dependent.coin_flips import DrawDetector, flipping_coins
 from solvent.ml.capture.data_dependent.conditions import AssumeNonEmptyMasks
 from solvent.ml.capture.data_dependent.experts import asking_every_expert
-from solvent.ml.capture.data_dependent.idle_branches import OPEN, trace_idle_branches
+from solvent.ml.capture.data_dependent.idle_branches import DATA_DEPENDENT_ERRORS, trace_idle_branches
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.packed_sequences import packing
 from solvent.ml.capture.decompose.composites import by_definition
@@ -164,7 +164,7 @@ def _trace_branches(
     try:
         return _trace_conditions(model, examples, partial(draws.run, function))
     except UnsupportedOperator as error:
-        if not isinstance(error.__cause__, OPEN):
+        if not isinstance(error.__cause__, DATA_DEPENDENT_ERRORS):
             raise
         refusal = error
     graph = trace_idle_branches(partial(_trace_conditions, model, examples, flips=True), function, [model, *objects])
@@ -185,9 +185,9 @@ def _trace_conditions(
                 with flipping_coins() if flips else nullcontext():
                     return _trace(model, function, examples)
             except UnsupportedOperator as error:
-                if isinstance(error.__cause__, OPEN) and not flips:  # perhaps a branch on a random number
+                if isinstance(error.__cause__, DATA_DEPENDENT_ERRORS) and not flips:  # perhaps a random branch
                     flips = True
-                elif assuming.asked in (0, *denied) or isinstance(error.__cause__, (Refused, *OPEN)):
+                elif assuming.asked in (0, *denied) or isinstance(error.__cause__, (Refused, *DATA_DEPENDENT_ERRORS)):
                     raise
                 else:
                     denied.append(assuming.asked)
@@ -291,7 +291,7 @@ def _trace(
                 raise UnsupportedOperator("an operation", source, str(error)) from error
             if OF_ANOTHER_TRACE.search(str(error)):
                 raise UnsupportedOperator(EARLIER, source, KEPT) from error
-            if isinstance(error, OPEN):
+            if isinstance(error, DATA_DEPENDENT_ERRORS):
                 raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
             raise UnsupportedOperator("the training step", source, explain_error(error)) from error
 

@@ -30,7 +30,7 @@ def list_guesses(config: TrainingConfig, training: Trainable) -> Iterator[Guess]
     if config.arrangement and config.arrangement.recording.own_loop:
         return
     schedulers = _list_unstepped(config, training)
-    if schedulers and not config.interval.is_said:
+    if schedulers and not config.interval.is_explicit:
         names = " and ".join(type(scheduler).__name__ for scheduler in schedulers)
         yield Guess(
             f"steps {names} after every batch",

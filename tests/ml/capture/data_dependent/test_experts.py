@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.ml.capture.data_dependent.experts import LIBRARY, WAYS, ask_every_expert, asking_every_expert
+from solvent.ml.capture.data_dependent.experts import IMPLEMENTATIONS, LIBRARY, ask_every_expert, asking_every_expert
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.layer_cases import BOUND, CLASSES, STEPS, WIDTH, vectors
 
@@ -80,4 +80,4 @@ def test_without_the_library_nothing_is_replaced(monkeypatch: pytest.MonkeyPatch
     monkeypatch.delitem(sys.modules, LIBRARY, raising=False)
     with asking_every_expert():
         assert LIBRARY not in sys.modules
-    assert "auto" in WAYS
+    assert "auto" in IMPLEMENTATIONS
