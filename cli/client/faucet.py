@@ -60,10 +60,10 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
     """
     first, url = client.finalized_number() + 1, client.active_url
     for _ in range(MAX_REFERRALS):
-        with Client(url) as asked:
-            status = _read_status(asked)
-            if status["faucet"] and asked.genesis_hash() == client.genesis_hash():
-                hash_ = asked.call("faucet_request", to_ss58(account))
+        with Client(url) as remote:
+            status = _read_status(remote)
+            if status["faucet"] and remote.genesis_hash() == client.genesis_hash():
+                hash_ = remote.call("faucet_request", to_ss58(account))
                 grant = {"account": to_ss58(account), "amount": status["faucet"]["amount"], "hash": hash_}
                 return {**grant, "blockNumber": _wait_for(client, hash_, first)}
         if not status["url"]:

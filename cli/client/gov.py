@@ -8,7 +8,7 @@ from solvent.cli.client.gov_council import COMMANDS as OF_COUNCIL
 from solvent.cli.client.gov_output import Clock, print_after_call, print_proposal, print_referendum, print_voter
 from solvent.cli.client.gov_propose import propose, show_bound
 from solvent.cli.client.gov_treasury import COMMANDS as OF_TREASURY
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.commands import Group
 from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say
@@ -69,18 +69,18 @@ def status(url: str, as_json: bool) -> None:
     """List open referenda, queued proposals and the council's status."""
     with Client(url, patience=2.0) as client:
         clock = Clock(client)
-        votes = client.call("governance_referenda", 20)["items"]
-        waiting, council = client.call("governance_proposals"), client.call("governance_council")
-    running = [vote for vote in votes if vote["status"] in ("voting", "passed")]
+        referenda = client.call("governance_referenda", 20)["items"]
+        proposals, council = client.call("governance_proposals"), client.call("governance_council")
+    running = [referendum for referendum in referenda if referendum["status"] in ("voting", "passed")]
     if as_json:
-        print_json({**clock.status, "referenda": running, "waiting": waiting, "council": council})
+        print_json({**clock.status, "referenda": running, "waiting": proposals, "council": council})
         return
-    for vote in running:
-        print_referendum(clock, vote)
+    for referendum in running:
+        print_referendum(clock, referendum)
     if not running:
         say("No referendum is open")
-    for place, proposal in enumerate(waiting):
-        print_proposal(clock, proposal, place)
+    for rank, proposal in enumerate(proposals):
+        print_proposal(clock, proposal, rank)
     members = sum(candidate["isMember"] for candidate in council["accounts"])
     say(f"Council: {members} of {council['seats']} seats taken, next election {clock.until(council['termEnd'])}")
     if council["motions"]:
@@ -94,13 +94,13 @@ def status(url: str, as_json: bool) -> None:
 def show(url: str, as_json: bool, number: int) -> None:
     """Show referendum NUMBER: its proposal, tally and threshold."""
     with Client(url, patience=2.0) as client:
-        clock, vote = Clock(client), client.call("governance_referendum", number)
-    if vote is None:
+        clock, referendum = Clock(client), client.call("governance_referendum", number)
+    if referendum is None:
         fail(f"there is no referendum {number}; solvent gov status lists the open ones")
     if as_json:
-        print_json(vote)
+        print_json(referendum)
     else:
-        print_referendum(clock, vote)
+        print_referendum(clock, referendum)
 
 
 @command.command()
@@ -109,9 +109,9 @@ def show(url: str, as_json: bool, number: int) -> None:
 def parameters(url: str, as_json: bool) -> None:
     """List the parameters that governance can change, with their ranges."""
     with Client(url, patience=2.0) as client:
-        known = client.call("governance_parameters")
+        bounds = client.call("governance_parameters")
     if as_json:
-        print_json(known)
+        print_json(bounds)
         return
     rows = [
         (
@@ -121,7 +121,7 @@ def parameters(url: str, as_json: bool) -> None:
             show_bound(parameter, "highest"),
             parameter["words"],
         )
-        for parameter in known
+        for parameter in bounds
     ]
     print_table("", ("parameter", ">value", ">minimum", ">maximum", "description"), rows)
 
@@ -144,68 +144,68 @@ def account(url: str, as_json: bool, account: bytes) -> None:
 
 
 @command.command()
-@sending_options
+@tx_options
 @NUMBER
-def second(sending: Sending, number: int) -> None:
+def second(options: TxOptions, number: int) -> None:
     """Second proposal NUMBER with the same deposit as its proposer's."""
-    if sending.send("democracy", democracy.Back(number), f"a deposit for proposal {number}"):
-        with Client(sending.url, patience=2.0) as client:
-            for place, proposal in enumerate(client.call("governance_proposals")):
+    if options.send("democracy", democracy.Back(number), f"a deposit for proposal {number}"):
+        with Client(options.url, patience=2.0) as client:
+            for rank, proposal in enumerate(client.call("governance_proposals")):
                 if proposal["number"] == number:
-                    print_proposal(Clock(client), proposal, place)
-        print_after_call(sending)
+                    print_proposal(Clock(client), proposal, rank)
+        print_after_call(options)
 
 
 @command.command()
-@sending_options
+@tx_options
 @CONVICTION
 @NUMBER
 @click.argument("answer", type=click.Choice(("yes", "no")))
 @click.argument("amount", type=AMOUNT)
-def vote(sending: Sending, conviction: int, number: int, answer: str, amount: int) -> None:
+def vote(options: TxOptions, conviction: int, number: int, answer: str, amount: int) -> None:
     """Vote in referendum NUMBER with AMOUNT SOLV, replacing any earlier vote."""
-    with Client(sending.url, patience=2.0) as client:
+    with Client(options.url, patience=2.0) as client:
         clock = Clock(client)
-    if number >= clock.status["referenda"] and clock.status["proposals"] and not sending.as_json:
+    if number >= clock.status["referenda"] and clock.status["proposals"] and not options.as_json:
         launch = clock.until(clock.status["nextLaunch"])
         fail(f"referendum {number} has not started; the next one starts {launch}: see solvent gov status")
     args = democracy.Vote(number, answer == "yes", conviction, amount)
-    sending.send("democracy", args, f"a {answer} vote of {format_amount(amount)} in referendum {number}")
-    print_after_call(sending, number)
+    options.send("democracy", args, f"a {answer} vote of {format_amount(amount)} in referendum {number}")
+    print_after_call(options, number)
 
 
 @command.command(name="remove-vote")
-@sending_options
+@tx_options
 @NUMBER
-def remove_vote(sending: Sending, number: int) -> None:
+def remove_vote(options: TxOptions, number: int) -> None:
     """Remove your vote from referendum NUMBER while it is open."""
-    sending.send("democracy", democracy.TakeBack(number), f"the removal of the vote in referendum {number}")
-    print_after_call(sending, number)
+    options.send("democracy", democracy.TakeBack(number), f"the removal of the vote in referendum {number}")
+    print_after_call(options, number)
 
 
 @command.command()
-@sending_options
+@tx_options
 @CONVICTION
 @click.option("--to", required=True, type=ACCOUNT, help="Delegate to this account.")
 @click.argument("amount", type=AMOUNT)
-def delegate(sending: Sending, conviction: int, to: bytes, amount: int) -> None:
+def delegate(options: TxOptions, conviction: int, to: bytes, amount: int) -> None:
     """Delegate the voting power of AMOUNT SOLV to another account."""
     args = democracy.Delegate(to, conviction, amount)
-    sending.send("democracy", args, f"a delegation of {format_amount(amount)} to {to_ss58(to)}")
-    print_after_call(sending)
+    options.send("democracy", args, f"a delegation of {format_amount(amount)} to {to_ss58(to)}")
+    print_after_call(options)
 
 
 @command.command()
-@sending_options
-def undelegate(sending: Sending) -> None:
+@tx_options
+def undelegate(options: TxOptions) -> None:
     """End your delegation."""
-    sending.send("democracy", democracy.EndDelegation(), "the end of the delegation")
-    print_after_call(sending)
+    options.send("democracy", democracy.EndDelegation(), "the end of the delegation")
+    print_after_call(options)
 
 
 @command.command()
-@sending_options
-def unlock(sending: Sending) -> None:
+@tx_options
+def unlock(options: TxOptions) -> None:
     """Release expired voting locks."""
-    sending.send("democracy", democracy.Unlock(), "the request to release expired locks")
-    print_after_call(sending)
+    options.send("democracy", democracy.Unlock(), "the request to release expired locks")
+    print_after_call(options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from solvent.cli.client.gov_output import Clock, decide, print_after_call, print_motion
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount
 from solvent.client import Client
@@ -23,12 +23,12 @@ def council(url: str, as_json: bool) -> None:
     if as_json:
         print_json(document)
         return
-    places = {account: f"runner-up {place}" for place, account in enumerate(document.get("runnersUp", ()), 1)}
+    ranks = {account: f"runner-up {rank}" for rank, account in enumerate(document.get("runnersUp", ()), 1)}
     rows = [
         (
             entry["account"],
             show_amount(int(entry["support"])),
-            "member" if entry["isMember"] else places.get(entry["account"], ""),
+            "member" if entry["isMember"] else ranks.get(entry["account"], ""),
             "candidate" if entry["isCandidate"] else "",
         )
         for entry in document["accounts"]
@@ -44,28 +44,28 @@ def council(url: str, as_json: bool) -> None:
 
 
 @click.command(name="submit-candidacy")
-@sending_options
-def submit_candidacy(sending: Sending) -> None:
+@tx_options
+def submit_candidacy(options: TxOptions) -> None:
     """Become a candidate in every council election until you renounce that."""
-    sending.send("council", pallet.Stand(), "the candidacy")
-    print_after_call(sending)
+    options.send("council", pallet.Stand(), "the candidacy")
+    print_after_call(options)
 
 
 @click.command(name="renounce-candidacy")
-@sending_options
-def renounce_candidacy(sending: Sending) -> None:
+@tx_options
+def renounce_candidacy(options: TxOptions) -> None:
     """Withdraw your candidacy and leave the council."""
-    sending.send("council", pallet.Retire(), "the withdrawal of the candidacy")
-    print_after_call(sending)
+    options.send("council", pallet.Retire(), "the withdrawal of the candidacy")
+    print_after_call(options)
 
 
 @click.command(name="vote-council")
-@sending_options
+@tx_options
 @click.option(
     "--amount", type=AMOUNT, default="0", help="Back the ballot with this many SOLV. Required with CANDIDATES."
 )
 @click.argument("names", metavar="[CANDIDATES]...", nargs=-1, type=ACCOUNT)
-def vote_council(sending: Sending, amount: int, names: tuple[bytes, ...]) -> None:
+def vote_council(options: TxOptions, amount: int, names: tuple[bytes, ...]) -> None:
     """Vote for up to 16 CANDIDATES for the council; without any, withdraw the ballot.
 
     The amount is split equally among the candidates, and tokens that counted in an election stay locked for the term.
@@ -73,17 +73,17 @@ def vote_council(sending: Sending, amount: int, names: tuple[bytes, ...]) -> Non
     if bool(names) != bool(amount):
         fail("a ballot needs both candidates and --amount, as in solvent gov vote-council --amount 100 //Alice //Bob")
     what = f"a ballot for {len(names)} candidate(s)" if names else "the withdrawal of the ballot"
-    sending.send("council", pallet.Elect(names, amount), what)
-    print_after_call(sending)
+    options.send("council", pallet.Elect(names, amount), what)
+    print_after_call(options)
 
 
 @click.command(name="vote-motion")
-@sending_options
+@tx_options
 @click.argument("number", type=click.IntRange(0))
 @click.argument("answer", type=click.Choice(("yes", "no")))
-def vote_motion(sending: Sending, number: int, answer: str) -> None:
+def vote_motion(options: TxOptions, number: int, answer: str) -> None:
     """Vote on council motion NUMBER (members only)."""
-    decide(sending, pallet.Speak(number, answer == "yes"), f"a {answer} to motion {number}")
+    decide(options, pallet.Speak(number, answer == "yes"), f"a {answer} to motion {number}")
 
 
 COMMANDS = (council, submit_candidacy, renounce_candidacy, vote_council, vote_motion)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
-from solvent.cli.client.tx import Sending
+from solvent.cli.client.tx import TxOptions
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.client import Client, Outcome
 from solvent.runtime.crypto import to_ss58
@@ -17,8 +17,8 @@ from solvent.runtime.pallets.governance import FIGURES
 from solvent.runtime.pallets.governance.locks import CANDIDACY
 
 E = TypeVar("E")
-SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
-NEEDS = {
+TIME_UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
+THRESHOLDS = {
     "approve": "a supermajority that grows as turnout falls",
     "majority": "a simple majority",
     "object": "rejecting it takes a supermajority that grows as turnout falls",
@@ -40,7 +40,7 @@ class Clock:
     def span(self, blocks: int) -> str:
         """Format the approximate duration of a number of blocks."""
         seconds = blocks * self.milliseconds // 1_000
-        size, name = next((unit for unit in SPANS if seconds >= 2 * unit[0]), SPANS[-1])
+        size, name = next((unit for unit in TIME_UNITS if seconds >= 2 * unit[0]), TIME_UNITS[-1])
         count = (seconds + size // 2) // size
         return f"{count} {name}{'' if count == 1 else 's'}"
 
@@ -82,17 +82,17 @@ def print_referendum(clock: Clock, vote: dict[str, Any]) -> None:
         say("  No votes yet")
     if vote["status"] == "voting":
         ending = "would pass" if vote["carried"] else "would not pass"
-        say(f"  It {ending} now: it needs {share(vote['needed'])} approval ({NEEDS[vote['threshold']]})")
+        say(f"  It {ending} now: it needs {share(vote['needed'])} approval ({THRESHOLDS[vote['threshold']]})")
         say(f"  If it passes, it takes effect {clock.until(vote['effective'])}")
         if vote["decision"]["problem"]:
             say(f"  It would have no effect now: {vote['decision']['problem']}")
 
 
-def print_proposal(clock: Clock, proposal: dict[str, Any], place: int) -> None:
-    """Print a proposal that has ``place`` others ahead of it in the queue."""
-    order = f"queued behind {place}" if place else f"becomes a referendum {clock.until(clock.status['nextLaunch'])}"
-    behind = show_amount(int(proposal["total"]))
-    say(f"Proposal {proposal['number']}, {order}, backed with {behind}: {summary(proposal)}")
+def print_proposal(clock: Clock, proposal: dict[str, Any], rank: int) -> None:
+    """Print a proposal that has ``rank`` others ahead of it in the queue."""
+    order = f"queued behind {rank}" if rank else f"becomes a referendum {clock.until(clock.status['nextLaunch'])}"
+    backing = show_amount(int(proposal["total"]))
+    say(f"Proposal {proposal['number']}, {order}, backed with {backing}: {summary(proposal)}")
 
 
 def print_motion(client: Client, motion: dict[str, Any]) -> None:
@@ -106,13 +106,13 @@ def print_motion(client: Client, motion: dict[str, Any]) -> None:
                 pay = payment["pay"]
                 what += f", {format_amount(int(pay['amount']))} to {pay['to']} for: {pay['purpose']}"
     say(f"Motion {motion['number']}, ends {Clock(client).until(motion['end'])}: {what}")
-    how = f"{len(motion['ayes'])} for, {len(motion['nays'])} against, {motion['needed']} needed"
-    say(f"  {how}; members vote with solvent gov vote-motion {motion['number']} yes|no")
+    tally = f"{len(motion['ayes'])} for, {len(motion['nays'])} against, {motion['needed']} needed"
+    say(f"  {tally}; members vote with solvent gov vote-motion {motion['number']} yes|no")
 
 
-def decide(sending: Sending, args: Move | Speak, what: str) -> None:
+def decide(options: TxOptions, args: Move | Speak, what: str) -> None:
     """Send a council member's motion or vote, and print the motion's tally or result."""
-    outcome = sending.send("council", args, what)
+    outcome = options.send("council", args, what)
     if outcome is None:
         return
     for ended in events_of(outcome, MotionEnded):
@@ -121,7 +121,7 @@ def decide(sending: Sending, args: Move | Speak, what: str) -> None:
         )
         say(f"Motion {ended.motion} was {result}; {ended.ayes} of {ended.seats} seats voted for it")
     number = args.motion if isinstance(args, Speak) else next(events_of(outcome, Moved)).motion
-    with Client(sending.url, patience=2.0) as client:
+    with Client(options.url, patience=2.0) as client:
         for begun in events_of(outcome, ReferendumBegan):
             print_referendum(Clock(client), client.call("governance_referendum", begun.referendum))
         for motion in client.call("governance_council")["motions"]:
@@ -129,14 +129,14 @@ def decide(sending: Sending, args: Move | Speak, what: str) -> None:
                 print_motion(client, motion)
 
 
-def print_after_call(sending: Sending, referendum: int | None = None) -> None:
+def print_after_call(options: TxOptions, referendum: int | None = None) -> None:
     """Print the sender's votes and locks after a call, and the ``referendum`` that it voted in."""
-    if sending.as_json or not sending.wait:
+    if options.as_json or not options.wait:
         return
-    with Client(sending.url, patience=2.0) as client:
+    with Client(options.url, patience=2.0) as client:
         if referendum is not None:
             print_referendum(Clock(client), client.call("governance_referendum", referendum))
-        print_voter(client, client.call("governance_voter", to_ss58(sending.account)))
+        print_voter(client, client.call("governance_voter", to_ss58(options.account)))
 
 
 def print_voter(client: Client, voter: dict[str, Any]) -> None:
@@ -148,8 +148,8 @@ def print_voter(client: Client, voter: dict[str, Any]) -> None:
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
         free = f"unlocks {clock.span(blocks)} after" if blocks else "unlocks with"
-        trusted = format_amount(int(voter["delegated"]))
-        say(f"  {trusted} delegated to {voter['delegate']}: {free} solvent gov undelegate")
+        delegated = format_amount(int(voter["delegated"]))
+        say(f"  {delegated} delegated to {voter['delegate']}: {free} solvent gov undelegate")
     if int(voter["trusted"]):
         say(f"  Also votes with {format_amount(int(voter['trusted']))} delegated by others")
     for vote in voter["votes"]:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from solvent.cli.client.gov_output import Clock, decide, events_of
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.commands import Group
 from solvent.cli.options import combine, gather, renamed_option
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say, show_amount
@@ -32,10 +32,10 @@ class Route:
     urgent: bool
 
 
-way_options = combine(
-    sending_options,
+route_options = combine(
+    tx_options,
     gather(
-        "way",
+        "route",
         Route,
         click.option(
             "--deposit", type=AMOUNT, help="Deposit this many SOLV until the referendum starts. Default: the minimum."
@@ -75,59 +75,59 @@ def propose() -> None:
     """
 
 
-def submit_proposal(sending: Sending, way: Route, decision: Decision) -> None:
+def submit_proposal(options: TxOptions, route: Route, decision: Decision) -> None:
     """Print what a decision would change, and propose it."""
-    with Client(sending.url, patience=2.0) as client:
+    with Client(options.url, patience=2.0) as client:
         clock = Clock(client)
         preview = client.call("governance_preview", "0x" + encode(decision).hex())
         minimum_deposit = client.read(governance.FIGURES).proposal_deposit
         treasury_balance = int(client.call("governance_treasury")["balance"]) if isinstance(decision, Pay) else 0
     if preview["problem"]:
         fail(f"invalid proposal: {preview['problem']}")
-    if not sending.as_json:
+    if not options.as_json:
         say(f"Proposes {preview['summary']}")
         if isinstance(decision, Pay) and treasury_balance < total(decision):
             say(f"The treasury has only {format_amount(treasury_balance)}; it pays each installment when it has enough")
-    if way.by_council:
-        decide(sending, council.Move(council.PutToVote(decision, way.urgent)), "the motion")
+    if route.by_council:
+        decide(options, council.Move(council.PutToVote(decision, route.urgent)), "the motion")
         return
-    if way.urgent:
+    if route.urgent:
         raise click.UsageError("--urgent requires --council")
-    deposit = way.deposit or minimum_deposit
+    deposit = route.deposit or minimum_deposit
     if deposit < minimum_deposit:
         fail(
             f"a deposit of {format_amount(deposit)} is too small: the minimum for --deposit is "
             f"{show_amount(minimum_deposit, 'up')}"
         )
-    outcome = sending.send(
+    outcome = options.send(
         "democracy", democracy.Propose(decision, deposit), f"the proposal with a deposit of {format_amount(deposit)}"
     )
-    for made in events_of(outcome, Proposed):
-        say(f"Created proposal {made.proposal}; others can second it with solvent gov second {made.proposal}")
+    for proposed in events_of(outcome, Proposed):
+        say(f"Created proposal {proposed.proposal}; others can second it with solvent gov second {proposed.proposal}")
         launch = clock.until(clock.status["nextLaunch"])
         say(f"The proposal with the most backing becomes a referendum {launch}, and its deposits are returned")
 
 
 @propose.command(name="set")
-@way_options
+@route_options
 @click.argument("changes", nargs=-1, required=True, metavar="GROUP.NAME=VALUE...")
-def set_(sending: Sending, way: Route, changes: Sequence[str]) -> None:
+def set_(options: TxOptions, route: Route, changes: Sequence[str]) -> None:
     """Propose to change parameters, in the units that `solvent gov parameters` shows."""
-    with Client(sending.url, patience=2.0) as client:
-        known = {f"{bound['group']}.{bound['name']}": bound for bound in client.call("governance_parameters")}
+    with Client(options.url, patience=2.0) as client:
+        bounds = {f"{bound['group']}.{bound['name']}": bound for bound in client.call("governance_parameters")}
     parsed = []
     groups = set[str]()
     for text in changes:
         name, _, value = text.partition("=")
-        if name not in known:
+        if name not in bounds:
             fail(f"governance cannot change {name!r}; solvent gov parameters lists what it can change")
         if not value:
-            fail(f"{name} is {known[name]['shown']}; give the new value as {name}=VALUE")
-        groups.add(known[name]["group"])
-        parsed.append(Change(known[name]["name"], parse_value(known[name], value)))
+            fail(f"{name} is {bounds[name]['shown']}; give the new value as {name}=VALUE")
+        groups.add(bounds[name]["group"])
+        parsed.append(Change(bounds[name]["name"], parse_value(bounds[name], value)))
     if len(groups) > 1:
         fail(f"a proposal can change only one group, not {' and '.join(sorted(groups))}: submit one for each")
-    submit_proposal(sending, way, democracy.SetParameters(groups.pop(), tuple(parsed)))
+    submit_proposal(options, route, democracy.SetParameters(groups.pop(), tuple(parsed)))
 
 
 def parse_value(bound: dict[str, Any], text: str) -> int:
@@ -149,24 +149,24 @@ def show_bound(bound: dict[str, str], name: str) -> str:
 
 
 @propose.command(name="pay")
-@way_options
+@route_options
 @click.option("--to", required=True, type=ACCOUNT, help="Pay this address, or a development account such as //Bob.")
 @payment_options
 @click.argument("amount", type=AMOUNT)
-def pay(sending: Sending, way: Route, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
+def pay(options: TxOptions, route: Route, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
     """Propose a treasury payment of AMOUNT SOLV."""
-    submit_proposal(sending, way, payment_of(to, purpose, amount, parts, every))
+    submit_proposal(options, route, payment_of(to, purpose, amount, parts, every))
 
 
 def payment_of(to: bytes, purpose: str, amount: int, count: int, every: int) -> Pay:
     """Split a payment into equal installments; the first gets the remainder."""
     instalment = amount // count
-    sums = (amount - instalment * (count - 1), *(instalment for _ in range(count - 1)))
-    return Pay(to, tuple(Part(due, place * every) for place, due in enumerate(sums)), purpose)
+    amounts = (amount - instalment * (count - 1), *(instalment for _ in range(count - 1)))
+    return Pay(to, tuple(Part(due, index * every) for index, due in enumerate(amounts)), purpose)
 
 
 @propose.command()
-@way_options
+@route_options
 @click.option(
     "--from-block",
     "height",
@@ -175,25 +175,25 @@ def payment_of(to: bytes, purpose: str, amount: int, count: int, every: int) -> 
     help="Upgrade no earlier than this block. Default: as soon as possible.",
 )
 @click.argument("version", type=click.IntRange(2))
-def upgrade(sending: Sending, way: Route, height: int, version: int) -> None:
+def upgrade(options: TxOptions, route: Route, height: int, version: int) -> None:
     """Propose a runtime upgrade to VERSION.
 
     `solvent upgrade` shows the current version. On a development or test chain that runs version 2 or later,
     VERSION 3 rehearses an upgrade and changes no rule.
     """
-    with Client(sending.url, patience=2.0) as client:
+    with Client(options.url, patience=2.0) as client:
         is_skipping = version == next_version(REHEARSED) and client.read(system.RUNTIME_VERSION) == REHEARSED
         if is_skipping and client.read(system.PARAMETERS).preset in system.REHEARSING:
             fail(
                 f"runtime version {REHEARSED} allows a vote only for version {system.REHEARSAL}, which is a rehearsal "
                 f"on this network: propose upgrade {system.REHEARSAL} first, and upgrade {version} once that is enacted"
             )
-    submit_proposal(sending, way, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
+    submit_proposal(options, route, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
 
 
 @propose.command()
-@way_options
+@route_options
 @click.argument("number", type=click.IntRange(0))
-def cancel(sending: Sending, way: Route, number: int) -> None:
+def cancel(options: TxOptions, route: Route, number: int) -> None:
     """Propose to cancel referendum NUMBER."""
-    submit_proposal(sending, way, democracy.CancelReferendum(number))
+    submit_proposal(options, route, democracy.CancelReferendum(number))

@@ -6,7 +6,7 @@ import click
 
 from solvent.cli.client.gov_output import Clock, decide, events_of
 from solvent.cli.client.gov_propose import payment_of, payment_options
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.commands import Command
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say, show_amount
@@ -55,52 +55,52 @@ def treasury(url: str, as_json: bool) -> None:
 
 
 @click.command(name="request-payment", cls=Command)
-@sending_options
+@tx_options
 @click.option("--to", type=ACCOUNT, help="Pay this account. Default: the sender.")
 @payment_options
 @click.argument("amount", type=AMOUNT)
-def request_payment(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int, amount: int) -> None:
+def request_payment(options: TxOptions, to: bytes | None, purpose: str, parts: int, every: int, amount: int) -> None:
     """Request a treasury payment of AMOUNT SOLV from the council.
 
     This holds a bond (by default 5% of AMOUNT, with a minimum), which is lost if the council rejects the request.
     """
-    payment = payment_of(to or sending.account, purpose, amount, parts, every)
+    payment = payment_of(to or options.account, purpose, amount, parts, every)
     what = f"the request for {format_amount(amount)} to {to_ss58(payment.to)}"
-    for asked in events_of(sending.send("payments", payments.Ask(payment), what), payments.PaymentAsked):
-        say(f"Created request {asked.request}; the council decides with solvent gov approve {asked.request}, or reject")
-        say(f"A bond of {format_amount(asked.bond)} is held until then, and lost if it is rejected")
-        with Client(sending.url, patience=2.0) as client:
+    for event in events_of(options.send("payments", payments.Ask(payment), what), payments.PaymentAsked):
+        say(f"Created request {event.request}; the council decides with solvent gov approve {event.request}, or reject")
+        say(f"A bond of {format_amount(event.bond)} is held until then, and lost if it is rejected")
+        with Client(options.url, patience=2.0) as client:
             budget = client.call("governance_treasury").get("councilBudget")
         if budget is not None and amount > int(budget):
             say(f"The council may approve only {show_amount(int(budget), 'down')} more in this spend period")
-            say(f"For a referendum instead: solvent gov withdraw {asked.request}, then solvent gov propose pay")
+            say(f"For a referendum instead: solvent gov withdraw {event.request}, then solvent gov propose pay")
 
 
 @click.command()
-@sending_options
+@tx_options
 @NUMBER
-def withdraw(sending: Sending, number: int) -> None:
+def withdraw(options: TxOptions, number: int) -> None:
     """Withdraw payment request NUMBER and get the bond back.
 
     This is not possible while the council votes on it.
     """
-    sending.send("payments", payments.Withdraw(number), f"the withdrawal of request {number}")
+    options.send("payments", payments.Withdraw(number), f"the withdrawal of request {number}")
 
 
 @click.command()
-@sending_options
+@tx_options
 @NUMBER
-def approve(sending: Sending, number: int) -> None:
+def approve(options: TxOptions, number: int) -> None:
     """Move to approve payment request NUMBER (council members only)."""
-    decide(sending, council.Move(council.ApprovePayment(number)), f"the motion to approve payment {number}")
+    decide(options, council.Move(council.ApprovePayment(number)), f"the motion to approve payment {number}")
 
 
 @click.command()
-@sending_options
+@tx_options
 @NUMBER
-def reject(sending: Sending, number: int) -> None:
+def reject(options: TxOptions, number: int) -> None:
     """Move to reject payment request NUMBER and slash its bond (council members only)."""
-    decide(sending, council.Move(council.RejectPayment(number)), f"the motion to reject payment {number}")
+    decide(options, council.Move(council.RejectPayment(number)), f"the motion to reject payment {number}")
 
 
 COMMANDS = (treasury, request_payment, withdraw, approve, reject)

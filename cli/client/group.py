@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.commands import Group
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, fail, print_json, print_table, say
@@ -32,45 +32,45 @@ def command() -> None:
 
 @command.command()
 @GROUP
-@sending_options
-def create(group: str, sending: Sending) -> None:
+@tx_options
+def create(group: str, options: TxOptions) -> None:
     """Create GROUP, for a deposit of 1 SOLV.
 
     A name consists of lowercase letters, digits, dots and hyphens.
     """
-    sending.send("groups", groups.Create(group), f"the group {group!r}")
+    options.send("groups", groups.Create(group), f"the group {group!r}")
 
 
 @command.command()
 @GROUP
-@sending_options
-def join(group: str, sending: Sending) -> None:
+@tx_options
+def join(group: str, options: TxOptions) -> None:
     """Request to join GROUP. A deposit of 1 SOLV is held until the owner decides."""
-    sending.send("groups", groups.Ask(group), f"the request to join {group!r}")
+    options.send("groups", groups.Ask(group), f"the request to join {group!r}")
 
 
 @command.command()
 @GROUP
 @click.argument("account", type=ACCOUNT)
-@sending_options
-def add(group: str, account: bytes, sending: Sending) -> None:
+@tx_options
+def add(group: str, account: bytes, options: TxOptions) -> None:
     """Add ACCOUNT to a GROUP that you own, with or without its request."""
-    sending.send("groups", groups.Admit(group, account), f"a new member of {group!r}")
+    options.send("groups", groups.Admit(group, account), f"a new member of {group!r}")
 
 
 @command.command()
 @GROUP
 @click.argument("account", type=ACCOUNT)
-@sending_options
-def remove(group: str, account: bytes, sending: Sending) -> None:
+@tx_options
+def remove(group: str, account: bytes, options: TxOptions) -> None:
     """Remove ACCOUNT from a GROUP that you own, or reject its request.
 
     Your open tasks for GROUP get new keys, except those that ACCOUNT is auditing. Other submitters' tasks get new keys
     when those submitters next follow or submit a task.
     """
-    sending.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
-    if sending.wait:
-        _rekey(group, sending.secret_key, sending.url, sending.as_json, spares_audits=True)
+    options.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
+    if options.wait:
+        _rekey(group, options.secret_key, options.url, options.as_json, spares_audits=True)
 
 
 @command.command()
@@ -96,7 +96,7 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
         exposed = list(find_exposed(client, group, account_of(secret_key)))
         for task, leavers in exposed:
             if spares_audits and is_audited_by(client, task, leavers):
-                told = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"
+                note = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"
             else:
                 try:
                     change_keys(client, secret_key, task, leavers)
@@ -105,9 +105,9 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
                         raise
                     failures.append(f"Task 0x{task.hex()}: {error}")
                     continue
-                told = "has a new key for the remaining members"
+                note = "has a new key for the remaining members"
             if not is_quiet:
-                say(f"Task 0x{task.hex()} {told}.")
+                say(f"Task 0x{task.hex()} {note}.")
         deserted = list(find_without_workers(client, group, account_of(secret_key)))
     if not is_quiet:
         for task in deserted:
@@ -122,22 +122,22 @@ def _rekey(group: str, secret_key: bytes, url: str, is_quiet: bool = False, spar
 
 @command.command()
 @GROUP
-@sending_options
-def leave(group: str, sending: Sending) -> None:
+@tx_options
+def leave(group: str, options: TxOptions) -> None:
     """Leave GROUP, or withdraw your request to join it."""
-    sending.send("groups", groups.Remove(group, sending.account), f"the request to leave {group!r}")
+    options.send("groups", groups.Remove(group, options.account), f"the request to leave {group!r}")
 
 
 @command.command()
 @GROUP
-@sending_options
-def delete(group: str, sending: Sending) -> None:
+@tx_options
+def delete(group: str, options: TxOptions) -> None:
     """Delete a GROUP that you own, and get the deposit back.
 
     Anybody can then take its name, and read what is submitted for it from a machine that has not recorded you as its
     owner. While a script may still name GROUP, remove its members instead.
     """
-    sending.send("groups", groups.Disband(group), f"the deletion of {group!r}")
+    options.send("groups", groups.Disband(group), f"the deletion of {group!r}")
 
 
 @command.command()
@@ -148,7 +148,7 @@ def show(group: str | None, url: str, as_json: bool) -> None:
     """List all groups, or the members and join requests of GROUP."""
     with Client(url, patience=2.0) as client:
         all_groups = dict(client.items(groups.GROUPS))
-        asking = [request_key for request_key, _ in client.items(groups.REQUESTS)]
+        requests = [request_key for request_key, _ in client.items(groups.REQUESTS)]
     if group is not None and group not in all_groups:
         fail(f"there is no group {group!r}; solvent group show lists all")
     documents = [
@@ -156,7 +156,7 @@ def show(group: str | None, url: str, as_json: bool) -> None:
             "group": name,
             "owner": to_ss58(record.owner),
             "members": [to_ss58(who) for who in record.members],
-            "asking": [to_ss58(request.account) for request in asking if request.group == name],
+            "asking": [to_ss58(request.account) for request in requests if request.group == name],
         }
         for name, record in sorted(all_groups.items())
         if group in (None, name)

@@ -29,10 +29,10 @@ def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
     with Client(url) as client:
         own = parse_invitation(client.active_url)
     genesis = fetch_genesis(own)
-    hash_, danger = compute_genesis_hash(genesis), describe_known_keys(genesis)
+    hash_, warning = compute_genesis_hash(genesis), describe_known_keys(genesis)
     invitation = Invitation((public_url or own).url, hash_)
-    if danger:
-        warn(danger)
+    if warning:
+        warn(warning)
     if public_url is None and _is_local_name(host := urlsplit(own.url).hostname or ""):
         warn(
             f"this URL works only where the name {host} resolves; for other machines, run solvent invite PUBLIC_URL. "
@@ -40,7 +40,7 @@ def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
             "docker-compose.public.yml"
         )
     if as_json:
-        print_json({"url": str(invitation), "genesisHash": "0x" + hash_.hex(), "hasKnownKeys": bool(danger)})
+        print_json({"url": str(invitation), "genesisHash": "0x" + hash_.hex(), "hasKnownKeys": bool(warning)})
     else:
         say(str(invitation))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say, warn
 from solvent.cli.paths import UserPath
@@ -62,7 +62,7 @@ def command() -> None:
     is_flag=True,
     help="If the chain has no proxies yet, write the account's own secret to --out instead of failing. For scripts.",
 )
-@sending_options
+@tx_options
 def add(
     key: bytes | None,
     kind: str,
@@ -70,31 +70,31 @@ def add(
     out: Path | None,
     bonds: tuple[tuple[str, int], ...],
     or_own_key: bool,
-    sending: Sending,
+    options: TxOptions,
 ) -> None:
     """Add a proxy for a deposit of 0.1 SOLV, or change its cap. Give its address as KEY, or generate it with --out."""
     if (key is None) == (out is None):
         raise click.UsageError("give either the proxy's address as KEY, or --out FILE to generate a key")
-    if isinstance(sending.secret_key, ProxySeed):
+    if isinstance(options.secret_key, ProxySeed):
         fail("a proxy cannot add proxies; give the account's own secret as --from")
-    with Client(sending.url) as client:
+    with Client(options.url) as client:
         _await_head(client)
         try:
             require_proxies(client)
         except BadArgument as error:
             if not or_own_key or out is None:
                 raise
-            _write_own_key(out, sending.secret_key, str(error))
+            _write_own_key(out, options.secret_key, str(error))
             return
-        bonding = [("workers", call) for role, bond in bonds for call in _raise_bond(client, sending, role, bond)]
-        active_keys = [listed.key for listed in client.read(caps.PROXIES, sending.account) or ()]
-    if or_own_key and out is not None and out.exists() and read_secret(f"@{out}") == sending.secret_key:
+        bonding = [("workers", call) for role, bond in bonds for call in _raise_bond(client, options, role, bond)]
+        active_keys = [listed.key for listed in client.read(caps.PROXIES, options.account) or ()]
+    if or_own_key and out is not None and out.exists() and read_secret(f"@{out}") == options.secret_key:
         _write_own_key(
-            out, sending.secret_key, "the chain has proxies now; delete the copy of the account's key to get one"
+            out, options.secret_key, "the chain has proxies now; delete the copy of the account's key to get one"
         )
         return
     is_reused = out is not None and out.exists()
-    adding = proxy.AddProxy(key or _open_key(Path(out or ""), sending), kind, cap)
+    adding = proxy.AddProxy(key or _open_key(Path(out or ""), options), kind, cap)
     if is_reused and adding.key not in active_keys:
         # The chain does not distinguish a revoked key from one whose first addition failed.
         warn(
@@ -103,9 +103,9 @@ def add(
         )
     what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {format_amount(cap)}"
     call = batch_all(*bonding, ("proxy", adding)) if bonding else adding
-    if sending.send("utility" if bonding else "proxy", call, what) is not None:
-        secret = f"@{out}" if out else f"{PROXY_PREFIX}{to_ss58(sending.account)}:SECRET"
-        say(f"It signs for {to_ss58(sending.account)} with --from {secret}")
+    if options.send("utility" if bonding else "proxy", call, what) is not None:
+        secret = f"@{out}" if out else f"{PROXY_PREFIX}{to_ss58(options.account)}:SECRET"
+        say(f"It signs for {to_ss58(options.account)} with --from {secret}")
 
 
 def _await_head(client: Client) -> None:
@@ -117,21 +117,21 @@ def _await_head(client: Client) -> None:
         time.sleep(0.2)
 
 
-def _raise_bond(client: Client, sending: Sending, role: str, bond: int) -> list[Record]:
+def _raise_bond(client: Client, options: TxOptions, role: str, bond: int) -> list[Record]:
     """Return the call that raises a bond, if any. A new worker stays paused until its program sets an ask."""
-    known: workers.Worker | None = client.read(workers.WORKERS, (sending.account, role))
-    if known is None:
+    worker: workers.Worker | None = client.read(workers.WORKERS, (options.account, role))
+    if worker is None:
         return [workers.Register(role, bond, 1, 0)]
-    return [workers.BondMore(role, bond - known.bond)] if bond > known.bond else []
+    return [workers.BondMore(role, bond - worker.bond)] if bond > worker.bond else []
 
 
-def _open_key(path: Path, sending: Sending) -> bytes:
+def _open_key(path: Path, options: TxOptions) -> bytes:
     """Return the proxy key in a file, which is written before the chain learns of the key."""
     if not path.exists():
-        _write_secret(path, f"{PROXY_PREFIX}{to_ss58(sending.account)}:0x{secrets.token_hex(32)}")
+        _write_secret(path, f"{PROXY_PREFIX}{to_ss58(options.account)}:0x{secrets.token_hex(32)}")
     secret_key = read_secret(f"@{path}")
-    if not isinstance(secret_key, ProxySeed) or secret_key.account != sending.account:
-        fail(f"{path} exists and holds no proxy of {to_ss58(sending.account)}; choose another --out")
+    if not isinstance(secret_key, ProxySeed) or secret_key.account != options.account:
+        fail(f"{path} exists and holds no proxy of {to_ss58(options.account)}; choose another --out")
     return public_key(secret_key)
 
 
@@ -174,19 +174,19 @@ def list_proxies(account: bytes, url: str, as_json: bool) -> None:
 
 @command.command()
 @click.argument("key", type=ACCOUNT)
-@sending_options
-def remove(key: bytes, sending: Sending) -> None:
+@tx_options
+def remove(key: bytes, options: TxOptions) -> None:
     """Revoke the proxy KEY, for no fee.
 
     Revoking a worker proxy pauses the account's asks. Its running jobs keep their deadlines: finish them with a new
     proxy or the account's own key. Only KEY can finish accepted audits, or reveal challenges and bets: unless it is
     stolen, let them end first.
     """
-    with Client(sending.url) as client:
+    with Client(options.url) as client:
         require_proxies(client)
-        records = [client.read(workers.WORKERS, (sending.account, role)) for role in workers.ROLES]
-        is_worker = find_worker_key(client, sending.account) == key
-    outcome = sending.send("proxy", proxy.RemoveProxy(key), f"the removal of the proxy {to_ss58(key)}")
+        records = [client.read(workers.WORKERS, (options.account, role)) for role in workers.ROLES]
+        is_worker = find_worker_key(client, options.account) == key
+    outcome = options.send("proxy", proxy.RemoveProxy(key), f"the removal of the proxy {to_ss58(key)}")
     if outcome is not None and is_worker:
         jobs = sum(len(record.jobs) for record in records if record is not None)
         advice = f" Running jobs: {jobs}. Start the worker with another key before their deadlines." if jobs else ""

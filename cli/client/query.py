@@ -167,13 +167,13 @@ def find_block(client: Client, block: str | None) -> str:
     """Return the hash of a block given by number or hash, or of the best block. Exits if it is unknown."""
     if block is not None and re.fullmatch("0x[0-9a-fA-F]{64}", block):
         hash_ = block
-        known = client.call("chain_getHeader", hash_) is not None
+        is_known = client.call("chain_getHeader", hash_) is not None
     elif block is None or block.isdecimal():
         hash_ = client.call("chain_getBlockHash", None if block is None else int(block))
-        known = hash_ is not None
+        is_known = hash_ is not None
     else:
         raise click.UsageError(f"{block!r} is neither a block number nor a hash (0x and 64 hex digits)")
-    if not known:
+    if not is_known:
         fail(f"there is no block {block} on this node")
     return str(hash_)
 

@@ -154,13 +154,13 @@ def _count_open_audits(client: Client, account: bytes) -> int:
 
 def _wait_until_synced(client: Client) -> None:
     """Wait for a recent finalized block: an older state would make funded accounts look empty."""
-    is_told = False
+    is_reported = False
     while True:
         with suppress(NodeUnreachable):
             if time.time() - client.read(timestamp.NOW, at=client.finalized_hash()) / 1000 < FRESH_SECONDS:
                 return
-        if not is_told:
-            is_told = True
+        if not is_reported:
+            is_reported = True
             _report(f"Waiting until a node at {client.url} answers and has synced ...")
         time.sleep(POLL_SECONDS)
 
@@ -240,15 +240,15 @@ def validator(key: Path | None, suri: str | None, url: str, as_json: bool, stake
     with Client(url) as client:
         setup = AccountSetup(client, _choose_key(key, suri))
         address, keys = to_ss58(setup.account), client.read(session.KEYS, setup.account)
-        made = None  # first, so that nothing is staked through a node that cannot validate
+        new_keys = None  # first, so that nothing is staked through a node that cannot validate
         if keys is None or not client.call("author_hasKey", "0x" + keys.key.hex()):
-            made = client.call("author_rotateKeysWithOwner", address)
+            new_keys = client.call("author_rotateKeysWithOwner", address)
         if client.read(staking.LEDGERS, setup.account) is None:
             amount = stake or client.read(system.PARAMETERS).consensus.minimum_stake
             setup.fund(amount, "the stake")
             setup.send("staking", staking.Bond(amount), f"Staked {format_amount(amount)}.")
-        if made is not None:
-            public, proof = bytes_of_hex(made["keys"]), bytes_of_hex(made["proof"])
+        if new_keys is not None:
+            public, proof = bytes_of_hex(new_keys["keys"]), bytes_of_hex(new_keys["proof"])
             setup.send("session", session.SetKeys(public, proof), f"Registered the session key {to_ss58(public)}.")
         if setup.account not in client.read(staking.CANDIDATES):
             setup.send("staking", staking.Validate(), "Became a candidate for the next election.")

@@ -25,7 +25,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system
 
-TOO_POOR = balances.InsufficientBalance.__name__
+LOW_BALANCE = balances.InsufficientBalance.__name__
 RESTART_SECONDS = 60.0
 """How long a node that has answered may be away. Giving up sooner would leave open whether the call is executed."""
 FINALITY_SECONDS, FINALITY_POLL_SECONDS = 20.0, 0.25
@@ -37,7 +37,7 @@ def command() -> None:
 
 
 @dataclass(frozen=True)
-class Sending:
+class TxOptions:
     """The options of every transaction: the signer, the tip, the node and the output mode."""
 
     suri: str
@@ -97,17 +97,17 @@ class Sending:
         """Check the balance, because not every node does dry runs."""
         free = (client.read(balances.ACCOUNTS, self.account) or balances.EMPTY).free
         if spent and spent + self.tip >= free:
-            short = Failure(
-                "balances", TOO_POOR, f"{spent + self.tip} units plus a fee are needed, but {free} are free"
+            failure = Failure(
+                "balances", LOW_BALANCE, f"{spent + self.tip} units plus a fee are needed, but {free} are free"
             )
-            self._refuse(short, self._find_shortage(client, spent))
+            self._refuse(failure, self._find_shortage(client, spent))
 
     def _submit(self, client: Client, pallet: str, args: Record, spent: int) -> Submitted:
         try:
             submitted: Submitted = send(client, self.secret_key, pallet, args, tip=self.tip)
             return submitted
         except WouldFail as error:
-            self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == TOO_POOR else "")
+            self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == LOW_BALANCE else "")
         except SubmissionRefused as error:
             if error.reason == "unaffordable":
                 require_balance(client, self.account, spent + self.tip, "this call")
@@ -118,17 +118,17 @@ class Sending:
         try:
             require_balance(client, self.account, spent + self.tip, "this call")
         except InsufficientBalance as error:
-            return f"balances.{TOO_POOR}: {error}" if spent else ""
+            return f"balances.{LOW_BALANCE}: {error}" if spent else ""
         return ""
 
-    def _refuse(self, refusal: Failure, words: str) -> NoReturn:
-        """Exit because the call would fail, printing ``words`` or else the chain's error."""
+    def _refuse(self, failure: Failure, message: str) -> NoReturn:
+        """Exit because the call would fail, printing ``message`` or else the chain's error."""
         if not self.as_json:
-            if not words and refusal.code == TOO_POOR:
-                words = f"{describe_failure(refusal)}: send the rest to {to_ss58(self.account)}"
-            fail(f"{words or describe_failure(refusal)} (nothing was sent, and no fee paid)")
+            if not message and failure.code == LOW_BALANCE:
+                message = f"{describe_failure(failure)}: send the rest to {to_ss58(self.account)}"
+            fail(f"{message or describe_failure(failure)} (nothing was sent, and no fee paid)")
         unsent = {"hash": None, "nonce": None, "blockNumber": None, "blockHash": None, "index": None}
-        print_json({**unsent, "ok": False, "fee": "0", "error": _document(refusal), "events": []})
+        print_json({**unsent, "ok": False, "fee": "0", "error": _document(failure), "events": []})
         click.get_current_context().exit(1)
 
 
@@ -159,9 +159,9 @@ def _identify(submitted: Submitted) -> dict[str, Any]:
     return {"hash": "0x" + submitted.hash.hex(), "nonce": submitted.nonce}
 
 
-sending_options = gather(
-    "sending",
-    Sending,
+tx_options = gather(
+    "options",
+    TxOptions,
     signer_option("Sign with this account."),
     click.option(
         "--tip",
@@ -177,42 +177,42 @@ sending_options = gather(
     NODE_URL,
     JSON,
 )
-"""Adds the options, and hands them to the command as ``sending``."""
+"""Adds the options, and hands them to the command as ``options``."""
 
 
 @command.command()
-@sending_options
+@tx_options
 @click.option(
     "--to", "to", required=True, type=ACCOUNT, help="Send to this address, or a development account such as //Bob."
 )
 @click.option("--keep-alive", is_flag=True, help="Fail if the sender would fall below the existential deposit.")
 @click.argument("amount", type=AMOUNT)
-def transfer(sending: Sending, to: bytes, keep_alive: bool, amount: int) -> None:
+def transfer(options: TxOptions, to: bytes, keep_alive: bool, amount: int) -> None:
     """Send AMOUNT SOLV to an account."""
     warn_if_unspendable(to)
     args = balances.TransferKeepAlive(to, amount) if keep_alive else balances.Transfer(to, amount)
-    sending.send("balances", args, f"{format_amount(amount)} to {to_ss58(to)}", amount)
+    options.send("balances", args, f"{format_amount(amount)} to {to_ss58(to)}", amount)
 
 
 @command.command(name="transfer-all")
-@sending_options
+@tx_options
 @click.option(
     "--to", "to", required=True, type=ACCOUNT, help="Send to this address, or a development account such as //Bob."
 )
 @click.option("--keep-alive", is_flag=True, help="Leave the existential deposit, so that the account is not removed.")
-def transfer_all(sending: Sending, to: bytes, keep_alive: bool) -> None:
+def transfer_all(options: TxOptions, to: bytes, keep_alive: bool) -> None:
     """Send the whole free balance to an account."""
     warn_if_unspendable(to)
     args = balances.TransferAll(to, keep_alive)
-    sending.send("balances", args, f"everything to {to_ss58(to)}")
+    options.send("balances", args, f"everything to {to_ss58(to)}")
 
 
 @command.command()
-@sending_options
+@tx_options
 @click.argument("text")
-def remark(sending: Sending, text: str) -> None:
+def remark(options: TxOptions, text: str) -> None:
     """Record TEXT on chain as a remark, which has no other effect."""
-    sending.send("system", system.Remark(text.encode()), "a remark")
+    options.send("system", system.Remark(text.encode()), "a remark")
 
 
 def describe(outcome: Outcome) -> dict[str, Any]:

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from solvent.cli.client.tx import Sending, sending_options
+from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.client.validator_memory import export_command, import_command
 from solvent.cli.commands import Group
 from solvent.cli.node.validating import ask_password
@@ -35,52 +35,52 @@ command.add_command(import_command)
 
 
 @command.command()
-@sending_options
+@tx_options
 @click.argument("amount", type=AMOUNT)
-def bond(sending: Sending, amount: int) -> None:
+def bond(options: TxOptions, amount: int) -> None:
     """Stake AMOUNT SOLV, or add it to an existing stake."""
-    account = sending.account
-    with Client(sending.url, patience=2.0) as client:
-        known = client.read(staking.LEDGERS, account)
-    args = staking.Bond(amount) if known is None else staking.BondMore(amount)
-    sending.send("staking", args, f"a stake of {format_amount(amount)}", amount)
+    account = options.account
+    with Client(options.url, patience=2.0) as client:
+        ledger = client.read(staking.LEDGERS, account)
+    args = staking.Bond(amount) if ledger is None else staking.BondMore(amount)
+    options.send("staking", args, f"a stake of {format_amount(amount)}", amount)
 
 
 @command.command()
-@sending_options
+@tx_options
 @click.argument("amount", type=AMOUNT)
-def unbond(sending: Sending, amount: int) -> None:
+def unbond(options: TxOptions, amount: int) -> None:
     """Unbond AMOUNT SOLV of the stake, to withdraw after the unbonding period."""
     what = f"the unbonding of {format_amount(amount)}"
-    sending.send("staking", staking.Unbond(amount), what)
+    options.send("staking", staking.Unbond(amount), what)
 
 
 @command.command()
-@sending_options
-def withdraw(sending: Sending) -> None:
+@tx_options
+def withdraw(options: TxOptions) -> None:
     """Withdraw stake whose unbonding period has ended."""
-    sending.send("staking", staking.Withdraw(), "the withdrawal")
+    options.send("staking", staking.Withdraw(), "the withdrawal")
 
 
 @command.command(name="rotate-key")
-@sending_options
+@tx_options
 @click.option("--node", "node_url", help="Generate the key on the node at this RPC URL. Default: --url.")
-def rotate_key(sending: Sending, node_url: str | None) -> None:
+def rotate_key(options: TxOptions, node_url: str | None) -> None:
     """Generate a session key on the node and register it on chain.
 
     The key takes effect three sessions later, without a restart. The node stores it in its keystore, and serves this
     request (author_rotateKeysWithOwner) only to its own machine.
     """
-    account = sending.account
-    with Client(node_url or sending.url, patience=2.0) as client:
-        made = client.call("author_rotateKeysWithOwner", to_ss58(account))
-    key, proof = (bytes.fromhex(made[field].removeprefix("0x")) for field in ("keys", "proof"))
+    account = options.account
+    with Client(node_url or options.url, patience=2.0) as client:
+        new_keys = client.call("author_rotateKeysWithOwner", to_ss58(account))
+    key, proof = (bytes.fromhex(new_keys[field].removeprefix("0x")) for field in ("keys", "proof"))
     args = session.SetKeys(key, proof)
-    sending.send("session", args, f"the session key {to_ss58(key)}")
+    options.send("session", args, f"the session key {to_ss58(key)}")
 
 
 @command.command(name="set-key")
-@sending_options
+@tx_options
 @click.option("--keystore", type=UserPath(file_okay=False), help="Read the new session key from this keystore.")
 @click.option(
     "--session-key", help="Register the key with this address; needed with --proof, or if the keystore holds several."
@@ -98,38 +98,38 @@ def rotate_key(sending: Sending, node_url: str | None) -> None:
     help="Use this proof of possession, from author_rotateKeysWithOwner, instead of a keystore.",
 )
 def set_key(
-    sending: Sending, keystore: Path | None, session_key: str | None, password_file: Path | None, proof: bytes | None
+    options: TxOptions, keystore: Path | None, session_key: str | None, password_file: Path | None, proof: bytes | None
 ) -> None:
     """Register an existing session key, which takes effect three sessions later."""
-    account = sending.account
+    account = options.account
     if proof is not None and session_key is not None and keystore is None:
         key = ACCOUNT.convert(session_key, None, None)
     elif proof is None and keystore is not None:
         signer = open_key(keystore, session_key, password_file, ask_password)
-        with Client(sending.url, patience=2.0) as client:
+        with Client(options.url, patience=2.0) as client:
             message = session.possession_message(client.genesis_hash(), account)
         key, proof = signer.public, signer.sign(message)
     else:
         raise click.UsageError("give --keystore, or --session-key and --proof")
     args = session.SetKeys(key, proof)
-    sending.send("session", args, f"the session key {to_ss58(key)}")
+    options.send("session", args, f"the session key {to_ss58(key)}")
 
 
 @command.command()
-@sending_options
-def start(sending: Sending) -> None:
+@tx_options
+def start(options: TxOptions) -> None:
     """Become a candidate in validator elections."""
-    sending.send("staking", staking.Validate(), "the candidacy")
+    options.send("staking", staking.Validate(), "the candidacy")
 
 
 @command.command()
-@sending_options
-def stop(sending: Sending) -> None:
+@tx_options
+def stop(options: TxOptions) -> None:
     """Stop being a candidate (chill).
 
     An active validator serves until the set changes: keep the node running until then.
     """
-    sending.send("staking", staking.Chill(), "the end of the candidacy")
+    options.send("staking", staking.Chill(), "the end of the candidacy")
 
 
 @command.command()
@@ -188,7 +188,7 @@ def describe(client: Client, account: bytes) -> dict[str, Any]:
     if client.read(system.PARAMETERS, at=at).block.instant_finality:
         fail("this is a development chain: one author makes every block, and there are no validators")
     index = client.read(session.INDEX, at=at)
-    present = client.read(session.SESSIONS, index, at=at)
+    current = client.read(session.SESSIONS, index, at=at)
     members = client.read(session.MEMBERS, at=at)
     ledger = client.read(staking.LEDGERS, account, at=at) or staking.Ledger(0, (), 0)
     keys = client.read(session.KEYS, account, at=at) or session.Keys(session.NO_KEY, session.NO_KEY, 0)
@@ -196,7 +196,7 @@ def describe(client: Client, account: bytes) -> dict[str, Any]:
     return {
         "account": to_ss58(account),
         "session": index,
-        "era": present.era,
+        "era": current.era,
         "members": len(members),
         "stake": str(ledger.stake),
         "slashed": str(ledger.slashed),
